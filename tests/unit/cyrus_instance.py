@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node with two instances of Cyrus, and the agent called on it as Pacemaker does.
+"""A node with two instances of Cyrus, on which the agent is called as by Pacemaker.
 
-The machine is a fake one, all else is real; only the trees of the instances are real directories,
-because owner and record are looked at past the machine, by a child. Each call is held to what every
-answer owes: one reason where it failed, none where it did not, and an end before its timeout.
+Only the machine is fake. The directory trees of the instances are real, because a child process
+checks their owner and record without using the machine. Every call is also checked against the
+rules for all actions: at most one reason, no internal error, and an end within the timeout.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ USER = pwd.getpwuid(os.getuid()).pw_name
 REASON = "ocf-exit-reason:"
 TIMEOUTS = {"start": 600, "stop": 300, "monitor": 60, "validate-all": 20, "reload-agent": 20}
 PORTS = {"imap": 143, "pop3": 110, "lmtp": 24, "sieve": 4190}
-GREETINGS = {"imap": b"* OK [CAPABILITY IMAP4rev1] server ready\r\n", "pop3": b"+OK ready\r\n",
-             "lmtp": b"220 server ready\r\n", "sieve": b'"IMPLEMENTATION" "Cyrus timsieved"\r\n'}
+BANNERS = {"imap": b"* OK [CAPABILITY IMAP4rev1] server ready\r\n", "pop3": b"+OK ready\r\n",
+           "lmtp": b"220 server ready\r\n", "sieve": b'"IMPLEMENTATION" "Cyrus timsieved"\r\n'}
 PROGRAMS = {"imap": "imapd", "pop3": "pop3d", "lmtp": "lmtpd", "sieve": "timsieved"}
 
 
 class Answer(NamedTuple):
-    """What one call of the agent came to."""
+    """The result of one call of the agent."""
 
     code: int
     reason: str
@@ -43,7 +43,7 @@ class Answer(NamedTuple):
 
 
 class Instance:
-    """One instance. number: 1 or 2. root: its tree. scripts: what it says, by protocol."""
+    """One instance. number: 1 or 2. root: its directory tree. scripts: its replies, by protocol."""
 
     def __init__(self, number: int, trees: Path) -> None:
         self.resource = f"server{number}"
@@ -53,7 +53,7 @@ class Instance:
         self.socket = self.root + "/data/conf/socket/lmtp"
         self.unit = f"mailha-cyrus@{self.resource}.service"
         self.parameters = {"ip": self.address, "instance_root": self.root}
-        self.scripts = {name: Script(greeting=text) for name, text in GREETINGS.items()}
+        self.scripts = {name: Script(greeting=text) for name, text in BANNERS.items()}
         for name in ("data/conf", "data/partition1", "data/sieve"):
             (Path(self.root) / name).mkdir(parents=True)
         self.imapd_text = (f"configdirectory: {self.root}/data/conf\n"
@@ -67,21 +67,21 @@ class Instance:
             "DAEMON {", f'  idled cmd="idled -C {self.imapd}"', "}", ""])
 
     def child(self, name: str) -> Program:
-        """Return one of its programs, as its master starts it."""
+        """Return a program of the instance, as the master starts it."""
         return Program(f"{BIN}/{name}", arguments=[name, "-C", self.imapd])
 
-    def master(self, **habits: Any) -> Program:
+    def master(self, **behaviour: Any) -> Program:
         """Return its master."""
         return Program(MASTER, arguments=["/usr/sbin/cyrmaster", "-C", self.imapd, "-M", self.conf],
                        listens={**{(self.address, PORTS[name]): script
                                    for name, script in self.scripts.items()},
                                 self.socket: Script()},
                        children=[self.child("imapd"), self.child("idled")],
-                       binds_strictly=False, **habits)
+                       binds_strictly=False, **behaviour)
 
 
 class Alone(Instance):
-    """The distribution's Cyrus: the only one of its node, configured as Debian does it."""
+    """The distribution's Cyrus: the only instance on its node, with Debian's configuration."""
 
     def __init__(self, trees: Path) -> None:
         super().__init__(3, trees)
@@ -96,7 +96,7 @@ class Alone(Instance):
 
 
 class Node:
-    """The node "alice", with both instances installed, mounted and at their addresses."""
+    """The node "alice". Both instances are installed and mounted, and their addresses are up."""
 
     def __init__(self, trees: Path, capfd: pytest.CaptureFixture[str]) -> None:
         self.machine = FakeMachine()
@@ -111,48 +111,48 @@ class Node:
         machine.files.put("/etc/services", b"imap2 143/tcp imap\npop3 110/tcp\nsieve 4190/tcp\n")
         self.install(VERSION)
         self.answer_cib("crm_two_devices.xml")
-        for its in (self.one, self.two):
-            machine.sockets.addresses.add(its.address)
-            self.add(its, ["/usr/bin/env", "${MASTER}"])
+        for instance in (self.one, self.two):
+            machine.sockets.addresses.add(instance.address)
+            self.add(instance, ["/usr/bin/env", "${MASTER}"])
         machine.files.put("/usr/bin/env", b"\x7fELF")
 
     def install_alone(self, trees: Path) -> None:
-        """Let the first instance be the distribution's Cyrus."""
+        """Replace the first instance with the distribution's Cyrus."""
         self.one = Alone(trees)
         self.add(self.one, ["/usr/sbin/cyrmaster", "-C", "$CONF"])
         self.machine.files.put("/usr/sbin/cyrmaster", b"\x7fELF")
         self.machine.mount(f"{self.one.root}/data/conf")
 
-    def add(self, its: Instance, command: List[str]) -> None:
+    def add(self, instance: Instance, command: List[str]) -> None:
         """Mount the disk of an instance, and write its configuration and its unit."""
-        self.machine.mount(its.root, "ext4", f"/dev/{its.resource}")
-        self.write(its)
-        self.units[its.resource] = self.machine.systemd.add(its.unit, FakeUnit(
-            program=its.master(), properties={"commands": [command]}))
+        self.machine.mount(instance.root, "ext4", f"/dev/{instance.resource}")
+        self.write(instance)
+        self.units[instance.resource] = self.machine.systemd.add(instance.unit, FakeUnit(
+            program=instance.master(), properties={"commands": [command]}))
 
-    def write(self, its: Instance) -> None:
-        """Write both configurations of an instance."""
-        self.machine.files.put(its.imapd, its.imapd_text.encode())
-        self.machine.files.put(its.conf, its.conf_text.encode())
+    def write(self, instance: Instance) -> None:
+        """Write imapd.conf and cyrus.conf of an instance."""
+        self.machine.files.put(instance.imapd, instance.imapd_text.encode())
+        self.machine.files.put(instance.conf, instance.conf_text.encode())
 
     def install(self, version: str) -> None:
-        """Let Cyrus name this version."""
+        """Set the version that Cyrus reports."""
         self.machine.children.answer([f"{BIN}/cyr_info"],
                                      stdout=f"cyrus-imapd {version}\n".encode())
 
     def answer_cib(self, name: str) -> None:
-        """Let Pacemaker have this configuration."""
+        """Load this configuration into Pacemaker."""
         self.pacemaker = Pacemaker(self.machine).load(name)
 
-    def call(self, action: str, its: Optional[Instance] = None, *, level: int = 0,
+    def call(self, action: str, instance: Optional[Instance] = None, *, level: int = 0,
              interval: int = 0, timeout: int = 0, meta: Optional[Dict[str, str]] = None,
              **parameters: str) -> Answer:
-        """Call the agent for an instance, the first one if none is named."""
-        its = its or self.one
+        """Call the agent for an instance; the default is the first one."""
+        instance = instance or self.one
         timeout = timeout or TIMEOUTS[action]
-        values = {**its.parameters, "user": USER, **self.parameters, **parameters}
+        values = {**instance.parameters, "user": USER, **self.parameters, **parameters}
         environment = {"OCF_ROOT": "/usr/lib/ocf", "OCF_RA_VERSION_MAJOR": "1",
-                       "HA_logfacility": "none", "OCF_RESOURCE_INSTANCE": its.resource,
+                       "HA_logfacility": "none", "OCF_RESOURCE_INSTANCE": instance.resource,
                        "OCF_RESKEY_CRM_meta_timeout": str(timeout * 1000),
                        **{f"OCF_RESKEY_{name}": value for name, value in values.items()},
                        **{f"OCF_RESKEY_CRM_meta_{name}": value
@@ -166,33 +166,34 @@ class Node:
         begin = self.machine.clock.monotonic()
         self._capfd.readouterr()
         code = run.perform(agent.AGENT, ["cyrus", action], environment)
-        said = self._capfd.readouterr()
-        assert said.out == "" and "Traceback" not in said.err and "internal error in" not in said.err, said
-        assert said.err.count(REASON) <= 1
+        output = self._capfd.readouterr()
+        assert output.out == "" and "Traceback" not in output.err \
+            and "internal error in" not in output.err, output
+        assert output.err.count(REASON) <= 1
         assert self.machine.clock.monotonic() - begin < timeout, "Pacemaker would have killed it"
-        return Answer(code, said.err.partition(REASON)[2].rstrip("\n"), said.err)
+        return Answer(code, output.err.partition(REASON)[2].rstrip("\n"), output.err)
 
-    def start(self, its: Optional[Instance] = None, **more: Any) -> Answer:
-        return self.call("start", its, **more)
+    def start(self, instance: Optional[Instance] = None, **more: Any) -> Answer:
+        return self.call("start", instance, **more)
 
-    def stop(self, its: Optional[Instance] = None, **more: Any) -> Answer:
-        return self.call("stop", its, **more)
+    def stop(self, instance: Optional[Instance] = None, **more: Any) -> Answer:
+        return self.call("stop", instance, **more)
 
-    def probe(self, its: Optional[Instance] = None, **more: Any) -> Answer:
-        return self.call("monitor", its, **more)
+    def probe(self, instance: Optional[Instance] = None, **more: Any) -> Answer:
+        return self.call("monitor", instance, **more)
 
-    def monitor(self, its: Optional[Instance] = None, level: int = 0, **more: Any) -> Answer:
-        return self.call("monitor", its, level=level, interval=30, **more)
+    def monitor(self, instance: Optional[Instance] = None, level: int = 0, **more: Any) -> Answer:
+        return self.call("monitor", instance, level=level, interval=30, **more)
 
     def started(self) -> Node:
         """Start both instances, which must succeed."""
-        for its in (self.one, self.two):
-            answer = self.start(its)
+        for instance in (self.one, self.two):
+            answer = self.start(instance)
             assert answer.code == 0, answer
         return self
 
     def refuses(self, code: int, *words: str, **more: Any) -> None:
-        """Start; assert that it is refused in these words, and that nothing was begun."""
+        """Assert that a start is refused with these words and starts no unit."""
         launched = list(self.machine.systemd.calls)
         answer = self.start(**more)
         assert answer.code == code, answer
@@ -202,21 +203,21 @@ class Node:
             call for call in launched if call[0] == "start"]
         assert not self.machine.files.exists(records.path_of(self.one.resource))
 
-    def alive(self, its: Instance) -> List[str]:
-        """Return the programs of an instance that live."""
+    def alive(self, instance: Instance) -> List[str]:
+        """Return the running programs of an instance."""
         return sorted(running.program.executable.rpartition("/")[2]
                       for running in self.machine.processes.table.values()
-                      if its.imapd in running.program.arguments and running.state != "Z")
+                      if instance.imapd in running.program.arguments and running.state != "Z")
 
-    def main(self, its: Instance) -> Running:
+    def main(self, instance: Instance) -> Running:
         """Return the master of an instance that systemd runs."""
-        found = self.units[its.resource].main
-        assert found is not None
-        return found
+        process = self.units[instance.resource].main
+        assert process is not None
+        return process
 
 
 def prepare(monkeypatch: pytest.MonkeyPatch, node: Node) -> None:
-    """Let the agent find the node's machine and its clock where it looks for the real ones."""
+    """Make the agent use the node's machine and clock instead of the real ones."""
     monkeypatch.setattr(run, "Machine", lambda: node.machine)
     monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
     monkeypatch.setattr(os, "geteuid", lambda: 0)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mailboxes in real directories, and the commands of Cyrus that a fake machine has for them."""
+"""Mailboxes in real directories, and fake Cyrus commands that work on them."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ HEADER = (b'\xa1\x02\x8b\rCyrus mailbox header\n"The best thing about this syste
 
 
 def write(path: Path, counted: int, present: int, *, version: int = 17, size: int = 112) -> str:
-    """Write an index whose head counts so many letters, and that has records of so many."""
+    """Write an index. counted: the messages that its header claims. present: its records."""
     start = index.HEADER_SIZES.get(version, 160)
-    head = bytearray(struct.pack(">6I", 1, 0, version, start, size, counted).ljust(start, b"\1"))
-    head[-4:] = struct.pack(">I", zlib.crc32(head[:-4]))
+    header = bytearray(struct.pack(">6I", 1, 0, version, start, size, counted).ljust(start, b"\1"))
+    header[-4:] = struct.pack(">I", zlib.crc32(header[:-4]))
     records = b"".join(struct.pack(">I28xI", uid, 0).ljust(size, b"\2")
                        for uid in range(1, present + 1))
-    path.write_bytes(head + records)
+    path.write_bytes(header + records)
     return str(path)
 
 
 class Mailboxes:
     """The mailboxes of one partition.
 
-    listed: the names in Cyrus's list. reconstructed: those that reconstruct was called for.
+    listed: the names in Cyrus's mailbox list. reconstructed: the names passed to reconstruct.
     """
 
     def __init__(self, machine: FakeMachine, partition: Path) -> None:
@@ -44,14 +44,14 @@ class Mailboxes:
         self._machine = machine
         machine.files.put(f"{BIN}/cyr_info", b"\x7fELF")
         self.repair_commands()
-        # The copies of mended mailboxes are real, too.
+        # The copies of repaired mailboxes are real directories, too.
         fake = machine.files.names
         files: Any = machine.files
         files.names = lambda path: sorted(os.listdir(path)) \
             if path.startswith(str(partition)) and os.path.isdir(path) else fake(path)
 
     def repair_commands(self) -> None:
-        """Let all commands work."""
+        """Make all commands work again."""
         for name, function in (("ctl_mboxlist", self._list), ("mbpath", self._paths),
                                ("reconstruct", self._reconstruct)):
             self._machine.files.put(f"{BIN}/{name}", b"\x7fELF")
@@ -61,26 +61,26 @@ class Mailboxes:
         """Return the directory of a mailbox."""
         return self.partition / name.replace(".", "/")
 
-    def add(self, name: str, *, closed: bool = False) -> Path:
-        """Make a mailbox with two letters, and return its directory."""
+    def add(self, name: str, *, damaged: bool = False) -> Path:
+        """Create a mailbox with two messages, and return its directory."""
         place = self.place(name)
         place.mkdir(parents=True, exist_ok=True)
         for file, content in (("cyrus.header", HEADER), ("1.", b"one"), ("2.", b"two")):
             (place / file).write_bytes(content)
-        write(place / index.NAME, 2 + closed, 2)
+        write(place / index.NAME, 2 + damaged, 2)
         self.listed.append(name)
         return place
 
-    def is_closed(self, name: str) -> bool:
-        """Tell whether Cyrus would refuse a mailbox."""
+    def is_damaged(self, name: str) -> bool:
+        """Return True if Cyrus would refuse to open the mailbox."""
         return index.is_damaged(str(self.place(name) / index.NAME))
 
     def _list(self, ran: Ran) -> ChildResult:
         return ChildResult(0, "".join(f"{name}\t0 default\n" for name in self.listed).encode(), b"")
 
     def _paths(self, ran: Ran) -> ChildResult:
-        asked = ran.argv[ran.argv.index("--") + 1:]
-        return ChildResult(0, "".join(f"{self.place(name)}\n" for name in asked
+        names = ran.argv[ran.argv.index("--") + 1:]
+        return ChildResult(0, "".join(f"{self.place(name)}\n" for name in names
                                       if name in self.listed).encode(), b"")
 
     def _reconstruct(self, ran: Ran) -> ChildResult:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node with Cyrus, as a small tree of files: what /proc and /sys say, and its configuration.
+"""A node with Cyrus as a small tree of files: /proc, /sys and the configuration.
 
-The code that is tried is the real one from the agent's handlers down; only the root of the machine
-is another. Nothing is mounted.
+The real code runs, from the agent's handlers down. Only the machine's root directory differs.
+Nothing is mounted.
 """
 
 from __future__ import annotations
@@ -43,27 +43,27 @@ metapartition-example_org:/var/spool/cyrus/meta/example_org
 """
 
 
-class Said(NamedTuple):
-    """What came of a call: the exit code, and what was written to stderr."""
+class Answer(NamedTuple):
+    """The result of a call: the exit code and stderr."""
 
     code: int
     err: str
 
     @property
     def reason(self) -> str:
-        """The one exit reason."""
+        """The exit reason; there must be exactly one."""
         [line] = [line for line in self.err.splitlines() if line.startswith("ocf-exit-reason:")]
         return line[len("ocf-exit-reason:"):]
 
     @property
     def warnings(self) -> List[str]:
-        """What the log was warned of."""
+        """The warnings in the log."""
         return [line[len("WARNING: "):] for line in self.err.splitlines()
                 if line.startswith("WARNING: ")]
 
 
 class CyrusNode:
-    """The node. root: of the tree."""
+    """The node. root: the root directory of the tree."""
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch,
                  capfd: pytest.CaptureFixture[str]) -> None:
@@ -86,19 +86,19 @@ class CyrusNode:
         self.put("/etc/imapd.conf", IMAPD_CONF)
 
     def put(self, path: str, content: Any) -> None:
-        """Let a file be there."""
+        """Create a file."""
         file = self.root / path[1:]
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(content if isinstance(content, bytes) else content.encode())
 
     def link(self, path: str, target: str) -> None:
-        """Let a symbolic link be there."""
+        """Create a symbolic link."""
         file = self.root / path[1:]
         file.parent.mkdir(parents=True, exist_ok=True)
         file.symlink_to(target)
 
     def disk(self, name: str, *, place: str = "pci0000:00") -> str:
-        """Plug in a disk; return its device. place: what is between it and the machine in /sys."""
+        """Add a disk and return its device. place: its parent below /sys/devices."""
         self._disks += 1
         number = f"8:{16 * self._disks}"
         home = self.root / "sys/devices" / place / "block" / name
@@ -112,10 +112,10 @@ class CyrusNode:
 
     def mount(self, point: str, fstype: str = "ext4", source: str = "/dev/sdb",
               options: str = "rw", root: str = "/") -> None:
-        """Mount something, on top of what may be mounted there."""
+        """Mount a file system, on top of any existing mount at that point."""
         (self.root / point[1:]).mkdir(parents=True, exist_ok=True)
-        below = [each for each in self._mounts if each != point
-                 and (point + "/").startswith(each.rstrip("/") + "/")]
+        below = [other for other in self._mounts if other != point
+                 and (point + "/").startswith(other.rstrip("/") + "/")]
         parent = self._mounts[max(below, key=len)][-1].split(" ")[0] if below else "1"
         if point in self._mounts:
             parent = self._mounts[point][-1].split(" ")[0]
@@ -129,7 +129,7 @@ class CyrusNode:
         self._write_mounts()
 
     def unmount(self, point: str) -> None:
-        """Take the topmost mount away."""
+        """Remove the topmost mount."""
         self._mounts[point].pop()
         if not self._mounts[point]:
             del self._mounts[point]
@@ -139,11 +139,11 @@ class CyrusNode:
         self.put("/proc/self/mountinfo", self.table())
 
     def table(self) -> str:
-        """Return the kernel's table of mounts."""
+        """Return the kernel's mount table."""
         return "".join(line + "\n" for lines in self._mounts.values() for line in lines)
 
     def mount_the_usual(self) -> None:
-        """Mount two disks where Cyrus as Debian configures it has its data."""
+        """Mount two disks at the data directories of Debian's Cyrus."""
         self.mount("/var/lib/cyrus", source=self.disk("sdb"))
         self.mount("/var/spool/cyrus", "xfs", self.disk("sdc"))
         (self.root / "var/spool/cyrus/mail").mkdir()
@@ -151,7 +151,7 @@ class CyrusNode:
     def run_cyrus(self, pid: int = 4711, *, executable: str = "/usr/lib/cyrus/bin/master",
                   arguments: str = "/usr/sbin/cyrmaster\0-l\x0032\0-C\0/etc/imapd.conf\0",
                   namespace: str = "mnt:[1]") -> None:
-        """Let a process run."""
+        """Add a running process."""
         fields = ["S", "1", "1", "1", "0", "-1", "0"] + ["0"] * 12 + ["100"] + ["0"] * 15 + ["17"]
         self.put(f"/proc/{pid}/stat", f"{pid} (master) {' '.join(fields)} 0\n")
         self.put(f"/proc/{pid}/cmdline", arguments)
@@ -161,18 +161,18 @@ class CyrusNode:
 
     @property
     def running(self) -> bool:
-        """Whether the marker of the resource is there."""
+        """True if the marker file of the resource exists."""
         return (self.root / "run/mailha/cyrus-storage/cyrus_storage").exists()
 
     def boot(self) -> None:
-        """Lose power and boot: what is in /run is gone."""
+        """Simulate a reboot, which empties /run."""
         marker = self.root / "run/mailha/cyrus-storage/cyrus_storage"
         if marker.exists():
             marker.unlink()
 
     def do(self, action: str, *, interval: int = 0, level: int = 0, timeout: int = 60000,
-           cluster: bool = True, **parameters: str) -> Said:
-        """Call the agent as Pacemaker does and return what came of it."""
+           cluster: bool = True, **parameters: str) -> Answer:
+        """Call the agent as Pacemaker does, and return the result."""
         environment = {"OCF_RESOURCE_INSTANCE": "cyrus_storage", "HA_logfacility": "none",
                        "OCF_RESKEY_CRM_meta_timeout": str(timeout)}
         if cluster:
@@ -187,37 +187,37 @@ class CyrusNode:
         self._patch.setattr(run, "Machine", lambda: self.machine)
         self._patch.setattr(os, "geteuid", lambda: 0)
         code = perform(AGENT, ["cyrus-storage", action], environment)
-        return Said(code, self._capfd.readouterr().err)
+        return Answer(code, self._capfd.readouterr().err)
 
-    def start(self, **parameters: str) -> Said:
-        """Start it."""
+    def start(self, **parameters: str) -> Answer:
+        """Start the resource."""
         return self.do("start", **parameters)
 
-    def probe(self, **parameters: str) -> Said:
-        """Ask whether it runs here at all."""
+    def probe(self, **parameters: str) -> Answer:
+        """Probe the resource."""
         return self.do("monitor", **parameters)
 
-    def monitor(self, level: int = 0, **parameters: str) -> Said:
-        """Watch what start has started."""
+    def monitor(self, level: int = 0, **parameters: str) -> Answer:
+        """Call the recurring monitor."""
         return self.do("monitor", interval=30000, level=level, **parameters)
 
-    def stop(self, **parameters: str) -> Said:
-        """Stop it."""
+    def stop(self, **parameters: str) -> Answer:
+        """Stop the resource."""
         return self.do("stop", **parameters)
 
-    def validate(self, level: int = 0, **parameters: str) -> Said:
+    def validate(self, level: int = 0, **parameters: str) -> Answer:
         """Check the parameters."""
         return self.do("validate-all", level=level, **parameters)
 
     def call(self, action: str, parameters: Optional[Dict[str, str]] = None) -> Call:
-        """Return a call of the agent, not performed."""
+        """Return a call of the agent without performing it."""
         environment = {"OCF_RESOURCE_INSTANCE": "cyrus_storage", "HA_logfacility": "none"}
         environment.update({f"OCF_RESKEY_{key}": value
                             for key, value in (parameters or {}).items()})
         return Call(AGENT, action, environment, time.monotonic)
 
     def files(self) -> List[str]:
-        """Return the files outside of /proc and /sys, by path."""
+        """Return the sorted paths of all files outside /proc and /sys."""
         return sorted(str(path.relative_to(self.root)) for path in self.root.rglob("*")
                       if path.is_file() and path.relative_to(self.root).parts[0]
                       not in ("proc", "sys"))

@@ -10,39 +10,39 @@ from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 ADDRESS = "192.0.2.100"
 RESOURCE = "kopano_services"
-GREETINGS = {"http": b"HTTP/1.1 200 OK\r\n", "lmtp": b"220 2.1.5 LMTP server is ready\r\n",
-             "imap": b"* OK [CAPABILITY IMAP4rev1 LITERAL+ AUTH=PLAIN] IMAP gateway ready\r\n",
-             "pop3": b"+OK POP3 gateway ready\r\n", "caldav": b"HTTP/1.1 200 OK\r\n"}
+BANNERS = {"http": b"HTTP/1.1 200 OK\r\n", "lmtp": b"220 2.1.5 LMTP server is ready\r\n",
+           "imap": b"* OK [CAPABILITY IMAP4rev1 LITERAL+ AUTH=PLAIN] IMAP gateway ready\r\n",
+           "pop3": b"+OK POP3 gateway ready\r\n", "caldav": b"HTTP/1.1 200 OK\r\n"}
 LISTENS = {"server": [("http", 236)], "dagent": [("lmtp", 2003)],
            "gateway": [("imap", 143), ("pop3", 110)], "ical": [("caldav", 8080)]}
 NAMES = ("server", "spooler", "dagent", "monitor", "gateway", "ical")
 
 
 class Log:
-    """Keeps what is said."""
+    """Collects log messages."""
 
     def __init__(self) -> None:
-        self.said: List[str] = []
+        self.lines: List[str] = []
 
     def error(self, text: str) -> None:
-        self.said.append("ERROR: " + text)
+        self.lines.append("ERROR: " + text)
 
     def warning(self, text: str) -> None:
-        self.said.append("WARNING: " + text)
+        self.lines.append("WARNING: " + text)
 
     def info(self, text: str) -> None:
-        self.said.append("INFO: " + text)
+        self.lines.append("INFO: " + text)
 
     def debug(self, text: str) -> None:
-        self.said.append("DEBUG: " + text)
+        self.lines.append("DEBUG: " + text)
 
     def warnings(self) -> str:
         """Return all warnings as one text."""
-        return "\n".join(line for line in self.said if line.startswith("WARNING"))
+        return "\n".join(line for line in self.lines if line.startswith("WARNING"))
 
 
 def service(name: str) -> Service:
-    """Return one service as a start would know it."""
+    """Return a service as a start defines it."""
     listens = [Listening(protocol, ADDRESS, port) for protocol, port in LISTENS.get(name, [])]
     return Service(name, unit=f"kopano-{name}.service", program=f"/usr/sbin/kopano-{name}",
                    arguments=["-l" if name == "dagent" else "-F"],
@@ -54,18 +54,18 @@ def service(name: str) -> Service:
                    stop_timeout=0)
 
 
-def program(name: str, **habits: Any) -> Program:
-    """Return the program of a service, with the greetings of a healthy one."""
+def program(name: str, **behaviour: Any) -> Program:
+    """Return the program of a healthy service."""
     listens: Dict[Any, Script] = {}
     for protocol, port in LISTENS.get(name, []):
-        greeting = GREETINGS[protocol]
-        listens[(ADDRESS, port)] = Script(answers={b"HTTP/1.1": greeting}) \
-            if greeting.startswith(b"HTTP") else Script(greeting=greeting, mood="closes")
+        banner = BANNERS[protocol]
+        listens[(ADDRESS, port)] = Script(answers={b"HTTP/1.1": banner}) \
+            if banner.startswith(b"HTTP") else Script(greeting=banner, mood="closes")
     if name == "server":
         listens["/var/run/kopano/server.sock"] = Script()
     path = f"/usr/sbin/kopano-{name}"
     return Program(path, arguments=[path, "-l" if name == "dagent" else "-F"], listens=listens,
-                   pid_file=f"/var/run/kopano/{name}.pid", **habits)
+                   pid_file=f"/var/run/kopano/{name}.pid", **behaviour)
 
 
 def group(names: Sequence[str] = NAMES, *, manager: str = SYSTEMD,
@@ -74,19 +74,19 @@ def group(names: Sequence[str] = NAMES, *, manager: str = SYSTEMD,
     return Group(RESOURCE, manager, [service(name) for name in names], optional)
 
 
-def machine(names: Sequence[str] = NAMES, **habits: Dict[str, Any]) -> FakeMachine:
-    """Return a machine with a unit for each service; habits: of a service's program, by name."""
-    made = FakeMachine()
-    made.sockets.addresses.add(ADDRESS)
-    made.files.directories.add("/var/run/kopano")
-    made.mount("/var/lib/kopano", "ext4", "/dev/vdb")
+def machine(names: Sequence[str] = NAMES, **behaviour: Dict[str, Any]) -> FakeMachine:
+    """Return a machine with a unit for each service. behaviour: Program arguments, by service."""
+    fake = FakeMachine()
+    fake.sockets.addresses.add(ADDRESS)
+    fake.files.directories.add("/var/run/kopano")
+    fake.mount("/var/lib/kopano", "ext4", "/dev/vdb")
     for name in names:
-        its = program(name, **habits.get(name, {}))
-        made.systemd.add(f"kopano-{name}.service", FakeUnit(program=its))
-        made.children.programs[its.executable] = its
-    return made
+        daemon = program(name, **behaviour.get(name, {}))
+        fake.systemd.add(f"kopano-{name}.service", FakeUnit(program=daemon))
+        fake.children.programs[daemon.executable] = daemon
+    return fake
 
 
-def unit(where: FakeMachine, name: str) -> FakeUnit:
+def unit(fake: FakeMachine, name: str) -> FakeUnit:
     """Return the unit of a service."""
-    return where.systemd._units[f"kopano-{name}.service"]
+    return fake.systemd._units[f"kopano-{name}.service"]

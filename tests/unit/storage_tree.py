@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A machine's mounts and block devices as a small tree of files, for Machine(root=...).
 
-What cannot be had in a test for real: dm, md, nbd, DRBD, iSCSI, Fibre Channel, multipath, GFS2. The
-names, links and texts are those of the kernel's own /proc and /sys. An example::
+It simulates what a test cannot create: dm, md, nbd, DRBD, iSCSI, Fibre Channel, multipath, GFS2.
+Names, links and contents are those of the kernel's /proc and /sys. Example::
 
     tree = StorageTree(tmp_path)
     tree.disk("sdb", "8:16", place="platform/host3/session1/target3:0:0/3:0:0:1")
@@ -24,7 +24,7 @@ from mailha.products.cyrus.storage_rules import BLOCK, StoragePath, StorageRule
 
 
 class NoChildren:
-    """Runs what should be done in a child here and now: a fork takes longer than all the rest."""
+    """Runs the work of a child process in this process, because a fork would dominate the test."""
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         assert timeout > 0
@@ -33,23 +33,23 @@ class NoChildren:
 
 def examine(tree: StorageTree, path: str = "/var/spool/cyrus", *, rule: StorageRule = BLOCK,
             survey: Optional[Survey] = None, **more: Any) -> Verdict:
-    """Examine a path, under the strictest rule if none is named."""
+    """Check a path. The default is the strictest rule."""
     return storage_check.check_path(survey or Survey(tree.machine), StoragePath(path, rule), **more)
 
 
 def escaped(text: str) -> str:
-    """Escape a text as the kernel does in its table of mounts."""
+    """Escape a text as the kernel does in its mount table."""
     for character in "\\ \t\n":
         text = text.replace(character, f"\\{ord(character):03o}")
     return text
 
 
 class StorageTree:
-    """The tree. machine: what to examine. At first there is an ext4 on vda1, mounted at /."""
+    """The tree. machine: the Machine that uses it. Initially, ext4 on vda1 is mounted at /."""
 
     def __init__(self, directory: Path) -> None:
         self.root = directory
-        # Links of the directory itself would be taken for such of the machine.
+        # Resolve the directory, or its symbolic links would count as links of the machine.
         self.machine = Machine(os.path.realpath(directory))
         self.machine.children = NoChildren()        # type: ignore[assignment]
         self._lines: List[str] = []
@@ -61,27 +61,27 @@ class StorageTree:
         self.mount("/", "ext4", "/dev/vda1", device="254:1")
 
     def write(self, path: str, text: str) -> None:
-        """Let a file be there."""
+        """Create a file."""
         place = self.root / path.lstrip("/")
         place.parent.mkdir(parents=True, exist_ok=True)
         place.write_text(text)
 
     def link(self, path: str, target: str) -> None:
-        """Let a symbolic link be there."""
+        """Create a symbolic link."""
         place = self.root / path.lstrip("/")
         place.parent.mkdir(parents=True, exist_ok=True)
         place.symlink_to(target)
 
     def directory(self, path: str) -> None:
-        """Let a directory be there."""
+        """Create a directory."""
         (self.root / path.lstrip("/")).mkdir(parents=True, exist_ok=True)
 
     def mount(self, point: str, fstype: str, source: str, *, device: str, root: str = "/",
               options: str = "rw,relatime", super_options: str = "rw", on: str = "",
               process: str = "self") -> None:
-        """Mount something. on: the mount point of the mount below, "" for the nearest one.
+        """Mount a file system. on: the mount point of the parent mount, "" for the nearest one.
 
-        Mounted on a mount point that exists already, it hides that one.
+        A mount on an existing mount point hides the earlier mount.
         """
         above = on or next(place for place in _upwards(point) if place in self._ids or place == "/")
         self._number += 1
@@ -95,29 +95,29 @@ class StorageTree:
 
     def disk(self, name: str, number: str, *, place: str = "", size: int = 2048,
              read_only: bool = False, state: str = "", **files: str) -> None:
-        """Let a block device be there.
+        """Add a block device.
 
-        place: where in /sys/devices, "" for a virtual one. size: sectors. state: device/state.
-        files: further ones by path, "__" for "/".
+        place: its parent below /sys/devices, "" for a virtual device. size: in sectors. state: the
+        content of device/state. files: more files by path, with "__" for "/".
         """
-        # An NVMe disk is in its controller's directory and not in one that is called "block".
-        where = f"{place}/{name}" if name.startswith("nvme") else \
+        # An NVMe disk is in its controller's directory, not in a directory named "block".
+        location = f"{place}/{name}" if name.startswith("nvme") else \
             f"{place}/block/{name}" if place else f"virtual/block/{name}"
-        self._add(name, number, where, size, read_only)
+        self._add(name, number, location, size, read_only)
         if state:
-            self.write(f"/sys/devices/{where}/device/state", state + "\n")
+            self.write(f"/sys/devices/{location}/device/state", state + "\n")
         for path, text in files.items():
-            self.write(f"/sys/devices/{where}/{path.replace('__', '/')}", text + "\n")
+            self.write(f"/sys/devices/{location}/{path.replace('__', '/')}", text + "\n")
 
     def partition(self, disk: str, name: str, number: str) -> None:
-        """Let a partition of a disk be there."""
-        where = f"{self._places[disk]}/{name}"
-        self._add(name, number, where, 1024, False)
-        self.write(f"/sys/devices/{where}/partition", "1\n")
+        """Add a partition to a disk."""
+        location = f"{self._places[disk]}/{name}"
+        self._add(name, number, location, 1024, False)
+        self.write(f"/sys/devices/{location}/partition", "1\n")
 
     def mapped(self, name: str, number: str, slaves: Sequence[str], *, identity: str = "",
                label: str = "", **more: str) -> None:
-        """Let a device of the device mapper, of md or of bcache be there, made of others."""
+        """Add a device-mapper, md or bcache device on top of other devices."""
         files = {"dm__uuid": identity, "dm__name": label} if name.startswith("dm-") else {}
         self.disk(name, number, **{**files, **more})  # type: ignore[arg-type]
         for slave in slaves:
@@ -125,26 +125,26 @@ class StorageTree:
                       str(Path(self.machine.root) / "sys/devices" / self._places[slave]))
 
     def loop(self, name: str, number: str, file: str) -> None:
-        """Let a loop device be there; file: as the kernel names it, "" for none."""
+        """Add a loop device. file: the backing file as the kernel names it, "" for none."""
         self.disk(name, number, **({"loop__backing_file": file} if file else {}))
 
     def node(self, path: str, target: str) -> None:
-        """Let udev have made a link in /dev; target: "../../sdb1"."""
+        """Create a link in /dev as udev does. target: for example "../../sdb1"."""
         self.link(path, target)
 
-    def _add(self, name: str, number: str, where: str, size: int, read_only: bool) -> None:
-        self._places[name] = where
-        self.write(f"/sys/devices/{where}/dev", number + "\n")
-        self.write(f"/sys/devices/{where}/size", f"{size}\n")
-        self.write(f"/sys/devices/{where}/ro", f"{int(read_only)}\n")
-        self.link(f"/sys/dev/block/{number}", f"../../devices/{where}")
-        self.link(f"/sys/class/block/{name}", f"../../devices/{where}")
+    def _add(self, name: str, number: str, location: str, size: int, read_only: bool) -> None:
+        self._places[name] = location
+        self.write(f"/sys/devices/{location}/dev", number + "\n")
+        self.write(f"/sys/devices/{location}/size", f"{size}\n")
+        self.write(f"/sys/devices/{location}/ro", f"{int(read_only)}\n")
+        self.link(f"/sys/dev/block/{number}", f"../../devices/{location}")
+        self.link(f"/sys/class/block/{name}", f"../../devices/{location}")
 
 
 def _upwards(path: str) -> List[str]:
     """Return the path and every directory above it, the nearest first."""
-    found = [path]
+    paths = [path]
     while path != "/":
         path = path.rpartition("/")[0] or "/"
-        found.append(path)
-    return found
+        paths.append(path)
+    return paths

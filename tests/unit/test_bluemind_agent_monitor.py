@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the recurring monitor of ocf:mailha:bluemind says, row by row of the exit codes."""
+"""The recurring monitor of ocf:mailha:bluemind, for each row of the table of exit codes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ OPTIONAL = ["tika", "xmpp", "eas", "mapi", "sds-proxy", "php-fpm"]
 # Services that die
 
 def lose_each(node: Node, names: Iterable[str]) -> Iterator[str]:
-    """Return each service as it has died, and start it again when the next one is wanted."""
+    """Kill each service and yield its name. Restart it before the next one is killed."""
     node.started()
     for name in names:
         node.machine.systemd.lose(node.unit(name).name)
@@ -30,21 +30,21 @@ def lose_each(node: Node, names: Iterable[str]) -> Iterator[str]:
         assert node.monitor().code == 0, name
 
 
-def test_a_required_service_that_dies_is_a_failure_that_names_it(mailnode: Node) -> None:
+def test_dead_required_service_fails_and_is_named(mailnode: Node) -> None:
     for name in lose_each(mailnode, REQUIRED):
         answer = mailnode.monitor()
         assert answer.code == 1 and name in answer.reason
         assert mailnode.probe().code == 1
 
 
-def test_an_optional_service_that_dies_degrades(mailnode: Node) -> None:
+def test_dead_optional_service_degrades(mailnode: Node) -> None:
     for name in lose_each(mailnode, OPTIONAL):
         answer = mailnode.monitor()
         assert answer.code == 190 and name in answer.reason
         assert mailnode.probe().code == 0
 
 
-def test_after_a_stop_behind_our_back_it_is_not_running(mailnode: Node) -> None:
+def test_stop_outside_the_cluster_is_not_running(mailnode: Node) -> None:
     """'bmctl stop' is 'systemctl stop bluemind.target'."""
     mailnode.started()
     for name in mailnode.names:
@@ -53,8 +53,8 @@ def test_after_a_stop_behind_our_back_it_is_not_running(mailnode: Node) -> None:
     assert answer.code == 7
 
 
-def test_an_init_script_s_unit_that_has_lost_its_daemon_is_a_failure(make_bluemind: Make) -> None:
-    """Units made of init scripts stay "active (exited)" whatever becomes of their daemons."""
+def test_init_script_unit_without_its_daemon_fails(make_bluemind: Make) -> None:
+    """Units generated from init scripts stay "active (exited)" when their daemons die."""
     node = make_bluemind("3.5")
     for name in node.names:
         node.unit(name).remain, node.unit(name).kill_mode = True, "process"
@@ -68,7 +68,7 @@ def test_an_init_script_s_unit_that_has_lost_its_daemon_is_a_failure(make_bluemi
     node.started()
 
 
-def test_a_port_that_is_gone_costs_one_service_and_another_s_is_a_failure(mailnode: Node) -> None:
+def test_closed_port_restarts_service_and_foreign_listener_fails(mailnode: Node) -> None:
     mailnode.started()
     before = mailnode.main("core")
     mailnode.main("cyrus").open.pop(("127.0.0.1", 1143))
@@ -83,7 +83,7 @@ def test_a_port_that_is_gone_costs_one_service_and_another_s_is_a_failure(mailno
 
 # States
 
-def test_an_administrative_state_degrades_and_is_left_alone(mailnode: Node) -> None:
+def test_administrative_state_degrades_without_restart(mailnode: Node) -> None:
     mailnode.started()
     mailnode.script("lmtpd", 2400).mood = "mute"
     mailnode.script("webserver", 8080).answers = {b"/ping": b"HTTP/1.1 503 x\r\n\r\n"}
@@ -96,7 +96,7 @@ def test_an_administrative_state_degrades_and_is_left_alone(mailnode: Node) -> N
         assert mailnode.start().code == 0
 
 
-def test_any_other_state_is_a_failure(mailnode: Node) -> None:
+def test_other_core_states_fail(mailnode: Node) -> None:
     mailnode.started()
     for state in ("STOPPING", "NOT_INSTALLED", "UNKNOWN"):
         mailnode.state = state
@@ -104,8 +104,8 @@ def test_any_other_state_is_a_failure(mailnode: Node) -> None:
         assert answer.code == 1 and state in answer.reason
 
 
-def test_a_core_that_starts_may_do_so_for_a_while(mailnode: Node) -> None:
-    """The wizard that ends an update starts it anew, not the cluster."""
+def test_starting_core_is_degraded_for_a_limited_time(mailnode: Node) -> None:
+    """At the end of an update, BlueMind's wizard restarts the core, not the cluster."""
     mailnode.started()
     mailnode.state = "STARTING"
     assert mailnode.monitor().code == 190
@@ -113,7 +113,7 @@ def test_a_core_that_starts_may_do_so_for_a_while(mailnode: Node) -> None:
     assert mailnode.monitor().code == 1
 
 
-def test_a_core_that_is_mute_for_a_moment_is_waited_for(mailnode: Node) -> None:
+def test_briefly_unresponsive_core_is_waited_for(mailnode: Node) -> None:
     mailnode.started()
     script = mailnode.script("core", 8090)
     script.mood = "mute"
@@ -121,15 +121,14 @@ def test_a_core_that_is_mute_for_a_moment_is_waited_for(mailnode: Node) -> None:
     assert mailnode.monitor().code == 0
 
 
-def test_a_core_that_stays_mute_is_a_failure(mailnode: Node) -> None:
+def test_unresponsive_core_fails(mailnode: Node) -> None:
     mailnode.started()
     mailnode.script("core", 8090).mood = "mute"
     answer = mailnode.monitor()
     assert answer.code == 1 and "bm-core" in answer.reason
 
 
-def test_in_a_resource_without_core_its_state_is_asked_before_the_greetings(
-        mailnode: Node) -> None:
+def test_resource_without_core_checks_core_state_before_banners(mailnode: Node) -> None:
     web = "webserver nginx postfix lmtpd"
     mailnode.resource = "rest"
     mailnode.started(services=" ".join(set(mailnode.names) - set(web.split())))
@@ -144,7 +143,7 @@ def test_in_a_resource_without_core_its_state_is_asked_before_the_greetings(
 
 # Depth 10
 
-def test_a_service_that_is_mute_fails_the_deep_monitor_alone(mailnode: Node) -> None:
+def test_unresponsive_service_fails_only_the_deep_monitor(mailnode: Node) -> None:
     mailnode.started()
     for name, port in (("cyrus", 1143), ("cyrus", 24), ("lmtpd", 2400), ("postfix", 25),
                        ("webserver", 8080), ("nginx", 443), ("milter", 2500),
@@ -157,8 +156,8 @@ def test_a_service_that_is_mute_fails_the_deep_monitor_alone(mailnode: Node) -> 
 
 
 @pytest.mark.parametrize("name, port", [("postfix", 25), ("cyrus", 1143)])
-def test_a_flood_of_clients_restarts_nothing(mailnode: Node, name: str, port: int) -> None:
-    """All processes in use: connections wait. A restart would cut everybody who is served."""
+def test_flood_of_clients_restarts_nothing(mailnode: Node, name: str, port: int) -> None:
+    """Connections wait while all processes are busy. A restart would disconnect all clients."""
     program = mailnode.unit(name).program
     assert program is not None
     program.children += [Program(f"/opt/{name}-child") for _ in range(12)]
@@ -170,7 +169,7 @@ def test_a_flood_of_clients_restarts_nothing(mailnode: Node, name: str, port: in
     assert mailnode.monitor(10).code == 1
 
 
-def test_a_database_that_recovers_is_left_to_it(mailnode: Node) -> None:
+def test_recovering_database_is_not_restarted(mailnode: Node) -> None:
     """A restart would begin the recovery again."""
     mailnode.started()
     body = b"SFATAL\0C57P03\0Mthe database system is in recovery mode\0\0"
@@ -181,16 +180,16 @@ def test_a_database_that_recovers_is_left_to_it(mailnode: Node) -> None:
     assert answer.code == 190 and "recovery mode" in answer.reason
 
 
-def test_without_its_socket_for_passwords_ysnp_has_failed(mailnode: Node) -> None:
+def test_ysnp_without_its_password_socket_fails(mailnode: Node) -> None:
     mailnode.started()
     del mailnode.main("ysnp").open[MUX]
     answer = mailnode.monitor(10)
     assert answer.code == 1 and "saslauthd/mux" in answer.reason
-    assert MUX not in mailnode.machine.sockets.connected, "a question would be a failed login"
+    assert MUX not in mailnode.machine.sockets.connected, "a query would be a failed login"
 
 
-def test_a_monitor_waits_for_a_ysnp_that_systemd_restarts(mailnode: Node) -> None:
-    """All of BlueMind was restarted when a monitor came in the second after its end."""
+def test_monitor_waits_while_systemd_restarts_ysnp(mailnode: Node) -> None:
+    """A monitor in the second after ysnp had exited used to restart all of BlueMind."""
     mailnode.started()
     main = mailnode.main("ysnp")
     number = main.open.pop(MUX)
@@ -198,8 +197,8 @@ def test_a_monitor_waits_for_a_ysnp_that_systemd_restarts(mailnode: Node) -> Non
     assert mailnode.monitor(10).code == 0
 
 
-def test_an_index_that_is_not_whole_degrades(mailnode: Node) -> None:
-    """A restart cures no index, here or elsewhere."""
+def test_red_index_degrades(mailnode: Node) -> None:
+    """Neither a restart nor a failover repairs an index."""
     mailnode.health = "red"
     mailnode.started()
     assert mailnode.monitor().code == 0
@@ -207,23 +206,23 @@ def test_an_index_that_is_not_whole_degrades(mailnode: Node) -> None:
     assert answer.code == 190 and "red" in answer.reason
 
 
-def test_an_index_without_second_copies_is_well(mailnode: Node) -> None:
+def test_index_without_replicas_is_healthy(mailnode: Node) -> None:
     mailnode.health = "yellow"
     assert mailnode.started().monitor(10).code == 0
 
 
-def test_a_deep_monitor_leaves_no_login_behind(mailnode: Node) -> None:
+def test_deep_monitor_does_not_log_in(mailnode: Node) -> None:
     mailnode.started()
     del mailnode.machine.sockets.sent[:]
     mailnode.monitor(10)
-    said = b"".join(data for _, data in mailnode.machine.sockets.sent).lower()
+    sent = b"".join(data for _, data in mailnode.machine.sockets.sent).lower()
     for word in (b"login", b"auth ", b"plain", b"password", b"correct-horse"):
-        assert word not in said.replace(b"a logout", b"")
+        assert word not in sent.replace(b"a logout", b"")
 
 
 # Out of memory
 
-def test_a_heap_dump_of_a_living_service_is_one_line_that_names_it(mailnode: Node) -> None:
+def test_heap_dump_of_running_service_is_logged_once(mailnode: Node) -> None:
     mailnode.started()
     pid = mailnode.main("eas").pid
     mailnode.machine.files.put(f"/var/log/java_pid{pid}.hprof", b"")
@@ -232,10 +231,10 @@ def test_a_heap_dump_of_a_living_service_is_one_line_that_names_it(mailnode: Nod
     lines = [line for line in answer.log.splitlines() if "out of memory" in line]
     assert answer.code == 0 and len(lines) == 1
     assert "service eas" in lines[0] and f"java_pid{pid}.hprof" in lines[0]
-    assert "out of memory" not in mailnode.monitor(10).log, "it has been told"
+    assert "out of memory" not in mailnode.monitor(10).log, "it is logged only once"
 
 
-def test_a_heap_dump_is_told_before_the_recovery_takes_the_trace_away(mailnode: Node) -> None:
+def test_heap_dump_is_logged_before_recovery(mailnode: Node) -> None:
     mailnode.started()
     mailnode.machine.files.put(f"/var/log/java_pid{mailnode.main('eas').pid}.hprof", b"")
     mailnode.main("core").die()
@@ -246,15 +245,14 @@ def test_a_heap_dump_is_told_before_the_recovery_takes_the_trace_away(mailnode: 
 # Packages that are being updated
 
 def lock(node: Node, *, held: bool = True, states: bytes = b"half-configured bm-core\n") -> None:
-    """Let dpkg be at work."""
+    """Simulate a running dpkg."""
     node.machine.files.locked_by_others = {"/var/lib/dpkg/lock"} if held else set()
     node.machine.children.answer(
         ["dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\\n"], stdout=states)
     node.machine.children.answer(["rpm"], code=1)
 
 
-def test_what_the_package_manager_has_stopped_is_degraded_for_a_bounded_time(
-        mailnode: Node) -> None:
+def test_service_stopped_by_update_degrades_for_a_limited_time(mailnode: Node) -> None:
     mailnode.started()
     mailnode.main("core").die()
     lock(mailnode)
@@ -264,10 +262,10 @@ def test_what_the_package_manager_has_stopped_is_degraded_for_a_bounded_time(
         mailnode.machine.clock.sleep(300.0)
         assert mailnode.monitor().code == 190
     mailnode.machine.clock.sleep(400.0)
-    assert mailnode.monitor().code == 1, "an update may hang at a question that nobody answers"
+    assert mailnode.monitor().code == 1, "an update may hang at an unanswered prompt"
 
 
-def test_all_of_it_may_be_stopped_by_an_update(mailnode: Node) -> None:
+def test_update_may_stop_all_services(mailnode: Node) -> None:
     mailnode.started()
     for name in mailnode.names:
         mailnode.machine.systemd.stop(mailnode.unit(name).name)
@@ -276,15 +274,15 @@ def test_all_of_it_may_be_stopped_by_an_update(mailnode: Node) -> None:
 
 
 @pytest.mark.parametrize("more", [{"held": False}, {"states": b"installed bm-core\n"}])
-def test_a_lock_alone_and_a_broken_package_alone_excuse_nothing(mailnode: Node,
-                                                                more: dict[str, object]) -> None:
+def test_lock_or_broken_package_alone_is_not_an_update(
+        mailnode: Node, more: dict[str, object]) -> None:
     mailnode.started()
     mailnode.main("core").die()
     lock(mailnode, **more)  # type: ignore[arg-type]
     assert mailnode.monitor().code == 1
 
 
-def test_the_next_update_is_an_excuse_again(mailnode: Node) -> None:
+def test_next_update_gets_a_new_grace_period(mailnode: Node) -> None:
     mailnode.started()
     mailnode.main("core").die()
     lock(mailnode)
@@ -293,7 +291,7 @@ def test_the_next_update_is_an_excuse_again(mailnode: Node) -> None:
     assert mailnode.monitor().code == 190
 
 
-def test_the_time_can_be_set(mailnode: Node) -> None:
+def test_update_timeout_is_configurable(mailnode: Node) -> None:
     mailnode.started()
     mailnode.main("core").die()
     lock(mailnode)
@@ -302,24 +300,24 @@ def test_the_time_can_be_set(mailnode: Node) -> None:
     assert mailnode.monitor(update_timeout="60").code == 1
 
 
-# Ground
+# Disks, files and the record
 
 @pytest.mark.parametrize("path", ["/var/spool/cyrus", "/var/lib/postgresql"])
-def test_a_disk_that_has_gone_from_under_it_is_a_failure(mailnode: Node, path: str) -> None:
+def test_unmounted_disk_fails(mailnode: Node, path: str) -> None:
     mailnode.started()
     mailnode.machine.unmount(path)
     answer = mailnode.monitor()
     assert answer.code == 1 and path in answer.reason
 
 
-def test_a_disk_that_became_read_only_is_a_failure(mailnode: Node) -> None:
+def test_read_only_disk_fails(mailnode: Node) -> None:
     mailnode.started()
     mailnode.machine.mount("/var/spool/cyrus", "ext4", "/dev/san", "ro")
     answer = mailnode.monitor()
     assert answer.code == 1 and "read-only" in answer.reason
 
 
-def test_broken_files_say_nothing_about_services_that_serve(mailnode: Node) -> None:
+def test_broken_files_do_not_fail_running_services(mailnode: Node) -> None:
     mailnode.started()
     for name in ("bm.ini", "bm-core.tok", "mcast.id", "server.uid"):
         mailnode.machine.files.remove("/etc/bm/" + name)
@@ -331,7 +329,7 @@ def test_broken_files_say_nothing_about_services_that_serve(mailnode: Node) -> N
     mailnode.stops()
 
 
-def test_a_lost_record_is_no_reason_to_take_mail_down(mailnode: Node) -> None:
+def test_lost_record_does_not_fail_the_monitor(mailnode: Node) -> None:
     mailnode.started()
     mailnode.machine.files.remove(records.path_of(mailnode.resource))
     answer = mailnode.monitor()
@@ -339,7 +337,7 @@ def test_a_lost_record_is_no_reason_to_take_mail_down(mailnode: Node) -> None:
     mailnode.stops()
 
 
-def test_a_record_of_the_version_before_is_understood(mailnode: Node) -> None:
+def test_record_of_previous_version_is_read(mailnode: Node) -> None:
     mailnode.started()
     path = records.path_of(mailnode.resource)
     text = mailnode.machine.files.read(path).decode()
@@ -349,16 +347,15 @@ def test_a_record_of_the_version_before_is_understood(mailnode: Node) -> None:
     mailnode.stops()
 
 
-def test_a_lost_record_and_a_disabled_service_are_no_reason_either(mailnode: Node) -> None:
+def test_lost_record_with_disabled_service_does_not_fail(mailnode: Node) -> None:
     mailnode.machine.files.put("/etc/bm/bm-milter.disabled", b"")
     mailnode.started()
     mailnode.machine.files.remove(records.path_of(mailnode.resource))
     assert mailnode.monitor().code == 0 and mailnode.probe().code == 0
 
 
-def test_postfix_without_its_master_is_restarted_although_systemd_calls_it_active(
-        mailnode: Node) -> None:
-    """postfix@.service says GuessMainPID=no, and the others of the group live on for minutes."""
+def test_postfix_without_master_is_restarted_though_unit_is_active(mailnode: Node) -> None:
+    """postfix@.service sets GuessMainPID=no, and the other processes keep running for minutes."""
     program = mailnode.unit("postfix").program
     assert program is not None
     program.children.append(Program("/usr/lib/postfix/sbin/smtpd", listens=dict(program.listens)))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keeps ocf:mailha:bluemind from starting, and says why, before anything has been started."""
+"""The checks that make ocf:mailha:bluemind refuse a start before it has started anything."""
 
 from __future__ import annotations
 
@@ -20,9 +20,8 @@ BM = "/etc/bm/"
 # Directories
 
 @pytest.mark.parametrize("release", ["3.5", "5.1"])
-def test_each_directory_that_the_documents_list_has_to_be_mounted(make_bluemind: Make,
-                                                                  release: str) -> None:
-    """ysnp, Elasticsearch and core would make empty ones under the mount points."""
+def test_documented_directories_must_be_mounted(make_bluemind: Make, release: str) -> None:
+    """ysnp, Elasticsearch and core would create empty directories under the mount points."""
     node = make_bluemind(release)
     for path, users in node.profile.directories.items():
         if not set(users) & set(node.names):
@@ -33,7 +32,7 @@ def test_each_directory_that_the_documents_list_has_to_be_mounted(make_bluemind:
     node.started()
 
 
-def test_a_directory_that_was_bound_before_its_disk_was_mounted_is_refused(mailnode: Node) -> None:
+def test_bind_mount_made_before_its_disk_is_refused(mailnode: Node) -> None:
     """Bind mounts in /etc/fstab show the empty directory on which the disk is mounted later."""
     machine = mailnode.machine
     machine.unmount("/var/spool/bm-hsm")
@@ -43,89 +42,88 @@ def test_a_directory_that_was_bound_before_its_disk_was_mounted_is_refused(mailn
     mailnode.started()
 
 
-def test_the_lists_are_those_of_the_documents() -> None:
+def test_directory_lists_match_the_documentation() -> None:
     spool = {"bm-docs", "bm-elasticsearch", "bm-hsm", "cyrus", "postfix", "sieve"}
     library = {"/var/lib/cyrus", "/var/lib/postgresql"}
-    of = {release.name: set(release.directories) for release in profile.RELEASES}
-    assert of["3.x"] == {f"/var/spool/{name}" for name in spool} | library
-    assert of["4.2 to 4.9"] == of["4.0 and 4.1"] == of["3.x"] | {
+    directories = {release.name: set(release.directories) for release in profile.RELEASES}
+    assert directories["3.x"] == {f"/var/spool/{name}" for name in spool} | library
+    assert directories["4.2 to 4.9"] == directories["4.0 and 4.1"] == directories["3.x"] | {
         "/var/spool/bm-hollowed", "/var/spool/bm-mapi"}
-    assert of["5.x"] == of["4.2 to 4.9"] - {"/var/spool/sieve", "/var/lib/cyrus"}
+    assert directories["5.x"] == directories["4.2 to 4.9"] - {"/var/spool/sieve", "/var/lib/cyrus"}
 
 
-def test_a_directory_of_a_service_that_is_not_here_does_not_matter(make_bluemind: Make) -> None:
+def test_directory_of_absent_service_is_ignored(make_bluemind: Make) -> None:
     node = make_bluemind("4.9", without=["mapi"])
     node.machine.unmount("/var/spool/bm-mapi")
     node.started()
 
 
-def test_other_directories_can_be_named(mailnode: Node) -> None:
+def test_shared_dirs_replaces_the_list(mailnode: Node) -> None:
     mailnode.machine.unmount("/var/spool/sieve")
     mailnode.started(shared_dirs="/var/spool/cyrus, /var/lib/cyrus")
 
 
-def test_a_directory_that_no_document_lists_is_a_warning(mailnode: Node) -> None:
+def test_undocumented_directory_is_a_warning(mailnode: Node) -> None:
     mailnode.machine.unmount("/var/spool/bm-filehosting")
     log = mailnode.start().log
     assert "/var/spool/bm-filehosting is on this node's root file system" in log
     assert "/var/backups/bluemind" not in log
 
 
-def test_a_directory_that_is_mounted_read_only_is_refused(mailnode: Node) -> None:
+def test_read_only_directory_is_refused(mailnode: Node) -> None:
     mailnode.machine.mount("/var/spool/cyrus", "ext4", "/dev/san", "ro")
     mailnode.refuses(1, "/var/spool/cyrus", "read-only")
 
 
-def test_without_require_mount_nothing_is_asked(mailnode: Node) -> None:
+def test_mounts_are_not_checked_without_require_mount(mailnode: Node) -> None:
     mailnode.machine.unmount("/var/spool/cyrus")
     mailnode.started(require_mount="false")
 
 
 # Files
 
-def test_a_file_that_is_missing_or_empty(mailnode: Node) -> None:
+def test_missing_or_empty_file_is_refused(mailnode: Node) -> None:
     for name in ("bm.ini", "bm-core.tok", "mcast.id"):
-        whole = mailnode.machine.files.content.pop(BM + name)
+        content = mailnode.machine.files.content.pop(BM + name)
         mailnode.refuses(5, BM + name, "copy it from the last active node")
         for empty in (b"", b"\n"):
             mailnode.machine.files.put(BM + name, empty)
             mailnode.refuses(5, f"{BM + name} is empty")
-        mailnode.machine.files.put(BM + name, whole)
+        mailnode.machine.files.put(BM + name, content)
     mailnode.started()
 
 
-def test_without_the_token_anybody_could_initialise_the_database(mailnode: Node) -> None:
+def test_missing_token_is_refused_with_the_risk(mailnode: Node) -> None:
     mailnode.machine.files.remove(BM + "bm-core.tok")
     mailnode.refuses(5, "any visitor can initialise its database")
 
 
 @pytest.mark.parametrize("release", ["3.5", "4.9"])
-def test_without_server_uid_bluemind_only_warns(make_bluemind: Make, release: str) -> None:
-    """And 3.x has none."""
+def test_missing_server_uid_is_a_warning(make_bluemind: Make, release: str) -> None:
+    """BlueMind 3.x does not have this file."""
     node = make_bluemind(release)
     node.machine.files.remove(BM + "server.uid")
     assert ("server.uid" in node.start().log) is (release == "4.9")
     assert node.monitor().code == 0
 
 
-def test_another_machine_of_the_installation_has_the_address_of_the_core_in_its_file(
-        mailnode: Node) -> None:
+def test_node_without_core_may_name_a_remote_host(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "bm.ini", b"host=192.0.2.77\n")
     mailnode.started(services="webserver nginx")
 
 
-def test_a_file_on_a_broken_disk_is_refused(mailnode: Node) -> None:
+def test_unreadable_file_is_refused(mailnode: Node) -> None:
     mailnode.machine.files.failing[BM + "mcast.id"] = errno.EIO
     mailnode.refuses(5, "mcast.id", "cannot read")
 
 
-def test_a_resource_without_java_services_needs_none_of_them(mailnode: Node) -> None:
+def test_resource_without_java_services_needs_no_files(mailnode: Node) -> None:
     for name in ("bm.ini", "bm-core.tok", "mcast.id", "server.uid"):
         mailnode.machine.files.remove(BM + name)
     mailnode.started(services="postgresql postfix")
 
 
-def test_a_clone_of_blueminds_own_replication_is_refused(mailnode: Node) -> None:
+def test_clone_of_bluemind_replication_is_refused(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "continuous.clone", b"")
     mailnode.refuses(5, "continuous.clone", "second master")
 
@@ -133,38 +131,37 @@ def test_a_clone_of_blueminds_own_replication_is_refused(mailnode: Node) -> None
 # Addresses
 
 @pytest.mark.parametrize("key", ["host", "hz-member-address"])
-def test_an_address_that_is_not_here(mailnode: Node, key: str) -> None:
-    """The floating address has to be up first; a node's own would fail on the other node."""
+def test_foreign_address_is_refused(mailnode: Node, key: str) -> None:
+    """The floating address must be up first. A node address would fail on the other node."""
     mailnode.machine.files.put(BM + "bm.ini", f"host={ADDRESS}\n{key}=192.0.2.77\n".encode())
     mailnode.refuses(1, f"{key} = 192.0.2.77", "IPaddr2")
 
 
-def test_the_floating_address_has_to_be_up_first(mailnode: Node) -> None:
+def test_floating_address_must_be_up_first(mailnode: Node) -> None:
     mailnode.machine.sockets.addresses.discard(ADDRESS)
     mailnode.refuses(1, ADDRESS, "not an address of this node", "IPaddr2")
 
 
 @pytest.mark.parametrize("host", ["localhost", ADDRESS])
-def test_loopback_and_the_floating_address_are_right(mailnode: Node, host: str) -> None:
+def test_loopback_and_floating_address_are_accepted(mailnode: Node, host: str) -> None:
     mailnode.machine.files.put(BM + "bm.ini", f"[global]\nhost = {host}\n".encode())
     mailnode.started()
 
 
-def test_a_name_is_resolved(mailnode: Node) -> None:
+def test_host_name_is_resolved(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "bm.ini", b"host = mail.example.com\n")
     mailnode.machine.children.answer(["getent"], stdout=f"{ADDRESS} STREAM\n".encode())
     mailnode.started()
 
 
-def test_a_name_that_leads_elsewhere_is_refused(mailnode: Node) -> None:
+def test_host_name_of_foreign_address_is_refused(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "bm.ini", b"host = mail.example.com\n")
     mailnode.machine.children.answer(["getent"], stdout=b"192.0.2.9 STREAM\n192.0.2.9 DGRAM\n")
     mailnode.refuses(1, "host = mail.example.com", "192.0.2.9")
 
 
 @pytest.mark.parametrize("more", [{"code": 2}, {"stdout": b"nonsense\n"}, {"takes": 600.0}])
-def test_a_name_that_cannot_be_resolved_is_a_doubt_and_no_refusal(mailnode: Node,
-                                                                  more: dict[str, object]) -> None:
+def test_unresolvable_host_name_is_a_warning(mailnode: Node, more: dict[str, object]) -> None:
     mailnode.machine.files.put(BM + "bm.ini", b"host = mail.example.com\n")
     mailnode.machine.children.answer(["getent"], **more)  # type: ignore[arg-type]
     answer = mailnode.start()
@@ -173,44 +170,44 @@ def test_a_name_that_cannot_be_resolved_is_a_doubt_and_no_refusal(mailnode: Node
 
 # Units
 
-def test_the_group_is_the_profile_cut_down_to_the_units_that_exist(make_bluemind: Make) -> None:
+def test_group_has_only_the_units_that_exist(make_bluemind: Make) -> None:
     node = make_bluemind("4.9", without=["xmpp", "mapi", "nginx"])
     answer = node.start()
     assert answer.code == 0 and "xmpp" not in answer.log
     assert node.monitor().code == 0
 
 
-def test_a_service_that_is_named_has_to_exist(make_bluemind: Make) -> None:
+def test_named_service_must_exist(make_bluemind: Make) -> None:
     node = make_bluemind("4.9", without=["nginx"])
     node.refuses(5, "bm-nginx", "does not exist", services="core nginx")
 
 
-def test_a_masked_unit_is_refused(mailnode: Node) -> None:
+def test_masked_unit_is_refused(mailnode: Node) -> None:
     mailnode.unit("postfix").load = "masked"
     mailnode.refuses(5, "postfix.service", "systemctl unmask")
 
 
-def test_a_masked_optional_unit_is_left_out_and_degrades(mailnode: Node) -> None:
+def test_masked_optional_unit_is_skipped_and_degrades(mailnode: Node) -> None:
     mailnode.unit("tika").load = "masked"
     answer = mailnode.start()
     assert answer.code == 0 and "optional service tika is skipped" in answer.log
     assert mailnode.monitor().code == 190
 
 
-def test_a_service_that_the_administrator_has_disabled_is_left_out(mailnode: Node) -> None:
+def test_disabled_service_is_skipped(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "bm-milter.disabled", b"")
     answer = mailnode.start()
     assert answer.code == 0 and "bm-milter.disabled" in answer.log
     assert "bm-milter.service" not in mailnode.launched()
-    assert mailnode.monitor().code == 0, "that is as the administrator wants it"
+    assert mailnode.monitor().code == 0, "the administrator has disabled it"
 
 
-def test_a_core_that_is_disabled_was_demoted_or_copied(mailnode: Node) -> None:
+def test_disabled_core_is_refused(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "bm-core.disabled", b"")
     mailnode.refuses(5, "bm-core.disabled", "demoted", "remove")
 
 
-def test_a_service_of_another_release_is_refused(make_bluemind: Make) -> None:
+def test_service_of_another_release_is_refused(make_bluemind: Make) -> None:
     make_bluemind("5.1").refuses(5, "has no service cyrus", services="core cyrus")
 
 
@@ -236,7 +233,7 @@ def test_services_can_be_split_over_two_resources(mailnode: Node) -> None:
     assert mailnode.monitor(services=mail).code == 0
 
 
-def test_debians_empty_units_are_seen_through(mailnode: Node) -> None:
+def test_debian_wrapper_units_are_resolved(mailnode: Node) -> None:
     """postgresql.service and postfix.service run /bin/true and stay active (exited) for ever."""
     systemd = mailnode.machine.systemd
     database = mailnode.unit("postgresql").program
@@ -262,8 +259,8 @@ def test_debians_empty_units_are_seen_through(mailnode: Node) -> None:
     mailnode.stops()
 
 
-def test_of_several_databases_the_one_on_blueminds_port_counts(mailnode: Node) -> None:
-    """Debian makes 16/main on the next port when the package of PostgreSQL 16 is installed."""
+def test_database_on_blueminds_port_is_chosen(mailnode: Node) -> None:
+    """Debian creates 16/main on the next port when PostgreSQL 16 is installed."""
     systemd = mailnode.machine.systemd
     database = mailnode.unit("postgresql").program
     del systemd._units["bm-postgresql.service"]
@@ -275,48 +272,48 @@ def test_of_several_databases_the_one_on_blueminds_port_counts(mailnode: Node) -
     assert "postgresql@16-main.service" not in mailnode.launched()
 
 
-def test_a_required_service_without_a_unit_is_named(make_bluemind: Make) -> None:
-    """A node that lacks a package would else take over without IMAP, and say nothing."""
+def test_required_service_without_unit_is_reported(make_bluemind: Make) -> None:
+    """Otherwise a node that lacks a package would silently take over without IMAP."""
     log = make_bluemind("4.9", without=["cyrus", "xmpp"]).start().log
     assert "this node has no units for cyrus of BlueMind 4.9.2-1" in log
 
 
-def test_a_required_service_that_is_disabled_is_a_warning(mailnode: Node) -> None:
-    """BlueMind's own restore leaves such files, and so does a copy of /etc/bm."""
+def test_disabled_required_service_is_a_warning(mailnode: Node) -> None:
+    """BlueMind's restore leaves such files, and so does a copy of /etc/bm."""
     mailnode.machine.files.put(BM + "bm-cyrus-imapd.disabled", b"")
     mailnode.machine.files.put(BM + "bm-tika.disabled", b"")
     log = mailnode.start().log
     assert "WARNING: cyrus is skipped" in log and "INFO: tika is skipped" in log
 
 
-def test_an_upgrade_of_the_database_that_waits_is_a_warning(mailnode: Node) -> None:
+def test_pending_database_upgrade_is_a_warning(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "pg.need.postupgrade", b"")
     assert "upgrades PostgreSQL's data in this start" in mailnode.start().log
 
 
 @pytest.mark.parametrize("content", [b"db = bj\n", b"\xef\xbb\xbfhost = 192.0.2.77\n"])
-def test_a_file_without_a_host_is_a_warning(mailnode: Node, content: bytes) -> None:
-    """Nor does Java see a key behind the mark that Windows puts at the beginning."""
+def test_bm_ini_without_host_is_a_warning(mailnode: Node, content: bytes) -> None:
+    """Java does not recognise a key that follows a byte-order mark either."""
     mailnode.machine.files.put(BM + "bm.ini", content)
     assert "bm.ini does not set host" in mailnode.start().log
 
 
-def test_a_unit_may_leave_it_to_systemd_where_its_program_is(mailnode: Node) -> None:
+def test_unit_may_name_its_program_without_a_path(mailnode: Node) -> None:
     """Debian 13: ExecStart=postfix debian-systemd-start."""
     mailnode.unit("postfix").properties["commands"] = [["postfix", "debian-systemd-start"]]
     mailnode.started()
     assert mailnode.monitor().code == 0
 
 
-def test_an_instance_of_a_template_does_not_hide_a_real_unit(mailnode: Node) -> None:
-    """From Debian 13 on postfix.service is the real one, and postfix@.service is for others."""
+def test_template_instance_does_not_hide_the_real_unit(mailnode: Node) -> None:
+    """Since Debian 13, postfix.service runs Postfix; postfix@.service is for more instances."""
     mailnode.machine.systemd.add("postfix@-.service", FakeUnit(program=Program("/bin/other")))
     mailnode.started()
     assert "postfix.service" in mailnode.launched()
     assert "postfix@-.service" not in mailnode.launched()
 
 
-def test_a_lmtpd_that_is_a_service_of_its_own_in_5_x(make_bluemind: Make) -> None:
+def test_separate_lmtpd_service_in_5_x(make_bluemind: Make) -> None:
     node = make_bluemind("5.1")
     core = node.unit("core").program
     assert core is not None
@@ -328,24 +325,23 @@ def test_a_lmtpd_that_is_a_service_of_its_own_in_5_x(make_bluemind: Make) -> Non
 
 # The cluster
 
-def test_stonith_has_to_be_on(mailnode: Node) -> None:
+def test_stonith_must_be_enabled(mailnode: Node) -> None:
     mailnode.answer_cib("crm_stonith_off.xml")
     mailnode.refuses(5, "stonith-enabled")
     mailnode.started(require_stonith="false")
 
 
-def test_a_clone_over_the_data_can_be_right_nowhere(mailnode: Node) -> None:
-    whole = mailnode.environment
+def test_clone_is_a_configuration_error(mailnode: Node) -> None:
+    original = mailnode.environment
     mailnode.environment = lambda **more: {  # type: ignore[method-assign]
-        **whole(**more), "OCF_RESKEY_CRM_meta_clone_max": "2"}
+        **original(**more), "OCF_RESKEY_CRM_meta_clone_max": "2"}
     assert mailnode.start().code == 6
     assert (DATA / "crm_stonith_off.xml").exists()
 
 
 @pytest.mark.parametrize("services", ["", "core nginx tika"])
-def test_validate_warns_on_a_node_without_systemd_and_without_bluemind(mailnode: Node,
-                                                                       services: str) -> None:
-    """crm and pcs ask on whatever machine the administrator sits at."""
+def test_validate_warns_without_systemd_or_bluemind(mailnode: Node, services: str) -> None:
+    """crm and pcs validate on the machine where the administrator runs them."""
     mailnode.machine.systemd.is_running = False
     for name in ("bm.ini", "bm-core.tok", "mcast.id", "server.uid"):
         mailnode.machine.files.remove(BM + name)
@@ -357,26 +353,26 @@ def test_validate_warns_on_a_node_without_systemd_and_without_bluemind(mailnode:
     assert answer.code == 0 and "WARNING: BlueMind is not installed here" in answer.log
 
 
-def test_without_systemd_there_is_nothing_to_start(mailnode: Node) -> None:
+def test_start_needs_systemd(mailnode: Node) -> None:
     mailnode.machine.systemd.is_running = False
     mailnode.refuses(5, "systemd is not running")
 
 
 # Versions and releases
 
-def test_without_the_package_nothing_starts(mailnode: Node) -> None:
+def test_start_needs_the_package(mailnode: Node) -> None:
     mailnode.install(None)
     mailnode.refuses(5, "bm-core", "not installed")
 
 
-def test_a_release_can_be_named_where_there_is_no_package(make_bluemind: Make) -> None:
+def test_version_parameter_replaces_the_package(make_bluemind: Make) -> None:
     node = make_bluemind("5.1")
     node.install(None)
     node.started(version="5.1")
     assert "bm-locator.service" not in node.launched() and node.last_run() == "5.1"
 
 
-def test_a_release_that_contradicts_the_package_is_refused(mailnode: Node) -> None:
+def test_version_that_contradicts_the_package_is_refused(mailnode: Node) -> None:
     mailnode.refuses(5, VERSIONS["4.9"], "version=auto", version="5.1")
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a start of ocf:mailha:bluemind does, in which order, and what it waits for."""
+"""The start of ocf:mailha:bluemind: its steps, their order, and what it waits for."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ CORE = "bm-core.service"
 
 # Order
 
-def test_units_are_started_by_name_and_never_the_target(mailnode: Node) -> None:
-    """'systemctl start bluemind.target' answers 0 while members are dead."""
+def test_units_are_started_by_name_not_by_target(mailnode: Node) -> None:
+    """'systemctl start bluemind.target' exits with 0 even if members are dead."""
     mailnode.machine.systemd.add("bluemind.target", FakeUnit())
     mailnode.started()
     launched = mailnode.launched()
@@ -27,8 +27,7 @@ def test_units_are_started_by_name_and_never_the_target(mailnode: Node) -> None:
 
 
 @pytest.mark.parametrize("release", ["3.5", "4.1", "4.9", "5.1"])
-def test_every_release_starts_in_order_is_watched_and_stops(make_bluemind: Make, release: str
-                                                            ) -> None:
+def test_every_release_starts_in_order_and_stops(make_bluemind: Make, release: str) -> None:
     node = make_bluemind(release)
     assert node.probe().code == 7
     order = node.started().launched()
@@ -47,8 +46,8 @@ def test_every_release_starts_in_order_is_watched_and_stops(make_bluemind: Make,
     assert node.probe().code == 7 and node.monitor().code == 7
 
 
-def test_a_start_limit_that_is_used_up_is_forgotten_first(mailnode: Node) -> None:
-    """Two crashes in 30 s leave a unit of 5.x failed for good; a start of the target says 0."""
+def test_exhausted_start_limit_is_reset_first(mailnode: Node) -> None:
+    """In 5.x, two crashes in 30 s leave a unit failed; a start of the target still exits with 0."""
     unit = mailnode.unit("core")
     unit.limit_hit, unit.active, unit.sub = True, "failed", "failed"
     mailnode.started()
@@ -56,7 +55,7 @@ def test_a_start_limit_that_is_used_up_is_forgotten_first(mailnode: Node) -> Non
     assert calls.index(("reset_failed", CORE)) < calls.index(("start", CORE))
 
 
-def test_what_runs_already_is_left_alone_and_the_rest_is_completed(mailnode: Node) -> None:
+def test_start_starts_only_the_missing_services(mailnode: Node) -> None:
     mailnode.started()
     before = mailnode.main("core").pid
     mailnode.main("eas").die()
@@ -67,9 +66,8 @@ def test_what_runs_already_is_left_alone_and_the_rest_is_completed(mailnode: Nod
     assert mailnode.launched().count("bm-milter.service") == 2
 
 
-def test_what_the_boot_started_before_the_disks_were_mounted_is_started_anew(mailnode: Node
-                                                                             ) -> None:
-    """It has its files below the mounts: what it writes is gone at the next changeover."""
+def test_services_started_at_boot_before_the_mounts_are_restarted(mailnode: Node) -> None:
+    """Their open files are hidden under the mounts, so their writes are lost at a failover."""
     assert mailnode.probe().code == 7
     for name in ("postgresql", "postfix", "cyrus", "nginx"):
         mailnode.machine.systemd.start(mailnode.unit(name).name)
@@ -81,8 +79,8 @@ def test_what_the_boot_started_before_the_disks_were_mounted_is_started_anew(mai
     assert mailnode.monitor(level=10).code == 0
 
 
-def test_what_ran_before_its_guard_was_written_is_no_work_of_the_cluster(mailnode: Node) -> None:
-    """'mailha guards on' does not stop what runs."""
+def test_service_started_before_its_guard_is_foreign(mailnode: Node) -> None:
+    """'mailha guards on' does not stop running services."""
     mailnode.started()
     mailnode.stops()
     for name in ("cyrus", "postfix"):
@@ -98,7 +96,7 @@ def test_what_ran_before_its_guard_was_written_is_no_work_of_the_cluster(mailnod
     assert answer.code == 0 and "cyrus, postfix is already running" in answer.log
 
 
-def test_a_lost_record_is_no_reason_to_start_anything_anew(mailnode: Node) -> None:
+def test_lost_record_restarts_nothing(mailnode: Node) -> None:
     mailnode.started()
     before = mailnode.main("postgresql")
     mailnode.machine.clock.sleep(60.0)
@@ -106,21 +104,21 @@ def test_a_lost_record_is_no_reason_to_start_anything_anew(mailnode: Node) -> No
     assert mailnode.start().code == 0 and before.here
 
 
-def test_a_second_start_disturbs_nothing(mailnode: Node) -> None:
+def test_second_start_changes_nothing(mailnode: Node) -> None:
     mailnode.started()
     count = len(mailnode.machine.systemd.calls)
     assert "all services are already running" in mailnode.start().log
     assert not [call for call in mailnode.machine.systemd.calls[count:] if call[0] != "units"]
 
 
-def test_the_memory_of_the_java_machines_is_sized_before(mailnode: Node) -> None:
+def test_jvm_memory_is_sized_first(mailnode: Node) -> None:
     mailnode.machine.systemd.add("bm-pimp.service", FakeUnit(remain=True))
     mailnode.started()
     assert mailnode.launched()[0] == "bm-pimp.service"
     assert "bm-pimp" not in mailnode.machine.files.read(records.path_of(mailnode.resource)).decode()
 
 
-def test_a_unit_of_the_target_that_nobody_knows_is_named(mailnode: Node) -> None:
+def test_unknown_unit_of_the_target_is_reported(mailnode: Node) -> None:
     wants = "/etc/systemd/system/bluemind.target.wants"
     for name in ("bm-core.service", "bm-pimp.service", "bm-other.service"):
         mailnode.machine.files.put(f"{wants}/{name}", b"")
@@ -128,8 +126,8 @@ def test_a_unit_of_the_target_that_nobody_knows_is_named(mailnode: Node) -> None
     assert "bm-other.service" in log and "wants bm-core" not in log
 
 
-def test_clients_of_cyrus_are_run_where_they_are_wanted(mailnode: Node) -> None:
-    """Without them bm-core hears of no new mail. A template has an instance of every name."""
+def test_only_wanted_sync_clients_are_started(mailnode: Node) -> None:
+    """They notify bm-core of new mail. systemd would start a template under any instance name."""
     for number in (0, 1, 2, 3):
         mailnode.machine.systemd.add(f"bm-cyrus-syncclient@{number}.service",
                                      FakeUnit(program=Program("/usr/sbin/sync_client")))
@@ -145,10 +143,10 @@ def test_clients_of_cyrus_are_run_where_they_are_wanted(mailnode: Node) -> None:
     mailnode.stops()
 
 
-# Truly serving
+# Readiness
 
-def test_ready_is_not_serving_the_state_of_core_decides(mailnode: Node) -> None:
-    """systemd is told READY before core is RUNNING (ApplicationLauncher)."""
+def test_start_waits_for_core_state_running(mailnode: Node) -> None:
+    """Core sends READY to systemd before its state is RUNNING (ApplicationLauncher)."""
     mailnode.state = "STARTING"
     mailnode.machine.clock.after(40.0, lambda: setattr(mailnode, "state", "RUNNING"))
     answer = mailnode.start()
@@ -157,8 +155,8 @@ def test_ready_is_not_serving_the_state_of_core_decides(mailnode: Node) -> None:
     assert launched.index(CORE) < launched.index("bm-cyrus-imapd.service")
 
 
-def test_a_core_that_is_not_installed_is_not_left_to_whoever_initialises_it(mailnode: Node) -> None:
-    """Its database is empty, or another one: bm-core.tok is there, or the start were refused."""
+def test_core_in_state_not_installed_is_refused(mailnode: Node) -> None:
+    """The database is empty or the wrong one, because bm-core.tok was checked before."""
     mailnode.state = "NOT_INSTALLED"
     answer = mailnode.start()
     assert answer.code == 5 and answer.seconds < 20.0
@@ -166,33 +164,32 @@ def test_a_core_that_is_not_installed_is_not_left_to_whoever_initialises_it(mail
     mailnode.stops()
 
 
-def test_a_core_that_never_runs_is_a_failure_that_names_its_state(mailnode: Node) -> None:
+def test_core_that_keeps_starting_fails_with_its_state(mailnode: Node) -> None:
     mailnode.state = "STARTING"
     answer = mailnode.start(timeout=60)
     assert answer.code == 1 and "STARTING" in answer.reason and "core" in answer.reason
 
 
 @pytest.mark.parametrize("release, state", [("4.9", "UPGRADE"), ("5.1", "MAINTENANCE")])
-def test_an_administrative_state_is_a_success_with_a_warning(make_bluemind: Make, release: str,
-                                                             state: str) -> None:
-    """Or the cluster would stop the very wizard that cures it. IMAP and LMTP are not asked."""
+def test_administrative_state_succeeds_with_a_warning(
+        make_bluemind: Make, release: str, state: str) -> None:
+    """Otherwise the cluster would stop the wizard that ends it. IMAP and LMTP are not probed."""
     node = make_bluemind(release)
     node.state = state
     for name in node.names:
-        its = node.profile.services[name]
-        for protocol, _, port in (*its.listens, *its.extra_banners):
+        service = node.profile.services[name]
+        for protocol, _, port in (*service.listens, *service.extra_banners):
             if protocol in ("imap", "pop3", "lmtp", "ping"):
                 node.script(name, port).mood = "mute"
     answer = node.start()
     assert answer.code == 0, answer
     assert f"state {state}" in answer.log and "WARNING" in answer.log
-    asked = [endpoint[1] for endpoint, _ in node.machine.sockets.sent]
-    assert 1143 not in asked and 2400 not in asked
+    probed = [endpoint[1] for endpoint, _ in node.machine.sockets.sent]
+    assert 1143 not in probed and 2400 not in probed
     assert sorted(node.launched()) == sorted(node.unit(name).name for name in node.names)
 
 
-def test_a_core_that_does_not_even_listen_for_mail_in_such_a_state_is_a_success(
-        make_bluemind: Make) -> None:
+def test_core_in_upgrade_need_not_listen_for_mail(make_bluemind: Make) -> None:
     node = make_bluemind("5.1")
     node.state = "UPGRADE"
     program = node.unit("core").program
@@ -203,7 +200,7 @@ def test_a_core_that_does_not_even_listen_for_mail_in_such_a_state_is_a_success(
     assert "core at 127.0.0.1:1143" in node.monitor(10).reason and closed
 
 
-def test_a_state_that_changes_while_others_start_is_noticed(mailnode: Node) -> None:
+def test_state_change_during_start_is_noticed(mailnode: Node) -> None:
     mailnode.unit("webserver").notify_after = 20.0
     mailnode.script("webserver", 8080).answers = {b"/ping": b"HTTP/1.1 503 no core\r\n\r\n"}
     mailnode.machine.clock.after(10.0, lambda: setattr(mailnode, "state", "MAINTENANCE"))
@@ -211,8 +208,7 @@ def test_a_state_that_changes_while_others_start_is_noticed(mailnode: Node) -> N
     assert answer.code == 0 and "MAINTENANCE" in answer.log
 
 
-def test_a_core_that_keeps_its_state_to_itself_is_believed_by_its_greetings(
-        make_bluemind: Make) -> None:
+def test_banners_decide_if_core_refuses_the_state_query(make_bluemind: Make) -> None:
     node = make_bluemind("5.1")
     node.script("core", 8090).answers = {b"": b"HTTP/1.1 401 no\r\nContent-Length: 0\r\n\r\n"}
     node.script("core", 8090).mood = "closes"
@@ -228,7 +224,7 @@ def test_a_core_that_keeps_its_state_to_itself_is_believed_by_its_greetings(
     ("webserver", 8080, b"HTTP/1.1 502 x\r\n\r\n", "502"),
     ("milter", 2500, b"\0\0\0\x01t", "milter"),
 ])
-def test_a_greeting_that_is_not_the_service_s_own_is_no_start(
+def test_wrong_banner_fails_the_start(
         mailnode: Node, name: str, port: int, words: bytes, complaint: str) -> None:
     script = mailnode.script(name, port)
     if script.greeting:
@@ -239,15 +235,14 @@ def test_a_greeting_that_is_not_the_service_s_own_is_no_start(
     assert answer.code == 1 and name in answer.reason and complaint in answer.reason
 
 
-def test_a_database_that_refuses_our_user_is_up(mailnode: Node) -> None:
+def test_database_that_rejects_the_probe_user_is_up(mailnode: Node) -> None:
     body = b"SFATAL\0C28000\0Mno pg_hba.conf entry\0\0"
     mailnode.script("postgresql", 5432).answers = {
         b"postgres": b"E" + (len(body) + 4).to_bytes(4, "big") + body}
     mailnode.started()
 
 
-def test_a_service_that_answers_on_the_floating_address_alone_is_found_there(
-        mailnode: Node) -> None:
+def test_service_on_floating_address_only_is_probed_there(mailnode: Node) -> None:
     program = mailnode.unit("milter").program
     assert program is not None
     program.listens[(ADDRESS, 2500)] = program.listens.pop(("127.0.0.1", 2500))
@@ -255,8 +250,8 @@ def test_a_service_that_answers_on_the_floating_address_alone_is_found_there(
     assert mailnode.machine.sockets.sent.count(((ADDRESS, 2500), b"\0\0\0\x01Q")) == 1
 
 
-def test_the_answers_of_a_service_are_asked_for_over_loopback(mailnode: Node) -> None:
-    """bm-iptables drops what comes from elsewhere."""
+def test_services_are_probed_over_loopback(mailnode: Node) -> None:
+    """bm-iptables drops packets from other addresses."""
     mailnode.started()
     assert mailnode.monitor(10).code == 0
     assert {endpoint[0] for endpoint, _ in mailnode.machine.sockets.sent} == {"127.0.0.1"}
@@ -264,7 +259,7 @@ def test_the_answers_of_a_service_are_asked_for_over_loopback(mailnode: Node) ->
 
 # Failures
 
-def test_a_service_that_dies_is_named_with_its_last_words(mailnode: Node) -> None:
+def test_dead_service_is_reported_with_its_last_log_line(mailnode: Node) -> None:
     program = mailnode.unit("milter").program
     assert program is not None
     program.exit_after, program.exit_code = 1.0, 7
@@ -275,30 +270,30 @@ def test_a_service_that_dies_is_named_with_its_last_words(mailnode: Node) -> Non
     assert "milter" in answer.reason and "no room for a heap" in answer.reason
 
 
-def test_an_optional_service_that_does_not_come_up_is_a_warning(mailnode: Node) -> None:
+def test_failed_optional_service_is_a_warning(mailnode: Node) -> None:
     mailnode.script("tika", 8087).mood = "mute"
     answer = mailnode.start()
     assert answer.code == 0 and "optional service tika" in answer.log
     assert mailnode.monitor().code == 0 and mailnode.monitor(10).code == 190
 
 
-def test_with_optional_services_none_each_one_counts(mailnode: Node) -> None:
+def test_optional_services_none_requires_all(mailnode: Node) -> None:
     mailnode.script("tika", 8087).mood = "mute"
     assert mailnode.start(optional_services="none", timeout=60).code == 1
 
 
-def test_a_condition_that_skips_a_start_is_not_taken_for_a_success(mailnode: Node) -> None:
-    """With /etc/bm/X.disabled 'systemctl start' answers 0, and nothing runs."""
+def test_start_skipped_by_a_condition_fails(mailnode: Node) -> None:
+    """With /etc/bm/X.disabled, 'systemctl start' exits with 0 and starts nothing."""
     unit = mailnode.unit("milter")
     unit.properties["condition"] = False
-    its = unit.program
-    assert its is not None
-    its.exit_after = 0.0
+    program = unit.program
+    assert program is not None
+    program.exit_after = 0.0
     answer = mailnode.start()
     assert answer.code == 1 and "condition" in answer.reason and "milter" in answer.reason
 
 
-def test_a_copy_that_runs_outside_of_its_unit_is_not_joined(mailnode: Node) -> None:
+def test_process_outside_its_unit_is_stopped_first(mailnode: Node) -> None:
     outside = mailnode.machine.processes.run(Program(
         "/usr/lib/jvm/bm-jdk/bin/java", arguments=["java", "net.bluemind.eas.push"]),
         cgroup="/user.slice")
@@ -306,7 +301,7 @@ def test_a_copy_that_runs_outside_of_its_unit_is_not_joined(mailnode: Node) -> N
     assert not outside.here and mailnode.monitor().code == 0
 
 
-def test_a_core_outside_of_its_unit_is_a_failure(mailnode: Node) -> None:
+def test_core_outside_its_unit_fails(mailnode: Node) -> None:
     mailnode.machine.processes.run(Program(
         "/usr/lib/jvm/bm-jdk/bin/java",
         arguments=["java", "-app", "net.bluemind.application.launcher.coreLauncher"]),

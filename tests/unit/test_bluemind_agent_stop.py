@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a probe and a stop of ocf:mailha:bluemind say, and what each of them finds."""
+"""The probe and the stop of ocf:mailha:bluemind."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Make = Callable[..., Node]
 
 # Probes
 
-def test_a_probe_on_a_node_without_bluemind_is_silent(make_bluemind: Make) -> None:
+def test_probe_without_bluemind_is_not_installed(make_bluemind: Make) -> None:
     node = make_bluemind()
     for name in node.names:
         del node.machine.systemd._units[node.unit(name).name]
@@ -24,7 +24,7 @@ def test_a_probe_on_a_node_without_bluemind_is_silent(make_bluemind: Make) -> No
     assert node.probe().code == 5
 
 
-def test_a_probe_on_the_passive_node_is_not_running(mailnode: Node) -> None:
+def test_probe_on_standby_is_not_running(mailnode: Node) -> None:
     for path in mailnode.profile.directories:
         mailnode.machine.unmount(path)
     mailnode.machine.sockets.addresses.discard(ADDRESS)
@@ -35,8 +35,7 @@ def test_a_probe_on_the_passive_node_is_not_running(mailnode: Node) -> None:
 
 
 @pytest.mark.parametrize("mounted", [True, False])
-def test_a_dead_disk_is_waited_for_once_whatever_number_of_directories_is_on_it(
-        mailnode: Node, mounted: bool) -> None:
+def test_dead_disk_is_waited_for_once_for_all_directories(mailnode: Node, mounted: bool) -> None:
     if not mounted:
         for path in mailnode.profile.directories:
             mailnode.machine.unmount(path)
@@ -46,8 +45,8 @@ def test_a_dead_disk_is_waited_for_once_whatever_number_of_directories_is_on_it(
     assert answer.code == 0 and answer.seconds < 60.0
 
 
-def test_what_cannot_touch_the_data_is_left_alone_by_a_probe(mailnode: Node) -> None:
-    """A probe that says 1 on the passive node restarts the service on the active one."""
+def test_probe_ignores_services_without_data_access(mailnode: Node) -> None:
+    """A probe that returns 1 on the standby restarts the service on the active node."""
     mailnode.machine.systemd.start(mailnode.unit("node").name)
     mailnode.machine.systemd.start(mailnode.unit("tika").name)
     answer = mailnode.probe()
@@ -57,9 +56,8 @@ def test_what_cannot_touch_the_data_is_left_alone_by_a_probe(mailnode: Node) -> 
 
 
 @pytest.mark.parametrize("name", ["postfix", "postgresql"])
-def test_a_local_daemon_of_the_passive_node_cannot_touch_the_data(mailnode: Node,
-                                                                  name: str) -> None:
-    """Every Debian has a mail server of its own; a doubt would restart the active node's."""
+def test_probe_ignores_local_daemon_on_standby(mailnode: Node, name: str) -> None:
+    """Every Debian node has a local mail server. A failed probe would restart the active node's."""
     for path in mailnode.profile.directories:
         mailnode.machine.unmount(path)
     mailnode.machine.systemd.start(mailnode.unit(name).name)
@@ -80,7 +78,7 @@ HAND_STARTED = [
 
 
 @pytest.mark.parametrize("executable, arguments, ours", HAND_STARTED)
-def test_what_was_started_by_hand_on_the_data_is_seen_and_ended(
+def test_manually_started_process_on_the_data_is_stopped(
         mailnode: Node, executable: str, arguments: list[str], ours: bool) -> None:
     mailnode.machine.files.put("/usr/lib/postgresql/15/bin/postgres", b"")
     outside = mailnode.machine.processes.run(Program(executable, arguments=arguments))
@@ -90,7 +88,7 @@ def test_what_was_started_by_hand_on_the_data_is_seen_and_ended(
     assert mailnode.stop().code == 0 and outside.here is not ours
 
 
-def test_a_hand_started_one_is_ended_by_a_stop_after_a_start_too(mailnode: Node) -> None:
+def test_stop_after_start_also_stops_manually_started_process(mailnode: Node) -> None:
     mailnode.started()
     outside = mailnode.machine.processes.run(Program("/usr/lib/cyrus/bin/imapd",
                                                      arguments=["imapd"]))
@@ -98,7 +96,7 @@ def test_a_hand_started_one_is_ended_by_a_stop_after_a_start_too(mailnode: Node)
     assert not outside.here
 
 
-def test_a_silent_systemd_is_waited_for_once_and_not_for_every_unit(mailnode: Node) -> None:
+def test_unresponsive_systemd_is_waited_for_once(mailnode: Node) -> None:
     mailnode.started()
     mailnode.machine.systemd.unavailable = True
     answer = mailnode.stop(timeout=60)
@@ -114,8 +112,8 @@ def test_without_systemd_processes_decide(mailnode: Node) -> None:
 
 # Stop
 
-def test_stop_names_every_unit_in_reverse_order_and_never_the_target(mailnode: Node) -> None:
-    """'systemctl stop bluemind.target' answers within 0.1 s while its members still write."""
+def test_units_are_stopped_by_name_in_reverse_order(mailnode: Node) -> None:
+    """'systemctl stop bluemind.target' returns within 0.1 s while its members still write."""
     mailnode.started()
     mailnode.stops()
     stopped = [call[1] for call in mailnode.machine.systemd.calls if call[0] == "stop"]
@@ -126,7 +124,7 @@ def test_stop_names_every_unit_in_reverse_order_and_never_the_target(mailnode: N
 
 
 def test_stop_waits_until_every_control_group_is_empty(mailnode: Node) -> None:
-    """The disk goes next, and must not go from under a writer."""
+    """The disk is unmounted next, so no process may still write to it."""
     program = mailnode.unit("core").program
     assert program is not None
     program.term_takes = 85.0
@@ -138,7 +136,7 @@ def test_stop_waits_until_every_control_group_is_empty(mailnode: Node) -> None:
     assert not mailnode.machine.cgroups.populated("/system.slice/bm-core.service")
 
 
-def test_a_service_that_ignores_sigterm_is_killed_within_the_time(mailnode: Node) -> None:
+def test_service_that_ignores_sigterm_is_killed_in_time(mailnode: Node) -> None:
     program = mailnode.unit("cyrus").program
     assert program is not None
     program.ignores_term = True
@@ -148,14 +146,14 @@ def test_a_service_that_ignores_sigterm_is_killed_within_the_time(mailnode: Node
     assert mailnode.alive() == []
 
 
-def test_what_hangs_in_the_kernel_is_a_failed_stop(mailnode: Node) -> None:
+def test_process_in_state_d_fails_the_stop(mailnode: Node) -> None:
     mailnode.started()
     mailnode.main("elasticsearch").state = "D"
     answer = mailnode.stop()
     assert answer.code == 1 and "elasticsearch" in answer.reason
 
 
-def test_stop_forgets_that_a_killed_unit_failed(mailnode: Node) -> None:
+def test_stop_resets_failed_state_of_killed_unit(mailnode: Node) -> None:
     program = mailnode.unit("milter").program
     assert program is not None
     program.ignores_term = True
@@ -164,7 +162,7 @@ def test_stop_forgets_that_a_killed_unit_failed(mailnode: Node) -> None:
     assert mailnode.unit("milter").active == "inactive"
 
 
-def test_stop_asks_for_nothing_and_validates_nothing(mailnode: Node) -> None:
+def test_stop_validates_nothing(mailnode: Node) -> None:
     mailnode.started()
     for name in ("bm.ini", "bm-core.tok", "mcast.id", "server.uid"):
         mailnode.machine.files.remove("/etc/bm/" + name)
@@ -184,7 +182,7 @@ def test_stop_without_a_record_finds_services_of_any_release(mailnode: Node) -> 
     mailnode.stops()
 
 
-def test_stop_ends_a_core_that_runs_outside_of_its_unit(mailnode: Node) -> None:
+def test_stop_ends_core_outside_its_unit(mailnode: Node) -> None:
     mailnode.started()
     outside = mailnode.machine.processes.run(Program(
         "/usr/lib/jvm/bm-jdk/bin/java",
@@ -194,17 +192,17 @@ def test_stop_ends_a_core_that_runs_outside_of_its_unit(mailnode: Node) -> None:
     assert not outside.here
 
 
-def test_stop_takes_everything_whatever_the_parameters_say_now(mailnode: Node) -> None:
+def test_stop_ends_all_services_despite_changed_parameters(mailnode: Node) -> None:
     mailnode.started()
     answer = mailnode.stop(services="core")
     assert answer.code == 0 and mailnode.alive() == []
 
 
-def test_a_stop_of_what_never_ran_is_a_success_at_once(mailnode: Node) -> None:
+def test_stop_of_stopped_resource_returns_at_once(mailnode: Node) -> None:
     assert mailnode.stop().seconds < 2.0
 
 
-def test_after_a_power_loss_nothing_can_start_by_itself(mailnode: Node) -> None:
+def test_guarded_units_do_not_start_after_power_loss(mailnode: Node) -> None:
     mailnode.started()
     mailnode.machine.reboot()
     mailnode.machine.systemd.start("bm-core.service")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""BlueMind as its own documents have it: its disks in parts, its logins, its bm.ini."""
+"""BlueMind set up as its documentation describes: split disks, logins, bm.ini."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ SPOOL = "/var/spool/cyrus"
 
 
 def split(node: Node, *parts: str) -> None:
-    """Mount parts of the spool of Cyrus in place of the whole."""
+    """Mount subdirectories of the Cyrus spool instead of the whole spool."""
     node.machine.unmount(SPOOL)
     for part in parts:
         node.machine.mount(f"{SPOOL}/{part}", "nfs4" if part == "data" else "ext4", "/dev/part")
 
 
-def test_a_spool_whose_parts_are_on_disks_of_their_own(mailnode: Node) -> None:
+def test_spool_may_be_split_over_several_disks(mailnode: Node) -> None:
     split(mailnode, "meta", "data")
     mailnode.started()
     assert mailnode.monitor(level=10).code == 0
@@ -30,13 +30,13 @@ def test_a_spool_whose_parts_are_on_disks_of_their_own(mailnode: Node) -> None:
     assert answer.code == 1 and f"{SPOOL}/data" in answer.reason
 
 
-def test_a_spool_of_which_one_part_is_missing(mailnode: Node) -> None:
+def test_split_spool_with_missing_part_is_refused(mailnode: Node) -> None:
     split(mailnode, "meta")
     reason = mailnode.refuses(1, f"'{SPOOL}/data' is not a mount point")
-    assert "create" not in reason, "on the node's own disk that would end the check for ever"
+    assert "create" not in reason, "a marker on the system disk would disable the check"
 
 
-def test_a_probe_takes_a_spool_in_parts_for_data_that_is_here(mailnode: Node) -> None:
+def test_probe_treats_split_spool_as_mounted_data(mailnode: Node) -> None:
     for path in mailnode.profile.directories:
         mailnode.machine.unmount(path)
     mailnode.machine.systemd.start(mailnode.unit("cyrus").name)
@@ -45,23 +45,22 @@ def test_a_probe_takes_a_spool_in_parts_for_data_that_is_here(mailnode: Node) ->
     assert mailnode.probe().code == 1
 
 
-def test_a_dead_keycloak_locks_everybody_out_and_is_recovered(make_bluemind: Make) -> None:
+def test_dead_keycloak_fails_the_monitor(make_bluemind: Make) -> None:
     node = make_bluemind("5.1").started()
     node.machine.systemd.lose("bm-keycloak.service")
     answer = node.monitor()
     assert answer.code == 1 and "keycloak" in answer.reason
 
 
-def test_systemd_brings_back_what_pacemaker_leaves_alone(mailnode: Node) -> None:
-    """bm-eas, which phones use, was less available than without a cluster."""
+def test_systemd_restarts_optional_services(mailnode: Node) -> None:
+    """Phones use bm-eas, which used to be less available than without a cluster."""
     mailnode.started()
     texts = {name: mailnode.machine.files.read(guards.path_of(mailnode.unit(name).name)).decode()
              for name in ("eas", "core")}
     assert "\nRestart=always\n" in texts["eas"] and "\nRestart=no\n" in texts["core"]
 
 
-def test_an_optional_service_that_crashes_again_and_again_does_not_delay_the_start(
-        mailnode: Node) -> None:
+def test_crash_loop_of_optional_service_does_not_delay_start(mailnode: Node) -> None:
     unit = mailnode.unit("eas")
     assert unit.program is not None
     unit.crash_loop, unit.program.exit_after, unit.program.exit_code = True, 0.0, 1
@@ -73,7 +72,7 @@ def test_an_optional_service_that_crashes_again_and_again_does_not_delay_the_sta
 
 
 @pytest.mark.parametrize("line", ["host: {}", "host {}", "host\t=\t{}", "  host={}"])
-def test_an_address_in_bm_ini_is_read_as_java_does(mailnode: Node, line: str) -> None:
+def test_bm_ini_address_is_parsed_as_java_does(mailnode: Node, line: str) -> None:
     def write(address: str) -> None:
         mailnode.machine.files.put("/etc/bm/bm.ini", f"[global]\n{line.format(address)}\n".encode())
 
@@ -83,6 +82,6 @@ def test_an_address_in_bm_ini_is_read_as_java_does(mailnode: Node, line: str) ->
     mailnode.started()
 
 
-def test_a_key_in_other_letters_is_another_key_for_java(mailnode: Node) -> None:
+def test_bm_ini_keys_are_case_sensitive(mailnode: Node) -> None:
     mailnode.machine.files.put("/etc/bm/bm.ini", f"Host=192.0.2.77\nhost={ADDRESS}\n".encode())
     mailnode.started()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mailboxes that a power cut has closed in the Cyrus of BlueMind 3 and 4."""
+"""Mailboxes damaged by a power cut in the Cyrus of BlueMind 3 and 4."""
 
 from __future__ import annotations
 
@@ -14,45 +14,45 @@ from mailha.cluster import cib
 from mailha.products.bluemind.product import PRODUCT
 from mailha.products.product import MailboxState
 
-MENDING = f"mailha-mailboxes@{RESOURCE}.service"
+REPAIR_UNIT = f"mailha-mailboxes@{RESOURCE}.service"
 
 
 @pytest.fixture
 def node(tmp_path, capfd, monkeypatch, request):
-    """A node with BlueMind, 4.9 unless another is asked for, on which anna's mailbox is closed."""
-    found = Node(tmp_path, capfd, getattr(request, "param", "4.9"))
-    prepare(monkeypatch, found)
-    found.machine.systemd.add(MENDING, FakeUnit(program=Program("/usr/bin/python3")))
-    if "cyrus" in found.names:
-        found.unit("cyrus").program.executable = MASTER
-    # The Cyrus 2.4 of old releases has no cyr_info, and neither has this one.
-    found.machine.files.put("/etc/imapd.conf", f"configdirectory: {tmp_path}\nunixhierarchysep: no"
-                            f"\npartition-default: {tmp_path}/mail\n".encode())
-    found.mailboxes = Mailboxes(found.machine, tmp_path / "mail")
-    found.mailboxes.add("user.anna", closed=True)
-    return found
+    """A node with BlueMind (4.9 by default) on which anna's mailbox is damaged."""
+    node = Node(tmp_path, capfd, getattr(request, "param", "4.9"))
+    prepare(monkeypatch, node)
+    node.machine.systemd.add(REPAIR_UNIT, FakeUnit(program=Program("/usr/bin/python3")))
+    if "cyrus" in node.names:
+        node.unit("cyrus").program.executable = MASTER
+    # The Cyrus 2.4 of old releases has no cyr_info, so this node has none either.
+    node.machine.files.put("/etc/imapd.conf", f"configdirectory: {tmp_path}\nunixhierarchysep: no"
+                           f"\npartition-default: {tmp_path}/mail\n".encode())
+    node.mailboxes = Mailboxes(node.machine, tmp_path / "mail")
+    node.mailboxes.add("user.anna", damaged=True)
+    return node
 
 
 def checked(node):
-    """Return what `mailha check` finds out about the mailboxes."""
+    """Return the mailbox states that `mailha check` collects."""
     node.machine.children.answer(cib.QUERY, stdout=configuration(
         f'<primitive id="{RESOURCE}" class="ocf" provider="mailha" type="bluemind"/>'))
     unknown = []
-    found = PRODUCT.mailboxes(node.machine, cib.read(node.machine, 5.0), unknown)
+    states = PRODUCT.mailboxes(node.machine, cib.read(node.machine, 5.0), unknown)
     assert not unknown
-    return found
+    return states
 
 
 @pytest.mark.parametrize("node", ["3.5", "4.9"], indirect=True)
-def test_the_mending_follows_the_start_and_ends_before_cyrus(node):
+def test_repair_starts_after_cyrus_and_stops_before_it(node):
     node.started()
-    assert MENDING in node.alive()
+    assert REPAIR_UNIT in node.alive()
     node.stops()
-    stopped = [name for order, name, *_ in node.machine.systemd.calls if order == "stop"]
-    assert stopped.index(MENDING) < stopped.index("bm-cyrus-imapd.service")
+    stopped = [name for verb, name, *_ in node.machine.systemd.calls if verb == "stop"]
+    assert stopped.index(REPAIR_UNIT) < stopped.index("bm-cyrus-imapd.service")
 
 
-def test_a_closed_mailbox_is_named_by_check_and_opened(node):
+def test_damaged_mailbox_is_reported_and_repaired(node):
     node.started()
     assert checked(node) == {RESOURCE: MailboxState(closed=["user.anna"])}
     assert call(node.machine, "mailboxes", RESOURCE)[:2] == (1, "user.anna\n")
@@ -60,7 +60,7 @@ def test_a_closed_mailbox_is_named_by_check_and_opened(node):
     assert checked(node) == {RESOURCE: MailboxState(mended=["user.anna"])}
 
 
-def test_a_mailbox_that_stays_closed_is_not_green(node):
+def test_unrepaired_mailbox_degrades(node):
     node.started()
     (node.mailboxes.place("user.anna") / "2.").unlink()
     assert call(node.machine, "mailboxes", "--repair", RESOURCE).code == 1
@@ -69,7 +69,7 @@ def test_a_mailbox_that_stays_closed_is_not_green(node):
 
 
 @pytest.mark.parametrize("node", ["5.1"], indirect=True)
-def test_bluemind_5_has_no_cyrus_and_no_mending(node):
-    assert MENDING not in node.started().alive()
+def test_bluemind_5_has_no_cyrus_and_no_repair(node):
+    assert REPAIR_UNIT not in node.started().alive()
     assert node.monitor(10).code == 0 and checked(node) == {}
     assert "does not run Cyrus" in call(node.machine, "mailboxes", RESOURCE).err

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The administrator's tool and instances of Cyrus, of which a node may have several."""
+"""`mailha` on a node with one or more instances of Cyrus."""
 
 from __future__ import annotations
 
@@ -29,64 +29,65 @@ def instance(name: str, **parameters: str) -> str:
 
 def node(root: str, *, binaries: str = "/usr/lib/cyrus/bin") -> FakeMachine:
     """Return a node of a cluster with one instance, mounted at its root."""
-    made = FakeMachine()
-    made.children.answer(QUERY, stdout=configuration(
+    machine = FakeMachine()
+    machine.children.answer(QUERY, stdout=configuration(
         instance("server1", ip="192.0.2.11", instance_root=root)))
-    made.files.put(f"{binaries}/master", b"\x7fELF")
-    made.children.answer([f"{binaries}/cyr_info"], stdout=f"cyrus-imapd {VERSION}\n".encode())
-    made.files.directories.add("/etc/systemd/system")
-    made.systemd.add(UNIT, FakeUnit(properties={"enabled": "static"}))
-    made.mount(root, "ext4", "/dev/server1")
-    return made
+    machine.files.put(f"{binaries}/master", b"\x7fELF")
+    machine.children.answer([f"{binaries}/cyr_info"], stdout=f"cyrus-imapd {VERSION}\n".encode())
+    machine.files.directories.add("/etc/systemd/system")
+    machine.systemd.add(UNIT, FakeUnit(properties={"enabled": "static"}))
+    machine.mount(root, "ext4", "/dev/server1")
+    return machine
 
 
-def test_the_units_of_an_instance_are_guarded_by_the_name_of_its_resource(tmp_path: Path) -> None:
-    where = node(str(tmp_path))
-    said = call(where, "guards", "on", "server1")
-    assert said.code == 0, said
-    assert guarded(where) == {UNIT: "# mailha guard of the cluster resource server1"}
-    assert UNIT in call(where, "guards", "show").out
+def test_instance_unit_is_guarded_by_resource_name(tmp_path: Path) -> None:
+    machine = node(str(tmp_path))
+    result = call(machine, "guards", "on", "server1")
+    assert result.code == 0, result
+    assert guarded(machine) == {UNIT: "# mailha guard of the cluster resource server1"}
+    assert UNIT in call(machine, "guards", "show").out
 
 
-def test_a_newer_release_of_cyrus_is_accepted_for_one_instance(tmp_path: Path) -> None:
-    where = node(str(tmp_path))
-    release.write(where, str(tmp_path),     # type: ignore[arg-type]
+def test_newer_release_is_accepted_for_one_instance(tmp_path: Path) -> None:
+    machine = node(str(tmp_path))
+    release.write(machine, str(tmp_path),     # type: ignore[arg-type]
                   release.Record("cyrus", Version("3.6.1"), "bob", 1e9), 5.0)
-    said = call(where, "accept-version", "server1")
-    assert (said.code, said.err) == (0, "") and f"Accepted: Cyrus {VERSION}" in said.out, said
-    assert "Cyrus 3.6.1 last ran on the data, on node" in " ".join(said.out.split())
-    word = release.accepted_version(where, "server1")     # type: ignore[arg-type]
-    assert word is not None and word.text == VERSION
+    result = call(machine, "accept-version", "server1")
+    assert (result.code, result.err) == (0,
+                                         "") and f"Accepted: Cyrus {VERSION}" in result.out, result
+    assert "Cyrus 3.6.1 last ran on the data, on node" in " ".join(result.out.split())
+    accepted = release.accepted_version(machine, "server1")     # type: ignore[arg-type]
+    assert accepted is not None and accepted.text == VERSION
     assert "This version of Cyrus is installed" in call(
-        where, "accept-version", "--show", "server1").out
+        machine, "accept-version", "--show", "server1").out
 
 
-def test_the_release_that_must_have_run_before_is_named(tmp_path: Path) -> None:
-    where = node(str(tmp_path))
-    release.write(where, str(tmp_path),     # type: ignore[arg-type]
+def test_required_intermediate_release_is_named(tmp_path: Path) -> None:
+    machine = node(str(tmp_path))
+    release.write(machine, str(tmp_path),     # type: ignore[arg-type]
                   release.Record("cyrus", Version("3.2.6"), "bob", 1e9), 5.0)
-    said = call(where, "accept-version", "server1")
-    assert said.code == 0 and "Cyrus 3.2.10, 3.4.4 or Debian's 3.2.6-2+deb11u2" in said.err
+    result = call(machine, "accept-version", "server1")
+    assert result.code == 0 and "Cyrus 3.2.10, 3.4.4 or Debian's 3.2.6-2+deb11u2" in result.err
 
 
-def test_the_programs_of_the_instances_own_tree_count(tmp_path: Path) -> None:
-    where = node(str(tmp_path), binaries=f"{tmp_path}/bin")
-    assert f"Accepted: Cyrus {VERSION}" in call(where, "accept-version", "server1").out
+def test_programs_in_the_instance_tree_are_used(tmp_path: Path) -> None:
+    machine = node(str(tmp_path), binaries=f"{tmp_path}/bin")
+    assert f"Accepted: Cyrus {VERSION}" in call(machine, "accept-version", "server1").out
 
 
-def test_a_data_directory_with_a_disk_of_its_own_is_looked_at(tmp_path: Path) -> None:
+def test_data_directory_on_separate_disk_is_checked(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
-    where = node(str(tmp_path))
-    where.unmount(str(tmp_path))
-    where.mount(f"{tmp_path}/data", "ext4", "/dev/server1")
-    release.write(where, f"{tmp_path}/data",     # type: ignore[arg-type]
+    machine = node(str(tmp_path))
+    machine.unmount(str(tmp_path))
+    machine.mount(f"{tmp_path}/data", "ext4", "/dev/server1")
+    release.write(machine, f"{tmp_path}/data",     # type: ignore[arg-type]
                   release.Record("cyrus", Version("3.10.0"), "bob", 1e9), 5.0)
-    said = call(where, "accept-version", "server1")
-    assert said.code == 1 and "older than 3.10.0" in said.err
+    result = call(machine, "accept-version", "server1")
+    assert result.code == 1 and "older than 3.10.0" in result.err
 
 
-def test_without_the_parameters_nobody_knows_what_last_ran(tmp_path: Path) -> None:
-    where = node(str(tmp_path))
-    where.children.answer(QUERY, stdout=configuration(
+def test_last_version_is_unknown_without_data_dir(tmp_path: Path) -> None:
+    machine = node(str(tmp_path))
+    machine.children.answer(QUERY, stdout=configuration(
         instance("server1", imapd_conf="/etc/imapd.conf", cyrus_conf="/etc/cyrus.conf")))
-    assert "data_dir is not set" in call(where, "accept-version", "server1").out
+    assert "data_dir is not set" in call(machine, "accept-version", "server1").out

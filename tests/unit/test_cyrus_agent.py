@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:cyrus: two instances on one node, and what each answer of the agent must be."""
+"""ocf:mailha:cyrus with two instances on one node."""
 
 from __future__ import annotations
 
@@ -24,21 +24,22 @@ from mailha.services import records, release
 def node(tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
          ) -> Iterator[Node]:
     """A node with two instances, neither of which runs."""
-    found = Node(tmp_path, capfd)
-    prepare(monkeypatch, found)
-    yield found
+    node = Node(tmp_path, capfd)
+    prepare(monkeypatch, node)
+    yield node
 
 
-def test_both_instances_live_on_one_node_each_with_its_own_children(node: Node) -> None:
+def test_two_instances_run_with_separate_children(node: Node) -> None:
     node.started()
-    for its in (node.one, node.two):
-        assert node.alive(its) == ["idled", "imapd", "master"]
-        assert node.monitor(its).code == 0 and node.probe(its).code == 0
-        variables = node.machine.files.content[f"/run/mailha/cyrus/{its.resource}"].decode()
-        assert f'MASTER="{MASTER}"\nIMAPD_CONF="{its.imapd}"\nCYRUS_CONF="{its.conf}"' in variables
+    for instance in (node.one, node.two):
+        assert node.alive(instance) == ["idled", "imapd", "master"]
+        assert node.monitor(instance).code == 0 and node.probe(instance).code == 0
+        variables = node.machine.files.content[f"/run/mailha/cyrus/{instance.resource}"].decode()
+        assert (f'MASTER="{MASTER}"\nIMAPD_CONF="{instance.imapd}"\n'
+                f'CYRUS_CONF="{instance.conf}"') in variables
 
 
-def test_the_record_of_the_start_knows_every_program_of_the_instance(node: Node) -> None:
+def test_start_record_lists_every_program(node: Node) -> None:
     node.started()
     record = records.read(node.machine, "server1")     # type: ignore[arg-type]
     assert record is not None
@@ -49,33 +50,33 @@ def test_the_record_of_the_start_knows_every_program_of_the_instance(node: Node)
     assert f"{BIN}/reconstruct" in service.tools and MASTER not in service.helpers
 
 
-def test_while_systemd_executes_itself_anew_nothing_is_doubted(node: Node) -> None:
-    """An update of the C library does so; its control group is where the agent looks then."""
+def test_monitor_and_stop_work_while_systemd_reexecutes(node: Node) -> None:
+    """An update of the C library causes this. The agent then reads the unit's control group."""
     node.started()
     node.machine.systemd.unavailable = True
     assert node.monitor().code == 0
     assert node.stop().code == 0 and node.alive(node.one) == []
 
 
-def test_the_unit_names_no_slice_so_that_its_control_group_is_known_without_systemd() -> None:
+def test_unit_sets_no_slice_so_its_cgroup_is_predictable() -> None:
     unit = Path(__file__).parents[2] / "units" / "mailha-cyrus@.service"
     assert "Slice=" not in unit.read_text()
 
 
-def test_the_version_is_recorded_with_the_data(node: Node) -> None:
+def test_version_is_recorded_with_the_data(node: Node) -> None:
     node.started()
     record = Path(node.one.root, release.NAME).read_text()
     assert f"software cyrus\nversion {VERSION}\nnode alice\n" in record
 
 
-def test_a_monitor_at_depth_0_asks_nobody_and_has_no_child(node: Node) -> None:
+def test_depth_0_opens_no_connection_and_runs_no_command(node: Node) -> None:
     node.started()
     before = len(node.machine.children.ran), len(node.machine.sockets.connected)
     assert node.monitor().code == 0
     assert (len(node.machine.children.ran), len(node.machine.sockets.connected)) == before
 
 
-def test_a_monitor_reads_the_master_and_not_its_thousands_of_children(node: Node) -> None:
+def test_monitor_reads_only_the_master_process(node: Node) -> None:
     node.started()
     for _ in range(50):
         node.machine.processes.run(node.one.child("imapd"), default_path(node.one.unit))
@@ -91,7 +92,7 @@ def test_a_monitor_reads_the_master_and_not_its_thousands_of_children(node: Node
     assert len(read) == 1
 
 
-def test_depth_10_reads_four_greetings_at_the_own_address_and_no_other(node: Node) -> None:
+def test_depth_10_reads_four_banners_at_the_instance_address(node: Node) -> None:
     node.started()
     node.machine.sockets.connected.clear()
     assert node.monitor(level=10).code == 0
@@ -100,7 +101,7 @@ def test_depth_10_reads_four_greetings_at_the_own_address_and_no_other(node: Nod
 
 
 @pytest.mark.parametrize("protocol", ["imap", "pop3", "lmtp", "sieve"])
-def test_a_service_without_its_greeting_is_a_failure(node: Node, protocol: str) -> None:
+def test_wrong_banner_fails(node: Node, protocol: str) -> None:
     node.started()
     node.one.scripts[protocol].greeting = b"* BYE Fatal error: cannot open mailboxes.db\r\n"
     answer = node.monitor(level=10)
@@ -108,7 +109,7 @@ def test_a_service_without_its_greeting_is_a_failure(node: Node, protocol: str) 
     assert node.monitor(node.two, level=10).code == 0
 
 
-def test_a_stop_ends_all_of_the_instance_and_none_of_the_other(node: Node) -> None:
+def test_stop_ends_only_this_instance(node: Node) -> None:
     node.started()
     assert node.stop().code == 0
     assert node.alive(node.one) == [] and node.alive(node.two) == ["idled", "imapd", "master"]
@@ -117,7 +118,7 @@ def test_a_stop_ends_all_of_the_instance_and_none_of_the_other(node: Node) -> No
     assert not node.machine.files.exists("/run/mailha/cyrus/server1")
 
 
-def test_a_killed_master_is_noticed_and_the_other_instance_untouched(node: Node) -> None:
+def test_killed_master_is_noticed_and_other_instance_untouched(node: Node) -> None:
     node.started()
     node.main(node.one).die(-KILL)
     assert node.monitor().code in (1, 7)
@@ -127,7 +128,7 @@ def test_a_killed_master_is_noticed_and_the_other_instance_untouched(node: Node)
 
 
 @pytest.mark.parametrize("manager", ["systemd", "direct"])
-def test_orphans_of_a_crash_are_never_called_a_clean_stop(node: Node, manager: str) -> None:
+def test_orphans_of_a_crash_are_not_a_clean_stop(node: Node, manager: str) -> None:
     node.parameters["manager"] = manager
     node.machine.processes.run(node.one.child("imapd"))
     node.machine.processes.run(node.two.child("imapd"))
@@ -139,17 +140,17 @@ def test_orphans_of_a_crash_are_never_called_a_clean_stop(node: Node, manager: s
     assert node.start().code == 0
 
 
-def test_a_tool_that_works_on_the_data_is_no_doubt_and_is_ended_by_a_stop(node: Node) -> None:
+def test_running_tool_passes_monitor_and_is_ended_by_stop(node: Node) -> None:
     node.started()
-    for its in (node.one, node.two):
-        node.machine.processes.run(its.child("reconstruct"))
+    for instance in (node.one, node.two):
+        node.machine.processes.run(instance.child("reconstruct"))
     assert node.monitor().code == 0 and node.probe().code == 0
     assert node.stop().code == 0
     assert node.alive(node.one) == [] and "reconstruct" in node.alive(node.two)
 
 
-def test_children_from_where_the_master_was_compiled_to_look_are_its_own(node: Node) -> None:
-    """A master in the tree of the instance may well run the distribution's imapd."""
+def test_children_from_the_compiled_in_path_belong_to_the_instance(node: Node) -> None:
+    """A master in the instance's tree may run the distribution's imapd."""
     own = f"{node.one.root}/bin/master"
     node.machine.files.put(own, b"\x7fELF")
     node.machine.children.answer([f"{node.one.root}/bin/cyr_info"],
@@ -159,57 +160,57 @@ def test_children_from_where_the_master_was_compiled_to_look_are_its_own(node: N
     program.executable = own
     node.machine.children.programs[own] = program
     assert node.start().code == 0
-    next(each for each in node.machine.processes.table.values()
-         if each.program.executable == own).die(-KILL)
+    next(process for process in node.machine.processes.table.values()
+         if process.program.executable == own).die(-KILL)
     assert node.alive(node.one) == ["idled", "imapd"] and node.monitor().code == 1
     assert node.stop().code == 0 and node.alive(node.one) == []
 
 
 @pytest.mark.parametrize("words", [["-C", "etc/imapd.conf"], ["-d", "-C", "./etc/imapd.conf"],
                                    ["-dC", "etc/imapd.conf"]])
-def test_a_master_that_a_script_of_the_tree_has_started_is_found_by_where_it_stands(
+def test_master_with_relative_paths_is_found_by_working_directory(
         node: Node, words: List[str]) -> None:
-    """The set-up of old calls bin/master in the directory of the instance."""
-    for its in (node.one, node.two):
+    """The traditional setup calls bin/master from the directory of the instance."""
+    for instance in (node.one, node.two):
         node.machine.processes.run(Program(MASTER, arguments=["bin/master", *words],
-                                           directory=its.root))
+                                           directory=instance.root))
     assert node.probe().code == 1 and node.start().code == 1
     assert node.stop().code == 0
-    left = [each.program.directory for each in node.machine.processes.table.values()]
-    assert left == [node.two.root], "that of the other instance stays"
+    left = [process.program.directory for process in node.machine.processes.table.values()]
+    assert left == [node.two.root], "the other instance's master keeps running"
 
 
-def test_a_daemon_whose_program_lies_in_the_tree_is_found(node: Node) -> None:
-    for its in (node.one, node.two):
-        node.machine.processes.run(Program(its.root + "/bin/master", arguments=[
+def test_daemon_with_executable_in_the_tree_is_found(node: Node) -> None:
+    for instance in (node.one, node.two):
+        node.machine.processes.run(Program(instance.root + "/bin/master", arguments=[
             "bin/master", "-d", "-C", "etc/imapd.conf"]))
     assert node.probe().code == 1 and node.stop().code == 0
-    left = [each.program.executable for each in node.machine.processes.table.values()]
+    left = [process.program.executable for process in node.machine.processes.table.values()]
     assert left == [node.two.root + "/bin/master"]
 
 
 @pytest.mark.parametrize("words", [["-C{}"], ["-dC", "{}"], ["-d", "-C", "{}"], ["-DdC{}"]])
-def test_every_way_to_name_the_configuration_counts(node: Node, words: List[str]) -> None:
+def test_every_spelling_of_option_c_is_recognised(node: Node, words: List[str]) -> None:
     arguments = ["master", *(word.format(node.one.imapd) for word in words)]
     node.machine.processes.run(Program(MASTER, arguments=arguments))
     assert node.probe().code == 1 and node.probe(node.two).code == 7
     assert node.stop().code == 0 and node.alive(node.one) == []
 
 
-def test_a_process_that_names_its_configuration_by_a_relative_path_is_nobodys(node: Node) -> None:
+def test_tool_with_relative_configuration_path_is_left_alone(node: Node) -> None:
     other = node.machine.processes.run(
         Program(f"{BIN}/reconstruct", arguments=["reconstruct", "-C", "etc/imapd.conf"]))
     assert node.stop().code == 0 and other.here
 
 
-def test_a_stop_that_does_not_know_its_instance_ends_nothing(node: Node) -> None:
-    """A parameter that became invalid must not make all Cyrus processes of the node ours."""
+def test_stop_with_unknown_instance_ends_nothing(node: Node) -> None:
+    """An invalid parameter must not make the stop claim every Cyrus process of the node."""
     node.machine.processes.run(node.two.child("imapd"))
     answer = node.stop(instance_root="-x")
     assert answer.code == 0 and node.alive(node.two) == ["imapd"]
 
 
-def test_a_master_with_another_configuration_in_the_unit_is_not_ours(node: Node) -> None:
+def test_master_with_other_configuration_in_the_unit_fails(node: Node) -> None:
     node.started()
     node.main(node.one).program.arguments[2] = node.two.imapd
     answer = node.monitor()
@@ -217,9 +218,8 @@ def test_a_master_with_another_configuration_in_the_unit_is_not_ours(node: Node)
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "::", "127.0.0.1", "::1", "::ffff:0.0.0.0"])
-def test_an_address_that_all_instances_have_in_common_can_be_right_nowhere(node: Node, address: str
-                                                                           ) -> None:
-    """cyrus.conf and parameter would agree, and the instance would take the other one's mail."""
+def test_wildcard_or_loopback_ip_is_a_configuration_error(node: Node, address: str) -> None:
+    """cyrus.conf would match the parameter, and the instance would get the other one's mail."""
     shown = f"[{address}]" if ":" in address else address
     node.one.conf_text = node.one.conf_text.replace(node.one.address, shown)
     node.write(node.one)
@@ -228,13 +228,13 @@ def test_an_address_that_all_instances_have_in_common_can_be_right_nowhere(node:
     assert node.stop(ip=address).code == 0 and node.probe(ip=address).code == 7
 
 
-def test_a_start_on_what_serves_disturbs_nothing(node: Node) -> None:
+def test_second_start_changes_nothing(node: Node) -> None:
     node.started()
     before = node.main(node.one)
     assert node.start().code == 0 and node.main(node.one) is before
 
 
-def test_a_start_by_the_agent_itself_has_the_same_arguments(node: Node) -> None:
+def test_direct_start_uses_the_same_arguments(node: Node) -> None:
     node.parameters["manager"] = "direct"
     node.machine.children.programs[MASTER] = node.one.master()
     assert node.start().code == 0
@@ -247,7 +247,7 @@ def test_a_start_by_the_agent_itself_has_the_same_arguments(node: Node) -> None:
 
 
 @pytest.mark.parametrize("place, number", [("/run", errno.EROFS), ("/run", errno.ENOSPC)])
-def test_where_nothing_can_be_written_it_neither_starts_nor_fails_to_stop(
+def test_unwritable_run_fails_the_start_but_not_the_stop(
         node: Node, place: str, number: int) -> None:
     node.started()
     node.machine.files.failing[place] = number
@@ -256,13 +256,13 @@ def test_where_nothing_can_be_written_it_neither_starts_nor_fails_to_stop(
     assert node.start().code == 1 and node.alive(node.one) == []
 
 
-def test_a_disk_that_does_not_answer_keeps_nobody_waiting(node: Node) -> None:
+def test_unresponsive_disk_does_not_hang_the_agent(node: Node) -> None:
     node.machine.children.hanging.add("*")
     assert node.start(timeout=120).code == 1
     assert node.probe().code == 7 and node.stop().code == 0
 
 
-def test_a_full_disk_of_the_instance_is_said_before_its_master_is_started(
+def test_full_disk_is_reported_before_the_master_starts(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*arguments: object) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -271,15 +271,15 @@ def test_a_full_disk_of_the_instance_is_said_before_its_master_is_started(
     node.refuses(1, "cannot create the directories", "No space left")
 
 
-def test_an_old_cyrus_is_asked_for_its_version_by_its_master(node: Node) -> None:
-    """cyr_info tells it since 3.2."""
+def test_old_cyrus_reports_its_version_through_master(node: Node) -> None:
+    """cyr_info prints the version only since 3.2."""
     node.machine.children.answer([f"{BIN}/cyr_info"], code=64)
     node.machine.children.answer([MASTER, "-V"], stdout=b"cyrus-imapd 3.0.18\n")
     assert node.start().code == 0
     assert "version 3.0.18\n" in Path(node.one.root, release.NAME).read_text()
 
 
-def test_an_instance_may_have_an_address_of_each_ip_version(node: Node) -> None:
+def test_instance_may_have_an_address_of_each_ip_version(node: Node) -> None:
 
     edit(node, "SERVICES {", f'SERVICES {{\n  imap6 cmd="imapd -C {node.one.imapd}" '
          'listen="[2001:db8::111]:143"')
@@ -291,36 +291,36 @@ def test_an_instance_may_have_an_address_of_each_ip_version(node: Node) -> None:
     assert node.start().code == 0
 
 
-def test_a_script_in_start_may_well_recover_the_databases(node: Node) -> None:
+def test_script_in_start_section_may_recover_the_databases(node: Node) -> None:
     edit(node, f"ctl_cyrusdb -C {node.one.imapd} -r", "/usr/local/sbin/before-cyrus")
     node.machine.files.put("/usr/local/sbin/before-cyrus", b"#!/bin/sh\n")
     assert node.start().code == 0
 
 
-def test_a_service_that_greets_late_on_a_busy_node_is_not_restarted(node: Node) -> None:
-    """A greeting of Cyrus waits for the list of mailboxes, and so for the disk."""
+def test_late_banner_on_a_busy_node_is_not_a_failure(node: Node) -> None:
+    """Cyrus opens the mailbox list before it sends a banner, so it waits for the disk."""
     node.started()
     node.one.scripts["imap"].delay = 20.0
     assert node.monitor(level=10).code == 0
 
 
-def test_ports_have_their_names_where_opensuse_keeps_them(node: Node) -> None:
+def test_port_names_are_read_from_usr_etc_on_opensuse(node: Node) -> None:
     node.machine.files.put("/usr/etc/services", b"lmtp 24/tcp\n")
     edit(node, ':24"', ':lmtp"')
     assert node.start().code == 0
 
 
-# What is refused before anything begins
+# Refused starts
 
 REFUSALS: "dict[str, tuple[Callable[[Node], None], int, tuple[str, ...]]]" = {}
 
 
 def refusal(code: int, *words: str) -> Callable[[Callable[[Node], None]], Callable[[Node], None]]:
-    """Note what spoils a node, and the answer of start to it."""
-    def note(spoil: Callable[[Node], None]) -> Callable[[Node], None]:
+    """Register a function that breaks a node, with the expected result of a start."""
+    def register(spoil: Callable[[Node], None]) -> Callable[[Node], None]:
         REFUSALS[spoil.__name__.replace("_", " ")] = (spoil, code, words)
         return spoil
-    return note
+    return register
 
 
 def edit(node: Node, old: str, new: str) -> None:
@@ -352,7 +352,7 @@ def command_without_its_configuration(node: Node) -> None:
 
 @refusal(5, "exp: '/usr/lib/cyrus/bin/cyr_expire' has no '-C ")
 def command_behind_another_program_without_its_configuration(node: Node) -> None:
-    """It would expire mail of the node's own Cyrus."""
+    """cyr_expire would expire mail of the distribution's Cyrus on this node."""
     edit(node, "DAEMON {", 'EVENTS {\n  exp cmd="/usr/bin/ionice -c3 /usr/lib/cyrus/bin/cyr_expire '
          '-E 3 -X 28" at=0401\n}\nDAEMON {')
 
@@ -363,7 +363,7 @@ def databases_not_recovered(node: Node) -> None:
 
 
 @refusal(5, "line 7: lmtp", "/etc/services of this node has no port 'lmtp'")
-def port_that_nobody_knows(node: Node) -> None:
+def unknown_port_name(node: Node) -> None:
     edit(node, ":24\"", ":lmtp\"")
 
 
@@ -444,9 +444,9 @@ def newer_release_without_approval(node: Node) -> None:
     record(node, "3.4.2")
 
 
-@refusal(5, "the user 'nobody-of-this-name' does not exist")
+@refusal(5, "the user 'no-such-user' does not exist")
 def user_missing(node: Node) -> None:
-    node.parameters["user"] = "nobody-of-this-name"
+    node.parameters["user"] = "no-such-user"
 
 
 @refusal(1, "cannot determine the version")
@@ -455,23 +455,23 @@ def version_unknown(node: Node) -> None:
 
 
 @refusal(6, "parameter ip: ")
-def address_that_is_none(node: Node) -> None:
+def invalid_address(node: Node) -> None:
     node.parameters["ip"] = "192.0.2.300"
 
 
 @refusal(6, "neither instance_root nor imapd_conf")
-def instance_that_nobody_names(node: Node) -> None:
+def instance_not_named(node: Node) -> None:
     node.parameters["instance_root"] = ""
 
 
 def record(node: Node, version: str) -> None:
-    """Let another version have run on the data before."""
+    """Record that another version last ran on the data."""
     release.write(node.machine, node.one.root,     # type: ignore[arg-type]
                   release.Record("cyrus", Version(version), "bob", 1e9), 5.0)
 
 
 @pytest.mark.parametrize("name", REFUSALS)
-def test_a_start_is_refused_with_the_thing_and_the_remedy(node: Node, name: str) -> None:
+def test_start_is_refused_with_cause_and_remedy(node: Node, name: str) -> None:
     spoil, code, words = REFUSALS[name]
     spoil(node)
     node.refuses(code, *words)
@@ -479,7 +479,7 @@ def test_a_start_is_refused_with_the_thing_and_the_remedy(node: Node, name: str)
     assert node.stop().code == 0
 
 
-def test_a_user_with_another_number_than_the_owner_of_the_data_is_refused(
+def test_uid_that_differs_from_the_data_owner_is_refused(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     real = os.stat
     monkeypatch.setattr(os, "stat", lambda path, *more, **named: _Owned(real(path, *more, **named))
@@ -488,41 +488,41 @@ def test_a_user_with_another_number_than_the_owner_of_the_data_is_refused(
 
 
 class _Owned:
-    """What stat says, with another owner."""
+    """A result of stat with another owner."""
 
-    def __init__(self, found: os.stat_result) -> None:
-        self._found = found
+    def __init__(self, status: os.stat_result) -> None:
+        self._status = status
         self.st_uid = 4711
 
     def __getattr__(self, name: str) -> object:
-        return getattr(self._found, name)
+        return getattr(self._status, name)
 
 
-def test_a_newer_release_starts_once_the_administrator_has_said_so(node: Node) -> None:
+def test_newer_release_starts_after_approval(node: Node) -> None:
     record(node, "3.4.2")
     release.accept(node.machine, "server1", Version(VERSION))     # type: ignore[arg-type]
     assert node.start().code == 0
     assert not node.machine.files.exists(release.path_of("server1"))
 
 
-def test_without_working_stonith_nothing_starts_unless_this_is_the_named_node(node: Node) -> None:
+def test_without_stonith_only_the_manual_node_starts(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     node.refuses(5, "STONITH")
     assert node.start(manual_node="alice").code == 0
 
 
-def test_a_clone_of_two_is_wrong_everywhere(node: Node) -> None:
+def test_clone_is_a_configuration_error(node: Node) -> None:
     node.refuses(6, "clone", meta={"clone_max": "2"})
 
 
 @pytest.mark.parametrize("line, words", [
     ("proc_path: /run/cyrus/proc\n", "proc_path"), ("lmtpsocket: /run/cyrus/lmtp\n", "lmtpsocket")])
-def test_a_path_that_the_other_instance_on_this_node_has_is_refused(
+def test_path_shared_with_the_other_instance_is_refused(
         node: Node, line: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mailha.products.cyrus.mailserver._make", lambda *arguments: None)
-    for its in (node.one, node.two):
-        its.imapd_text += line
-        node.write(its)
+    for instance in (node.one, node.two):
+        instance.imapd_text += line
+        node.write(instance)
     assert node.start(node.two).code == 0
     node.refuses(5, f"imapd.conf line 4: {words}", "'server2'")
     assert node.stop(node.two).code == 0
@@ -531,9 +531,9 @@ def test_a_path_that_the_other_instance_on_this_node_has_is_refused(
 
 @pytest.mark.parametrize("path, warned", [
     ("/run/cyrus/proc", True), ("/run/cyrus-server1/proc", False), ("/dev/shm/server1", False)])
-def test_a_path_that_has_not_the_name_of_the_instance_is_warned_of_in_time(
+def test_path_without_the_instance_name_is_a_warning(
         node: Node, path: str, warned: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the buddy has to take over, it is too late to hear of it."""
+    """The warning must come before the buddy has to take over."""
     monkeypatch.setattr("mailha.products.cyrus.mailserver._make", lambda *arguments: None)
     node.one.imapd_text += f"proc_path: {path}\n"
     node.write(node.one)
@@ -542,7 +542,7 @@ def test_a_path_that_has_not_the_name_of_the_instance_is_warned_of_in_time(
     assert ("imapd.conf line 4: proc_path" in answer.log) is warned
 
 
-def test_a_socket_that_the_other_instance_on_this_node_has_is_refused(node: Node) -> None:
+def test_socket_shared_with_the_other_instance_is_refused(node: Node) -> None:
     edit(node, node.one.socket, node.two.socket)
     assert node.start(node.two).code == 0
     node.refuses(5, "cyrus.conf line 9: unix", "'server2'")
@@ -551,13 +551,12 @@ def test_a_socket_that_the_other_instance_on_this_node_has_is_refused(node: Node
 COMMON = "/run/mailha/lock-of-all/cyrus"
 
 
-def test_an_instance_that_is_just_being_started_counts_as_one_that_runs(
-        node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two that share a path by mistake may be started in the same second."""
+def test_starting_instance_counts_as_running(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two instances that share a path by mistake may be started in the same second."""
     monkeypatch.setattr("mailha.products.cyrus.mailserver._make", lambda *arguments: None)
-    for its in (node.one, node.two):
-        its.imapd_text += "proc_path: /run/cyrus/proc\n"
-        node.write(its)
+    for instance in (node.one, node.two):
+        instance.imapd_text += "proc_path: /run/cyrus/proc\n"
+        node.write(instance)
     assert node.start(node.two).code == 0
     for running in list(node.machine.processes.table.values()):
         running.die()
@@ -565,18 +564,18 @@ def test_an_instance_that_is_just_being_started_counts_as_one_that_runs(
     node.refuses(5, "imapd.conf line 4: proc_path", "'server2'")
     assert COMMON not in node.machine.files.locked
     node.machine.files.locked_by_others.clear()
-    assert node.start().code == 0, "of a record alone nothing is left to meet"
+    assert node.start().code == 0, "a record without processes is not a conflict"
     assert COMMON not in node.machine.files.locked
 
 
-def test_a_start_looks_when_no_other_one_is_between_its_look_and_its_record(node: Node) -> None:
+def test_start_waits_for_the_conflict_check_of_another_start(node: Node) -> None:
     node.machine.files.locked_by_others.add(COMMON)
     answer = node.start()
     assert answer.code == 1 and "another start of cyrus has been running" in answer.reason
     assert "lslocks" in answer.reason and node.alive(node.one) == []
 
 
-def test_a_service_with_all_processes_in_use_is_degraded_and_not_restarted(node: Node) -> None:
+def test_service_at_maxchild_is_degraded(node: Node) -> None:
     node.started()
     node.one.scripts["imap"].mood = "mute"
     for _ in range(2):
@@ -586,13 +585,13 @@ def test_a_service_with_all_processes_in_use_is_degraded_and_not_restarted(node:
     assert "line 5: maxchild" in answer.reason
 
 
-def test_a_mute_service_with_processes_to_spare_is_a_failure(node: Node) -> None:
+def test_unresponsive_service_below_maxchild_fails(node: Node) -> None:
     node.started()
     node.one.scripts["imap"].mood = "mute"
     assert node.monitor(level=10).code == 1
 
 
-def test_the_processes_of_the_buddy_do_not_fill_a_service(node: Node) -> None:
+def test_processes_of_the_buddy_do_not_count_for_maxchild(node: Node) -> None:
     node.started()
     node.one.scripts["imap"].mood = "mute"
     for _ in range(9):
@@ -600,21 +599,21 @@ def test_the_processes_of_the_buddy_do_not_fill_a_service(node: Node) -> None:
     assert node.monitor(level=10).code == 1
 
 
-def test_any_number_of_processes_is_never_full() -> None:
+def test_service_without_maxchild_is_never_full() -> None:
     text = b'SERVICES {\n  imap cmd="imapd" listen="192.0.2.11:143"\n}\n'
     places = cyrusconf.places(cyrusconf.parse(text, "x")[0], {})
     assert monitor.full_services(places, ["imapd"] * 5000) == []
 
 
-def test_a_listener_that_cyrus_has_given_up_is_a_failure(node: Node) -> None:
-    """After five failures of a service its master closes the socket, and serves all others."""
+def test_listener_closed_by_the_master_fails(node: Node) -> None:
+    """After five failures of a service, the master closes its socket and keeps the others."""
     node.started()
     del node.main(node.one).open[(node.one.address, 24)]
     answer = node.monitor()
     assert answer.code == 1 and "does not listen on 192.0.2.11:24" in answer.reason
 
 
-def test_a_listener_that_is_an_orphans_is_a_failure(node: Node) -> None:
+def test_listener_held_by_an_orphan_fails(node: Node) -> None:
     node.started()
     del node.main(node.one).open[(node.one.address, 143)]
     orphan = node.one.child("imapd")
@@ -624,7 +623,7 @@ def test_a_listener_that_is_an_orphans_is_a_failure(node: Node) -> None:
     assert answer.code == 1 and "another process listens on" in answer.reason
 
 
-def test_the_disk_and_the_address_are_watched(node: Node) -> None:
+def test_lost_address_or_disk_fails(node: Node) -> None:
     node.started()
     node.machine.sockets.addresses.remove(node.one.address)
     answer = node.monitor()
@@ -635,7 +634,7 @@ def test_the_disk_and_the_address_are_watched(node: Node) -> None:
     assert answer.code == 1 and "no longer mounted" in answer.reason
 
 
-def test_a_configuration_that_is_broken_while_it_serves_takes_nothing_down(node: Node) -> None:
+def test_configuration_broken_after_start_does_not_fail(node: Node) -> None:
     node.started()
     node.machine.files.put(node.one.conf, b"nonsense")
     node.machine.files.put(node.one.imapd, b"nonsense")
@@ -643,27 +642,27 @@ def test_a_configuration_that_is_broken_while_it_serves_takes_nothing_down(node:
     assert node.stop().code == 0
 
 
-def test_a_lost_record_is_no_reason_to_doubt_what_serves(node: Node) -> None:
+def test_lost_record_does_not_fail_the_monitor(node: Node) -> None:
     node.started()
     node.machine.files.remove(records.path_of("server1"))
     answer = node.monitor(level=10)
     assert answer.code == 0 and "is missing" in answer.log
 
 
-def test_after_a_power_loss_nothing_runs_and_nothing_is_marked(node: Node) -> None:
+def test_nothing_runs_after_a_power_loss(node: Node) -> None:
     node.started()
     node.machine.reboot()
     assert node.probe().code == 7 and node.stop().code == 0
 
 
-def test_a_data_directory_below_the_tree_with_a_disk_of_its_own_is_found(node: Node) -> None:
+def test_data_directory_on_separate_disk_is_found(node: Node) -> None:
     node.machine.unmount(node.one.root)
     node.machine.mount(node.one.root + "/data", "ext4", "/dev/server1")
     assert node.start().code == 0
     assert Path(node.one.root, "data", release.NAME).exists()
 
 
-def test_an_instance_may_be_named_by_its_two_files(node: Node) -> None:
+def test_instance_may_be_named_by_its_two_files(node: Node) -> None:
     node.machine.unmount(node.one.root)
     node.machine.mount(node.one.root + "/data/conf", "ext4", "/dev/server1")
     node.machine.mount(node.one.root + "/data/partition1", "ext4", "/dev/server1")
@@ -673,28 +672,28 @@ def test_an_instance_may_be_named_by_its_two_files(node: Node) -> None:
     assert Path(node.one.root, "data/conf", release.NAME).exists()
 
 
-def test_mail_on_the_nodes_own_disk_beside_the_tree_is_refused(node: Node, tmp_path: Path) -> None:
+def test_partition_on_the_root_file_system_is_refused(node: Node, tmp_path: Path) -> None:
     node.one.imapd_text += f"partition-old: {tmp_path}/old\n"
     node.write(node.one)
     node.refuses(1, "node's root file system", f"{tmp_path}/old")
 
 
-def test_validate_all_tells_the_first_things_that_a_start_would_be_refused_for(node: Node) -> None:
+def test_validate_all_reports_why_a_start_would_be_refused(node: Node) -> None:
     assert node.call("validate-all", level=10).code == 0
     edit(node, '"192.0.2.11:24"', '"*:24"')
     answer = node.call("validate-all", level=10)
     assert answer.code == 5 and "line 7: lmtp" in answer.log
 
 
-def test_last_words_are_those_of_weight(node: Node) -> None:
+def test_failed_start_quotes_the_important_log_lines(node: Node) -> None:
     node.units["server1"].program = node.one.master(exit_after=0.01, exit_code=1)
     node.machine.children.answer(["journalctl"], stdout=b"can't run startup\ncannot exec x\n")
     answer = node.start()
     assert answer.code == 1 and "cannot exec x; can't run startup" in answer.reason
 
 
-def test_a_long_start_section_is_not_begun_again(node: Node) -> None:
-    """It was killed at the timeout, and began again on the other node: no mail, for ever."""
+def test_long_start_section_is_not_interrupted(node: Node) -> None:
+    """Recovery used to be killed at the timeout and begin again on the other node, for ever."""
     unit = node.units[node.one.resource]
     assert unit.program is not None
     recovery = Program(f"{BIN}/ctl_cyrusdb", arguments=["ctl_cyrusdb", "-r"], exit_after=700)
@@ -709,16 +708,16 @@ def test_a_long_start_section_is_not_begun_again(node: Node) -> None:
     assert node.monitor(level=10).code == 0
 
 
-def test_a_cyrus_that_opens_no_socket_has_not_started(node: Node) -> None:
+def test_cyrus_that_never_listens_fails_the_start(node: Node) -> None:
     unit = node.units[node.one.resource]
     assert unit.program is not None
     unit.program = replace(unit.program, listen_after=700, children=[])
     assert node.start(timeout=600).code == 1
 
 
-def test_a_missing_run_cyrus_is_as_open_as_debians(node: Node, tmp_path: Path,
-                                                   monkeypatch: pytest.MonkeyPatch) -> None:
-    """With 0750 a Postfix that is let into socket/ by a group of its own could not get there."""
+def test_run_cyrus_is_created_with_debians_modes(
+        node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 0750, a Postfix that has group access to socket/ could not reach that directory."""
     run = tmp_path / "run"
     run.mkdir()
     monkeypatch.setattr(profile, "MEMORY", (f"{run}/",))
@@ -732,21 +731,21 @@ def test_a_missing_run_cyrus_is_as_open_as_debians(node: Node, tmp_path: Path,
             0o755, 0o750, 0o750]
 
 
-def test_validate_all_names_a_misspelt_option_and_no_other(node: Node) -> None:
-    """cyr_info also prints options that are right, one of Debian's own file among them."""
+def test_validate_all_reports_only_misspelt_options(node: Node) -> None:
+    """cyr_info also prints valid options, including one from Debian's default file."""
     ordinary = (b"newsspool: /var/spool/news\nlmtp_admins: a\nmupdate1_password: secret\n"
                 b"a_tls_client_ca_file: /x\ntls_cert_file: /x\n")
     known = (b"admins: \nallowplaintext: no\nldap_password: \nmupdate_password: \n"
              b"tls_client_ca_file: \ntls_server_cert: \nnewsprefix: \n")
 
-    def finds(unknown: bytes) -> None:
+    def set_unknown(unknown: bytes) -> None:
         command = [f"{BIN}/cyr_info", "-C", node.one.imapd]
         node.machine.children.answer([*command, "conf-all"], stdout=known + unknown)
         node.machine.children.answer([*command, "-M", node.one.conf, "conf-lint"], stdout=unknown)
 
-    finds(ordinary)
+    set_unknown(ordinary)
     assert "unknown option" not in node.call("validate-all", level=10).log
-    finds(ordinary + b"allowplaintxt: yes\nldap_pasword: secret\n")
+    set_unknown(ordinary + b"allowplaintxt: yes\nldap_pasword: secret\n")
     answer = node.call("validate-all", level=10)
     assert answer.code == 0 and "ldap_pasword" in answer.log and "secret" not in answer.log
     assert "ignores the unknown option allowplaintxt; did you mean allowplaintext" in answer.log

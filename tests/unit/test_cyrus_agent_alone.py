@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:cyrus without parameters: the distribution's Cyrus, the only one of its node."""
+"""ocf:mailha:cyrus without parameters: the distribution's Cyrus, the only one on its node."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from mailha.services import guards
 @pytest.fixture
 def node(tmp_path, capfd, monkeypatch):
     """A node with one Cyrus, which does not run."""
-    found = Node(tmp_path, capfd)
-    prepare(monkeypatch, found)
-    found.install_alone(tmp_path)
-    return found
+    node = Node(tmp_path, capfd)
+    prepare(monkeypatch, node)
+    node.install_alone(tmp_path)
+    return node
 
 
-def test_it_runs_in_the_unit_that_administrators_know_and_only_the_cluster_starts_it(node):
+def test_runs_in_the_distributions_unit_with_a_guard(node):
     assert node.start().code == 0
     assert node.machine.systemd.units([node.one.unit])[node.one.unit].active == "active"
     assert guards.owner(node.machine, node.one.unit) == node.one.resource
@@ -29,7 +29,7 @@ def test_it_runs_in_the_unit_that_administrators_know_and_only_the_cluster_start
     assert node.stop().code == 0 and node.probe().code == 7
 
 
-def test_a_cyrus_that_hangs_is_noticed_though_its_unit_is_active(node):
+def test_hanging_cyrus_fails_though_its_unit_is_active(node):
     assert node.start().code == 0
     node.one.scripts["imap"].greeting = b""
     answer = node.monitor(level=10)
@@ -39,12 +39,12 @@ def test_a_cyrus_that_hangs_is_noticed_though_its_unit_is_active(node):
 @pytest.mark.parametrize("name, value", [
     ("instance_root", "/usr/local/cyrus-server1"), ("imapd_conf", "/etc/other.conf"),
     ("cyrus_conf", "/etc/other.conf"), ("manager", "direct")])
-def test_what_belongs_to_one_of_several_needs_its_address(node, name, value):
+def test_instance_parameters_require_ip(node, name, value):
     answer = node.start(**{name: value})
     assert answer.code == 6 and "set ip to" in answer.reason
 
 
-def test_the_tool_knows_its_unit_and_its_data(node):
+def test_product_reports_unit_and_data_directory(node):
     resource = ManagedResource("cyrus_imapd", PRODUCT, object(), None)
     assert PRODUCT.units_of(node.machine, (), 5.0, resource)["cyrus"].name == "cyrus-imapd.service"
     assert PRODUCT.data_directories(node.machine, resource) == [f"{node.one.root}/data/conf"]

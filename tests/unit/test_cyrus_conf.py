@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""cyrus.conf: read as Cyrus's master reads it, and what keeps two instances apart."""
+"""Parsing of cyrus.conf as Cyrus's master does it, and conflicts between two instances."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def parse(text: "str | bytes") -> Tuple[List[MasterEntry], List[str]]:
 
 
 def refusal(text: "str | bytes") -> str:
-    """Return the one line with which a cyrus.conf is refused."""
+    """Return the one-line error for a refused cyrus.conf."""
     with pytest.raises(ConfigurationUnusable) as caught:
         parse(text)
     assert caught.value.code == 5 and caught.value.remedy
@@ -55,26 +55,26 @@ def refusal(text: "str | bytes") -> str:
 
 
 def findings(text: str, *, address: str = ADDRESS, configuration: str = IMAPD) -> List[str]:
-    """Return what would keep an instance with this cyrus.conf from starting."""
+    """Return the findings that would refuse a start with this cyrus.conf."""
     entries, _ = parse(text)
     places = cyrusconf.places(entries, PORTS)
-    return [str(each) for each in conflicts.findings(
+    return [str(finding) for finding in conflicts.findings(
         entries, places, path=PATH, configuration=configuration, address=address)]
 
 
 def line_of(text: str, part: str) -> int:
-    """Return the number of the first line that has this part."""
+    """Return the number of the first line that contains this text."""
     return next(number for number, line in enumerate(text.split("\n"), 1) if part in line)
 
 
-def test_an_instance_as_it_should_be_has_no_finding() -> None:
+def test_correct_instance_has_no_finding() -> None:
     assert findings(SERVER) == []
 
 
 def test_entries_are_read_with_section_line_and_arguments() -> None:
     entries, warnings = parse(SERVER)
     assert not warnings
-    assert [(each.section, each.name) for each in entries] == [
+    assert [(entry.section, entry.name) for entry in entries] == [
         ("START", "recover"), ("SERVICES", "imap"), ("SERVICES", "imaps"), ("SERVICES", "pop3"),
         ("SERVICES", "lmtp"), ("SERVICES", "sieve"), ("SERVICES", "lmtpunix"),
         ("EVENTS", "checkpoint"), ("DAEMON", "idled")]
@@ -85,9 +85,9 @@ def test_entries_are_read_with_section_line_and_arguments() -> None:
     assert entries[2].max_children == -1
 
 
-def test_each_service_is_known_by_its_program_and_place() -> None:
-    found = cyrusconf.places(parse(SERVER)[0], PORTS)
-    assert [(each.speaks, each.host, each.port, each.path) for each in found] == [
+def test_protocol_and_endpoint_of_each_service() -> None:
+    places = cyrusconf.places(parse(SERVER)[0], PORTS)
+    assert [(place.speaks, place.host, place.port, place.path) for place in places] == [
         ("imap", ADDRESS, 143, ""), ("tls", ADDRESS, 993, ""), ("pop3", ADDRESS, 110, ""),
         ("lmtp", ADDRESS, 24, ""), ("sieve", ADDRESS, 4190, ""),
         ("lmtp", "", 0, "/srv/server1/data/conf/socket/lmtp")]
@@ -99,103 +99,102 @@ def test_each_service_is_known_by_its_program_and_place() -> None:
     ("127.0.0.1:143", "all instances share"),
     ("[::1]:143", "all instances share"), ("127.0.0.2:143", "all instances share"),
     ("192.0.2.12:143", "not the address"), ("server1.example.org:143", "is a host name")])
-def test_two_instances_cannot_both_listen_elsewhere_than_on_their_own_address(
-        listen: str, words: str) -> None:
+def test_instance_must_listen_on_its_own_address(listen: str, words: str) -> None:
     text = SERVER.replace(f"{ADDRESS}:imap", listen)
-    found, = findings(text)
-    assert words in found and f"{PATH} line 6: imap:" in found
-    assert f'write listen="{ADDRESS}:143"' in found
+    finding, = findings(text)
+    assert words in finding and f"{PATH} line 6: imap:" in finding
+    assert f'write listen="{ADDRESS}:143"' in finding
 
 
-def test_an_ipv6_address_is_the_same_in_any_spelling() -> None:
+def test_ipv6_address_matches_in_any_spelling() -> None:
     text = SERVER.replace(ADDRESS, "[2001:db8:0::11]").replace("[[", "[").replace("]]", "]")
     text = text.replace('proto="tcp4"', "")
     assert findings(text, address="2001:db8::11") == []
-    found = findings(text, address="2001:db8::12")
-    assert 'write listen="[2001:db8::12]:143"' in found[0]
+    problems = findings(text, address="2001:db8::12")
+    assert 'write listen="[2001:db8::12]:143"' in problems[0]
 
 
 @pytest.mark.parametrize("part, section", [
     ("imapd -C {} -U 30", "imap"), ("ctl_cyrusdb -C {} -c", "checkpoint"),
     ("idled -C {}", "idled")])
-def test_a_command_without_its_configuration_would_work_on_the_data_of_another_cyrus(
-        part: str, section: str) -> None:
+def test_command_without_option_c_is_refused(part: str, section: str) -> None:
     text = SERVER.replace(part.format(IMAPD), part.replace(" -C {}", ""))
-    found, = findings(text)
-    assert f"line {line_of(SERVER, part.format(IMAPD))}: {section}:" in found
-    assert f"has no '-C {IMAPD}'" in found and "/etc/imapd.conf" in found
+    finding, = findings(text)
+    assert f"line {line_of(SERVER, part.format(IMAPD))}: {section}:" in finding
+    assert f"has no '-C {IMAPD}'" in finding and "/etc/imapd.conf" in finding
 
 
-def test_a_command_with_the_configuration_of_the_buddy_is_refused() -> None:
-    found, = findings(SERVER.replace(f"pop3d -C {IMAPD}", "pop3d -C /srv/server2/etc/imapd.conf"))
-    assert "line 8: pop3: it reads /srv/server2/etc/imapd.conf" in found
+def test_command_with_the_buddys_configuration_is_refused() -> None:
+    finding, = findings(SERVER.replace(f"pop3d -C {IMAPD}", "pop3d -C /srv/server2/etc/imapd.conf"))
+    assert "line 8: pop3: it reads /srv/server2/etc/imapd.conf" in finding
 
 
-def test_the_usual_imapd_conf_need_not_be_named() -> None:
+def test_default_imapd_conf_need_not_be_named() -> None:
     text = SERVER.replace(f" -C {IMAPD}", "")
     assert findings(text, configuration="/etc/imapd.conf") == []
 
 
-def test_debians_wrapper_is_seen_through() -> None:
+def test_debians_wrapper_is_recognised() -> None:
     text = SERVER.replace("ctl_cyrusdb -C", "/usr/sbin/cyrus ctl_cyrusdb -C")
     assert findings(text) == []
-    found = findings(SERVER.replace(f"ctl_cyrusdb -C {IMAPD} -r", "/usr/sbin/cyrus ctl_cyrusdb -r"))
-    assert len(found) == 1 and "'/usr/sbin/cyrus' has no '-C" in found[0]
+    problems = findings(SERVER.replace(f"ctl_cyrusdb -C {IMAPD} -r",
+                                       "/usr/sbin/cyrus ctl_cyrusdb -r"))
+    assert len(problems) == 1 and "'/usr/sbin/cyrus' has no '-C" in problems[0]
 
 
-def test_a_program_that_is_not_of_cyrus_needs_no_configuration() -> None:
+def test_foreign_program_needs_no_configuration() -> None:
     text = SERVER.replace("EVENTS {", 'EVENTS {\n  hello cmd="/usr/bin/logger hello" period=5')
     assert findings(text) == []
 
 
 @pytest.mark.parametrize("change", ["-C /srv/server1/etc/imapd.conf -r", "remove"])
-def test_databases_must_be_recovered_and_the_line_to_add_is_reported(change: str) -> None:
+def test_missing_recovery_is_reported_with_the_line_to_add(change: str) -> None:
     recover = f'recover  cmd="ctl_cyrusdb -C {IMAPD} -r"'
     text = SERVER.replace(recover, "" if change == "remove" else
                           f'checkpoint cmd="ctl_cyrusdb -C {IMAPD} -c"')
-    found, = findings(text)
-    assert f'recover cmd="ctl_cyrusdb -C {IMAPD} -r"' in found and "START" in found
+    finding, = findings(text)
+    assert f'recover cmd="ctl_cyrusdb -C {IMAPD} -r"' in finding and "START" in finding
 
 
-def test_a_recovery_in_another_section_is_none() -> None:
+def test_recovery_outside_start_does_not_count() -> None:
     moved = SERVER.replace("START {", "EVENTS {", 1).replace("EVENTS {\n    checkpoint",
                                                              "START {\n    checkpoint")
-    assert any("ctl_cyrusdb -r" in each for each in findings(moved))
+    assert any("ctl_cyrusdb -r" in finding for finding in findings(moved))
 
 
-def test_a_file_without_services_is_refused() -> None:
-    found, = findings(f'START {{\n a cmd="ctl_cyrusdb -C {IMAPD} -r"\n}}\n')
-    assert "no service" in found
+def test_file_without_services_is_refused() -> None:
+    finding, = findings(f'START {{\n a cmd="ctl_cyrusdb -C {IMAPD} -r"\n}}\n')
+    assert "no service" in finding
 
 
-def test_two_services_in_one_place_are_refused_with_both_lines() -> None:
-    found, = findings(SERVER.replace(f"{ADDRESS}:993", f"{ADDRESS}:143"))
-    assert "line 7: imaps:" in found and "imap in line 6" in found
+def test_two_services_on_one_endpoint_are_refused() -> None:
+    finding, = findings(SERVER.replace(f"{ADDRESS}:993", f"{ADDRESS}:143"))
+    assert "line 7: imaps:" in finding and "imap in line 6" in finding
 
 
-def test_two_services_of_one_name_are_refused_because_cyrus_ends_at_them() -> None:
-    """One for IPv4 and one for IPv6 is a usual way to write it."""
-    said = refusal("""SERVICES {
+def test_two_services_with_one_name_are_refused() -> None:
+    """Cyrus exits on this. It is a common way to write one service for IPv4 and one for IPv6."""
+    reason = refusal("""SERVICES {
         imap cmd="imapd" listen="192.0.2.11:143"
         imap cmd="imapd" listen="[2001:db8::11]:143" proto=tcp6
     }""")
-    assert "line 3: imap: line 2 already has a service with this name" in said
+    assert "line 3: imap: line 2 already has a service with this name" in reason
 
 
-def test_a_service_behind_haproxy_is_asked_for_no_greeting() -> None:
+def test_service_behind_haproxy_has_no_banner_check() -> None:
     entries, _ = parse("""SERVICES {
         imap cmd="imapd -H" listen="192.0.2.11:143"
         lmtp cmd="lmtpd -U 30" listen="192.0.2.11:24"
     }""")
-    assert [each.speaks for each in cyrusconf.places(entries, {})] == ["cyrus", "lmtp"]
+    assert [place.speaks for place in cyrusconf.places(entries, {})] == ["cyrus", "lmtp"]
 
 
-def test_a_byte_order_mark_before_a_comment_does_no_harm() -> None:
+def test_byte_order_mark_before_a_comment_is_accepted() -> None:
     entries, _ = parse(b"\xef\xbb\xbf# ours\nSERVICES {\n imap cmd=imapd listen=143\n}\n")
     assert len(entries) == 1
 
 
-def test_a_port_that_nobody_knows_is_refused_because_cyrus_only_logs_it() -> None:
+def test_unknown_port_is_refused_because_cyrus_only_logs_it() -> None:
     with pytest.raises(ConfigurationUnusable) as caught:
         findings(SERVER.replace(f"{ADDRESS}:24", f"{ADDRESS}:lmtp"))
     assert "line 9: lmtp:" in str(caught.value) and "24 for LMTP" in str(caught.value)
@@ -203,27 +202,27 @@ def test_a_port_that_nobody_knows_is_refused_because_cyrus_only_logs_it() -> Non
 
 @pytest.mark.parametrize("listen", ["192.0.2.11:0", "192.0.2.11:65536", "192.0.2.11:99999999",
                                     "192.0.2.11:", "[192.0.2.11]"])
-def test_no_port_is_refused(listen: str) -> None:
+def test_invalid_port_is_refused(listen: str) -> None:
     with pytest.raises(ConfigurationUnusable):
         findings(SERVER.replace(f"{ADDRESS}:imap", listen))
 
 
-def test_the_second_section_of_a_name_is_not_read_by_cyrus_and_that_is_reported() -> None:
+def test_repeated_section_is_ignored_with_a_warning() -> None:
     entries, warnings = parse(SERVER + 'SERVICES {\n  more cmd="imapd" listen="*:1143"\n}\n')
     assert len(entries) == 9
     assert "second section SERVICES" in warnings[0] and "line 5" in warnings[0]
 
 
-def test_an_unknown_section_is_reported() -> None:
+def test_unknown_section_is_reported() -> None:
     _, warnings = parse(SERVER + "SERVICE {\n  nonsense\n}\n")
     assert "unknown section SERVICE" in warnings[0]
 
 
-def test_sections_may_be_written_in_small_letters_and_without_a_blank() -> None:
+def test_section_may_be_lower_case_and_without_a_blank() -> None:
     assert len(parse(SERVER.replace("START {", "start{"))[0]) == 9
 
 
-def test_a_comment_begins_anywhere_even_between_quotes() -> None:
+def test_comment_begins_anywhere_even_inside_quotes() -> None:
     assert parse('START {\n  a cmd="x" # a="b"\n}\n')[0][0].arguments == {"cmd": "x"}
     assert "no closing quote" in refusal('START {\n  a cmd="x #1"\n}\n')
 
@@ -238,10 +237,9 @@ def test_a_comment_begins_anywhere_even_between_quotes() -> None:
     ("START {\n  a cmd=\"x\"\n", "is not closed"), ("START\n{\n}\n", "does not open a section"),
     ("}\n", "does not open a section"), ("START { a cmd=\"x\" }\n", "does not open a section"),
     ("START {\n" + "a" * 5000 + "\n}\n", "4094 characters"), (b"START {\n\0\n}\n", "NUL byte")])
-def test_what_cyrus_would_end_at_or_misread_is_refused_in_one_line(
-        text: "str | bytes", words: str) -> None:
-    said = refusal(text)
-    assert words in said and PATH in said and "\n" not in said
+def test_invalid_syntax_is_refused_in_one_line(text: "str | bytes", words: str) -> None:
+    reason = refusal(text)
+    assert words in reason and PATH in reason and "\n" not in reason
 
 
 _NAME = st.text(string.ascii_letters + string.digits, min_size=1, max_size=8)
@@ -250,8 +248,7 @@ _VALUE = st.text(st.characters(blacklist_characters='"#\n\0', blacklist_categori
 
 
 @given(st.dictionaries(_NAME, _VALUE, max_size=4), _NAME, st.sampled_from(["", " ", "\t  "]))
-def test_whatever_stands_between_quotes_comes_back(arguments: Dict[str, str], name: str,
-                                                   blank: str) -> None:
+def test_quoted_values_are_preserved(arguments: Dict[str, str], name: str, blank: str) -> None:
     arguments = {"cmd": "x", **arguments}
     if not arguments["cmd"].split():
         arguments["cmd"] = "x"
@@ -266,17 +263,17 @@ def test_any_bytes_are_read_or_refused_in_one_line(content: bytes) -> None:
     try:
         entries, warnings = parse(content)
         places = cyrusconf.places(entries, PORTS)
-        found: Sequence[object] = list(conflicts.findings(
+        problems: Sequence[object] = list(conflicts.findings(
             entries, places, path=PATH, configuration=IMAPD, address=ADDRESS))
     except ConfigurationUnusable as error:
-        found = [error]
+        problems = [error]
     else:
-        found = [*found, *warnings]
-    assert all("\n" not in str(each) for each in found)
+        problems = [*problems, *warnings]
+    assert all("\n" not in str(problem) for problem in problems)
 
 
 @given(st.text(max_size=40))
-def test_any_listen_is_split_without_a_loss(listen: str) -> None:
+def test_any_listen_value_is_split(listen: str) -> None:
     host, port = cyrusconf.split(listen)
     assert len(host) + len(port) <= len(listen)
 
@@ -286,21 +283,21 @@ def test_any_services_file_is_read(content: bytes) -> None:
     assert all(0 <= port < 100000 for port in cyrusconf.parse_services(content).values())
 
 
-def test_the_services_file_is_read_with_its_aliases() -> None:
-    found = cyrusconf.parse_services(b"imap2\t143/tcp\timap # mail\ndomain 53/udp\n#x 1/tcp\n")
-    assert found == {"imap2": 143, "imap": 143}
+def test_services_file_is_read_with_its_aliases() -> None:
+    ports = cyrusconf.parse_services(b"imap2\t143/tcp\timap # mail\ndomain 53/udp\n#x 1/tcp\n")
+    assert ports == {"imap2": 143, "imap": 143}
 
 
 @pytest.mark.parametrize("command, expected", [
     ("imapd -C /a", "/a"), ("imapd -C/a", "/a"), ("imapd -sC /a", "/a"), ("imapd -U 30", ""),
     ("imapd -C", ""), ("ctl_cyrusdb -c", "")])
-def test_the_configuration_of_a_command_is_found(command: str, expected: str) -> None:
+def test_configuration_of_a_command_is_found(command: str, expected: str) -> None:
     [entry] = parse(f'START {{\n  a cmd="{command}"\n}}\n')[0]
     assert entry.configuration == expected
 
 
 def claimed(number: int, more: str = "", *, unix: str = "") -> List[conflicts.PathClaim]:
-    """Return what an instance claims."""
+    """Return the paths that an instance claims."""
     root = f"/srv/server{number}"
     text = (f"configdirectory: {root}/data/conf\npartition-default: {root}/data/partition1\n"
             f"sievedir: {root}/data/sieve\n{more}").encode()
@@ -317,34 +314,34 @@ def test_two_instances_in_their_own_trees_share_nothing() -> None:
 @pytest.mark.parametrize("more, words", [
     ("proc_path: /run/cyrus/proc\n", "proc_path"), ("lmtpsocket: /run/cyrus/lmtp\n", "lmtpsocket"),
     ("partition-x: /srv/mail\n", "partition-x"), ("mboxlist_db_path: /srv/m.db\n", "mboxlist")])
-def test_a_path_in_common_is_told_with_both_lines(more: str, words: str) -> None:
-    found = conflicts.conflict(claimed(1, more), claimed(2, more), "server2")
-    assert found is not None and found.code == 5
-    assert f"/srv/server1/etc/imapd.conf line 4: {words}" in str(found)
-    assert "'server2' (/srv/server2/etc/imapd.conf line 4" in str(found)
+def test_shared_path_is_reported_with_both_lines(more: str, words: str) -> None:
+    conflict = conflicts.conflict(claimed(1, more), claimed(2, more), "server2")
+    assert conflict is not None and conflict.code == 5
+    assert f"/srv/server1/etc/imapd.conf line 4: {words}" in str(conflict)
+    assert "'server2' (/srv/server2/etc/imapd.conf line 4" in str(conflict)
 
 
-def test_a_path_within_one_of_the_other_is_shared_too() -> None:
-    found = conflicts.conflict(claimed(1), claimed(2, "partition-x: /srv/server1/data/conf/x\n"),
-                               "b")
-    assert found is not None and "/srv/server1/data/conf/x" in str(found)
+def test_path_inside_the_other_instances_path_conflicts() -> None:
+    conflict = conflicts.conflict(claimed(1), claimed(2, "partition-x: /srv/server1/data/conf/x\n"),
+                                  "b")
+    assert conflict is not None and "/srv/server1/data/conf/x" in str(conflict)
 
 
-def test_a_socket_in_common_is_reported() -> None:
-    found = conflicts.conflict(claimed(1, unix="/run"), claimed(2, unix="/run"), "server2")
-    assert found is not None and f"{PATH} line 2: l" in str(found)
+def test_shared_socket_is_reported() -> None:
+    conflict = conflicts.conflict(claimed(1, unix="/run"), claimed(2, unix="/run"), "server2")
+    assert conflict is not None and f"{PATH} line 2: l" in str(conflict)
 
 
-def test_temporary_files_may_be_in_one_directory() -> None:
+def test_temp_path_may_be_shared() -> None:
     more = "temp_path: /var/tmp\n"
     assert conflicts.conflict(claimed(1, more), claimed(2, more), "server2") is None
 
 
-def test_names_that_begin_alike_are_not_shared() -> None:
-    mine, its = [conflicts.PathClaim("/srv/a", "x")], [conflicts.PathClaim("/srv/ab", "y")]
-    assert conflicts.conflict(mine, its, "server2") is None
+def test_paths_with_a_common_prefix_do_not_conflict() -> None:
+    mine, theirs = [conflicts.PathClaim("/srv/a", "x")], [conflicts.PathClaim("/srv/ab", "y")]
+    assert conflicts.conflict(mine, theirs, "server2") is None
 
 
-def test_a_path_outside_of_the_tree_is_found() -> None:
-    found = conflicts.outside(claimed(1, "proc_path: /run/server1/proc\n"), "/srv/server1")
-    assert [each.path for each in found] == ["/run/server1/proc"]
+def test_path_outside_of_the_tree_is_found() -> None:
+    claims = conflicts.outside(claimed(1, "proc_path: /run/server1/proc\n"), "/srv/server1")
+    assert [claim.path for claim in claims] == ["/run/server1/proc"]

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mailboxes that a power cut has closed: what the agent does, and which indexes are corrected.
+"""Mailboxes damaged by a power cut: what the agent does, and which indexes are corrected.
 
-That Cyrus opens them again is shown with a real one: tests/lab/test_cyrus_damaged_mailboxes.py.
+tests/lab/test_cyrus_damaged_mailboxes.py shows that a real Cyrus opens them again.
 """
 
 from __future__ import annotations
@@ -17,32 +17,32 @@ from mailha.products.cyrus.index import IndexUnknown, LockedIndex
 from mailha.products.cyrus.mailboxes import names
 from mailha.products.product import MailboxState
 
-MENDING = "mailha-mailboxes@server1.service"
+REPAIR_UNIT = "mailha-mailboxes@server1.service"
 
 
 @pytest.fixture
 def node(tmp_path, capfd, monkeypatch):
-    """A node with two instances of Cyrus, and the unit that mends the mailboxes of the first."""
-    found = Node(tmp_path, capfd)
-    prepare(monkeypatch, found)
-    found.machine.systemd.add(MENDING, FakeUnit(program=Program("/usr/bin/python3")))
-    return found
+    """A node with two instances of Cyrus, and the repair unit of the first."""
+    node = Node(tmp_path, capfd)
+    prepare(monkeypatch, node)
+    node.machine.systemd.add(REPAIR_UNIT, FakeUnit(program=Program("/usr/bin/python3")))
+    return node
 
 
-def test_mailboxes_are_mended_while_cyrus_serves_and_not_beyond_its_stop(node):
+def test_repair_runs_only_while_cyrus_runs(node):
     assert node.start().code == 0
-    ordered = [name for _, name in node.machine.systemd.calls]
-    assert ordered.index(node.one.unit) < ordered.index(MENDING)
-    unit = node.machine.systemd.units([MENDING])[MENDING]
+    calls = [name for _, name in node.machine.systemd.calls]
+    assert calls.index(node.one.unit) < calls.index(REPAIR_UNIT)
+    unit = node.machine.systemd.units([REPAIR_UNIT])[REPAIR_UNIT]
     assert unit.active == "active"
     assert node.probe().code == 0 and node.monitor(level=10).code == 0
     assert node.stop().code == 0
     assert not node.machine.cgroups.populated(unit.control_group)
-    ordered = [call for call in node.machine.systemd.calls if call[0] == "stop"]
-    assert ordered.index(("stop", MENDING)) < ordered.index(("stop", node.one.unit))
+    calls = [call for call in node.machine.systemd.calls if call[0] == "stop"]
+    assert calls.index(("stop", REPAIR_UNIT)) < calls.index(("stop", node.one.unit))
 
 
-def test_a_mailbox_that_stays_closed_degrades_cyrus_and_never_more(node, tmp_path):
+def test_unrepaired_mailbox_only_degrades_cyrus(node, tmp_path):
     assert node.start().code == 0
     path = tmp_path / index.NAME
     write(path, 4, 3)
@@ -57,7 +57,7 @@ def test_a_mailbox_that_stays_closed_degrades_cyrus_and_never_more(node, tmp_pat
 
 
 @pytest.mark.parametrize("version", index.HEADER_SIZES)
-def test_a_head_that_counts_too_much_is_corrected(tmp_path, version):
+def test_header_with_too_high_count_is_corrected(tmp_path, version):
     path = write(tmp_path / "index", 5, 3, version=version)
     whole = write(tmp_path / "whole", 3, 3, version=version)
     assert index.is_damaged(path) and not index.is_damaged(whole)
@@ -69,7 +69,7 @@ def test_a_head_that_counts_too_much_is_corrected(tmp_path, version):
     assert (tmp_path / "index").read_bytes() == (tmp_path / "whole").read_bytes()
 
 
-def test_what_is_no_index_or_damaged_otherwise_is_left_alone(tmp_path):
+def test_unknown_or_otherwise_damaged_index_is_left_alone(tmp_path):
     path = tmp_path / "index"
     write(path, 5, 3, version=20)
     unknown = path.read_bytes()
@@ -86,16 +86,16 @@ def test_what_is_no_index_or_damaged_otherwise_is_left_alone(tmp_path):
     assert not index.is_damaged(str(tmp_path / "gone"))
 
 
-def test_the_list_of_mailboxes_of_old_and_new_releases():
+def test_mailbox_list_of_old_and_new_releases_is_parsed():
     assert names("{\n}\n") == [] == names("")
     assert names('{"user.anna": {"name": "user.anna", "mbtype": "e"}}') == ["user.anna"]
     assert names("user.anna\t0 default anna\tlrs\t\nx y\t0 default \n") == ["user.anna", "x y"]
 
 
-def test_check_names_closed_mailboxes_and_the_command_for_them():
+def test_check_names_damaged_mailboxes_and_the_repair_command():
     state = MailboxState([f"user/{number}" for number in range(7)], ["user/anna"])
-    bad, mended = findings.find_problems({"bob": {"cyrus_imapd": state}, "alice": {}})
+    bad, repaired = findings.find_problems({"bob": {"cyrus_imapd": state}, "alice": {}})
     assert (bad.level, bad.check, bad.node) == ("critical", "closed-mailbox", "bob")
     assert "'user/4' and 2 more" in bad.found
     assert bad.remedy == "mailha mailboxes --repair cyrus_imapd"
-    assert mended.level == "note" and "'user/anna'" in mended.found
+    assert repaired.level == "note" and "'user/anna'" in repaired.found

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files of the examples for Cyrus: what a start would say of them, and that they are one."""
+"""The example files for Cyrus pass the checks of a start and agree with each other."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mailha.products.cyrus.conflicts import PathClaim
 FOLDER = EXAMPLES / "cyrus-buddies"
 ROOT = "/usr/local/cyrus-server1"
 PORTS: Dict[str, int] = {}
-"""The example names no port by a name: not every node knows the same ones."""
+"""The example uses only port numbers, because port names differ between nodes."""
 
 
 def text(name: str) -> str:
@@ -26,53 +26,53 @@ def text(name: str) -> str:
 
 
 def findings(imapd_conf: str, cyrus_conf: str, root: str, address: str) -> List[str]:
-    """Return what would keep an instance with these files from starting."""
+    """Return the findings and warnings of a start with these files."""
     entries, warnings = cyrusconf.parse(cyrus_conf.encode(), f"{root}/etc/cyrus.conf")
-    found = [str(each) for each in conflicts.findings(
+    problems = [str(finding) for finding in conflicts.findings(
         entries, cyrusconf.places(entries, PORTS), path=f"{root}/etc/cyrus.conf",
         configuration=f"{root}/etc/imapd.conf", address=address)]
     configuration = imapd.read(lambda path: imapd_conf.encode(), f"{root}/etc/imapd.conf")
-    return [*found, *warnings, *configuration.warnings]
+    return [*problems, *warnings, *configuration.warnings]
 
 
 def claimed(imapd_conf: str, cyrus_conf: str) -> List[PathClaim]:
-    """Return what an instance with these files has for itself."""
+    """Return the paths that an instance with these files claims."""
     entries, _ = cyrusconf.parse(cyrus_conf.encode(), "cyrus.conf")
     configuration = imapd.read(lambda path: imapd_conf.encode(), "imapd.conf")
     return conflicts.claims(configuration, cyrusconf.places(entries, PORTS))
 
 
-def test_a_start_has_nothing_against_the_files_of_the_example() -> None:
+def test_example_files_pass_the_start_checks() -> None:
     address, = set(re.findall(r"instance_root=\S+server1 ip=(\S+)", text("cluster.crm")))
     assert findings(text("nodes/imapd.conf"), text("nodes/cyrus.conf"), ROOT, address) == []
 
 
-def test_imap_pop3_lmtp_and_sieve_are_asked_for_their_greetings() -> None:
+def test_imap_pop3_lmtp_and_sieve_have_banner_checks() -> None:
     entries, _ = cyrusconf.parse(text("nodes/cyrus.conf").encode(), "cyrus.conf")
     assert [place.speaks for place in cyrusconf.places(entries, PORTS)] == [
         "imap", "tls", "pop3", "lmtp", "sieve", "lmtp"]
 
 
-def test_what_lasts_lies_in_the_tree_and_the_rest_in_a_directory_of_its_own() -> None:
-    own = claimed(text("nodes/imapd.conf"), text("nodes/cyrus.conf"))
-    assert [each.path for each in conflicts.outside(own, ROOT)] == [
+def test_only_transient_paths_are_outside_the_tree() -> None:
+    claims = claimed(text("nodes/imapd.conf"), text("nodes/cyrus.conf"))
+    assert [claim.path for claim in conflicts.outside(claims, ROOT)] == [
         "/run/cyrus-server1/proc", "/run/cyrus-server1/lock"]
 
 
-def test_the_files_for_the_second_instance_share_nothing_with_the_first() -> None:
+def test_second_instance_shares_nothing_with_the_first() -> None:
     files = [[text(f"nodes/{name}").replace("server1", server) for name in
               ("imapd.conf", "cyrus.conf")] for server in ("server1", "server2")]
     assert conflicts.conflict(claimed(*files[0]), claimed(*files[1]), "server2") is None
 
 
 @pytest.mark.parametrize("server", buddies.SERVERS, ids=lambda server: server.name)
-def test_a_start_has_nothing_against_the_files_of_the_laboratory(server: buddies.Server) -> None:
+def test_lab_files_pass_the_start_checks(server: buddies.Server) -> None:
     files = buddies.configuration_files(server)
     assert findings(files["imapd.conf"], files["cyrus.conf"], server.root, server.address) == []
 
 
 @pytest.mark.parametrize("name", ["cluster.crm", "cluster.pcs.sh", "ring.crm", "ring.pcs.sh"])
-def test_disk_tree_address_and_name_of_an_instance_have_one_number(name: str) -> None:
+def test_disk_tree_address_and_name_share_the_instance_number(name: str) -> None:
     numbers = re.findall(r"server(\d)", text(name))
     for number in sorted(set(numbers)):
         assert f"/dev/mapper/cyrus-server{number} directory=/usr/local/cyrus-server{number}" \
@@ -83,7 +83,7 @@ def test_disk_tree_address_and_name_of_an_instance_have_one_number(name: str) ->
         assert text(name).count(f"ip=203.0.113.11{number}") == 2
 
 
-def test_the_standby_node_sends_its_mail_as_after_a_setup() -> None:
+def test_standby_postfix_files_match_those_of_setup() -> None:
     script = programs.POSTFIX.standby.replace("$address", "203.0.113.100")
     for name in ("main.cf", "master.cf"):
         example = (EXAMPLES / f"cyrus-shared-storage/nodes/standby-{name}").read_text()

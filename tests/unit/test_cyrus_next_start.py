@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A configuration of Cyrus that was changed while it runs, and that the next start would refuse."""
+"""`mailha check` finds changes to a running Cyrus that would make the next start fail."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from mailha.products.cyrus.product import PRODUCT
 @pytest.fixture(params=["alone", "one of several"])
 def node(tmp_path, capfd, monkeypatch, request):
     """A node on which Cyrus does not run."""
-    found = Node(tmp_path, capfd)
-    prepare(monkeypatch, found)
+    node = Node(tmp_path, capfd)
+    prepare(monkeypatch, node)
     if request.param == "alone":
-        found.install_alone(tmp_path)
-    return found
+        node.install_alone(tmp_path)
+    return node
 
 
 def checked(node):
-    """Return what `mailha check` says of the settings."""
+    """Return the findings of `mailha check` about the settings."""
     pairs = "".join(f'<nvpair id="{name}" name="{name}" value="{value}"/>'
                     for name, value in {**node.one.parameters, "user": USER}.items())
     node.machine.children.answer(cib.QUERY, stdout=configuration(
         f'<primitive id="{node.one.resource}" class="ocf" provider="mailha" type="cyrus">'
         f'<instance_attributes id="a">{pairs}</instance_attributes></primitive>'))
-    found = settings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT])
-    return list(settings.find_problems({"alice": found}))
+    facts = settings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT])
+    return list(settings.find_problems({"alice": facts}))
 
 
 @pytest.mark.parametrize("active", [True, False])
-def test_check_names_a_service_that_is_in_cyrus_conf_twice(node, active, capfd):
+def test_check_reports_a_duplicate_service(node, active, capfd):
     assert not active or node.start().code == 0
-    node.one.conf_text += "EVENT {\n}\n"        # the start only warns of it
+    node.one.conf_text += "EVENT {\n}\n"        # only a warning at the start
     node.write(node.one)
     assert checked(node) == [] and capfd.readouterr() == ("", "")
     node.one.conf_text = node.one.conf_text.replace("  pop3 cmd", "  imap cmd")
@@ -48,14 +48,14 @@ def test_check_names_a_service_that_is_in_cyrus_conf_twice(node, active, capfd):
     assert "rename it" in finding.remedy
 
 
-def test_check_names_an_imapd_conf_that_cyrus_itself_refuses(node):
+def test_check_reports_imapd_conf_that_cyrus_refuses(node):
     assert node.start().code == 0
     node.machine.children.answer([f"{BIN}/cyr_info"], code=78,
                                  stderr=b"fatal error: invalid value for allowplaintext\n")
     assert "invalid value for allowplaintext" in checked(node)[0].found
 
 
-def test_check_names_a_misspelt_option_that_switches_tls_off(node):
+def test_check_reports_a_misspelt_tls_option(node):
     def cyr_info(ran):
         known = b"tls_server_cert: x\n" if "conf-all" in ran.argv else b""
         return ChildResult(0, known + b"tls_sever_cert: /etc/ssl/mail.pem\n")
@@ -66,7 +66,7 @@ def test_check_names_a_misspelt_option_that_switches_tls_off(node):
     assert "unknown option tls_sever_cert" in finding.found and "tls_server_cert" in finding.remedy
 
 
-def test_files_on_the_shared_disk_are_only_missed_where_it_is_mounted(node):
+def test_missing_file_is_reported_only_on_the_active_node(node):
     assert node.start().code == 0
     node.machine.files.remove(node.one.conf)
     assert f"{node.one.conf} does not exist" in checked(node)[0].found

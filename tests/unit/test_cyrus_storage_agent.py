@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:cyrus-storage from its handlers down, on a node that is a small tree of files."""
+"""ocf:mailha:cyrus-storage from its handlers down, on a node simulated by a tree of files."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ from mailha.services import data, disk_hang
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
          capfd: pytest.CaptureFixture[str]) -> CyrusNode:
     """A node on which Cyrus's two disks are mounted."""
-    made = CyrusNode(tmp_path, monkeypatch, capfd)
-    made.mount_the_usual()
-    return made
+    node = CyrusNode(tmp_path, monkeypatch, capfd)
+    node.mount_the_usual()
+    return node
 
 
 def serving(node: CyrusNode, **parameters: str) -> CyrusNode:
@@ -35,7 +35,7 @@ def serving(node: CyrusNode, **parameters: str) -> CyrusNode:
     return node
 
 
-def test_it_runs_between_start_and_stop_and_both_may_be_repeated(node: CyrusNode) -> None:
+def test_start_and_stop_are_idempotent(node: CyrusNode) -> None:
     assert (node.probe().code, node.monitor().code) == (7, 7)
     for _ in range(2):
         assert node.start().code == 0
@@ -45,23 +45,22 @@ def test_it_runs_between_start_and_stop_and_both_may_be_repeated(node: CyrusNode
         assert node.monitor().code == 7
 
 
-def test_a_disk_that_was_mounted_by_hand_does_not_make_it_run_here_too(node: CyrusNode) -> None:
-    """Nor does GFS2 on both nodes: Pacemaker would stop a service that it finds running twice."""
+def test_manually_mounted_disk_does_not_count_as_running(node: CyrusNode) -> None:
+    """This includes GFS2 on both nodes: Pacemaker would stop a resource that runs twice."""
     node.mount("/var/spool/cyrus", "gfs2", node.disk("sdg"))
     assert node.probe().code == 7 and node.monitor().code == 7
 
 
 @pytest.mark.parametrize("damage", ["unmounted", "nfs", "no configuration", "garbage"])
-def test_without_the_marker_a_monitor_is_not_running_whatever_the_verdict(
-        node: CyrusNode, damage: str) -> None:
+def test_monitor_without_marker_is_not_running(node: CyrusNode, damage: str) -> None:
     spoil(node, damage)
-    said = node.probe()
-    assert said.code == 7 and "ocf-exit-reason" not in said.err
+    result = node.probe()
+    assert result.code == 7 and "ocf-exit-reason" not in result.err
     assert node.monitor().code == 7
 
 
 def spoil(node: CyrusNode, damage: str) -> None:
-    """Make the node unfit."""
+    """Make the node's storage unsuitable."""
     if damage == "unmounted":
         node.unmount("/var/spool/cyrus")
     elif damage == "nfs":
@@ -76,29 +75,29 @@ def spoil(node: CyrusNode, damage: str) -> None:
     ("/var/spool/cyrus", "nfs4", "nas:/cyrus"), ("/var/spool", "cifs", "//nas/cyrus"),
     ("/var/spool/cyrus/mail/user", "nfs4", "nas:/user"), ("/var/lib/cyrus", "tmpfs", "tmpfs"),
     ("/run/cyrus/lock", "nfs4", "nas:/lock")])
-def test_a_path_that_is_unfit_refuses_the_start_and_nothing_is_left(
+def test_unsuitable_path_refuses_the_start_and_writes_nothing(
         node: CyrusNode, point: str, fstype: str, source: str) -> None:
     if point == "/var/spool":
         node.unmount("/var/spool/cyrus")
     node.mount(point, fstype, source)
     before = node.files()
-    said = node.start()
-    assert said.code == 5
+    result = node.start()
+    assert result.code == 5
     for part in (fstype, source, point, "; "):
-        assert part in said.reason, said.reason
+        assert part in result.reason, result.reason
     assert not node.running and node.files() == before
 
 
-def test_a_path_that_becomes_unfit_while_it_runs_fails_the_monitor_with_1(node: CyrusNode) -> None:
+def test_path_that_becomes_unsuitable_fails_the_monitor(node: CyrusNode) -> None:
     serving(node)
     node.mount("/var/spool/cyrus", "nfs4", "nas:/cyrus")
-    said = node.monitor()
-    assert said.code == 1 and "nfs4 'nas:/cyrus'" in said.reason
-    assert node.probe().code == 1       # and not 5, which would say "not here" of what runs here
+    result = node.monitor()
+    assert result.code == 1 and "nfs4 'nas:/cyrus'" in result.reason
+    assert node.probe().code == 1       # not 5, which means "not installed", since it runs here
 
 
-def test_what_is_mounted_where_cyrus_keeps_nothing_takes_no_mail_down(node: CyrusNode) -> None:
-    """A backup by Borg or ReaR, a chroot, a snapshot that somebody looks into."""
+def test_mounts_outside_the_mail_data_are_ignored(node: CyrusNode) -> None:
+    """Examples: a backup by Borg or ReaR, a chroot, a snapshot mounted for inspection."""
     serving(node)
     for point, fstype, source, options in (
             ("/tmp/mymountpoint", "fuse.borgfs", "borgfs", "rw"),
@@ -114,77 +113,76 @@ def test_what_is_mounted_where_cyrus_keeps_nothing_takes_no_mail_down(node: Cyru
     assert node.start().code == 0
 
 
-def test_a_server_mounted_below_the_running_mail_is_shown_and_restarts_nothing(
-        node: CyrusNode) -> None:
-    """The next start would be refused on this node, so a restart would end in a changeover."""
+def test_nfs_mounted_below_running_mail_only_degrades(node: CyrusNode) -> None:
+    """The next start on this node would be refused, so a restart would cause a failover."""
     serving(node)
     node.mount("/var/spool/cyrus/mail/backup", "nfs4", "nas:/backup")
-    said = node.monitor()
-    assert said.code == 190 and "nfs4 'nas:/backup', mounted at '/var/spool/" in said.reason
+    result = node.monitor()
+    assert result.code == 190 and "nfs4 'nas:/backup', mounted at '/var/spool/" in result.reason
     assert node.probe().code == 0 and node.do("reload-agent").code == 0
     node.unmount("/var/spool/cyrus/mail/backup")
     assert node.monitor() == (0, "")
 
 
-def test_errors_that_a_file_system_has_recorded_are_shown_and_stop_nothing(
-        node: CyrusNode) -> None:
-    """Nine were, after two nodes had written to it, while everything was green."""
+def test_recorded_file_system_errors_only_degrade(node: CyrusNode) -> None:
+    """Nine errors were once recorded after two nodes wrote to it, and no monitor showed them."""
     node.put("/sys/fs/ext4/sdb/errors_count", "0\n")
     serving(node)
     assert node.monitor() == (0, "")
     node.put("/sys/fs/ext4/sdb/errors_count", "9\n")
-    said = node.monitor()
-    assert said.code == 190 and "on sdb has recorded errors (9 since" in said.reason
-    assert "fsck -f" in said.reason
-    said = node.start()
-    assert said.code == 0 and "has recorded errors (9" in said.warnings[0]
+    result = node.monitor()
+    assert result.code == 190 and "on sdb has recorded errors (9 since" in result.reason
+    assert "fsck -f" in result.reason
+    result = node.start()
+    assert result.code == 0 and "has recorded errors (9" in result.warnings[0]
 
 
-def test_a_disk_below_the_mail_that_the_kernel_has_made_read_only_is_a_failure(
-        node: CyrusNode) -> None:
+def test_read_only_disk_below_the_mail_fails(node: CyrusNode) -> None:
     node.mount("/var/lib/cyrus/db", source=node.disk("sdd"))
     serving(node)
     node.unmount("/var/lib/cyrus/db")
     node.mount("/var/lib/cyrus/db", source="/dev/sdd", options="ro,errors=remount-ro")
-    said = node.monitor()
-    assert said.code == 1 and "it is read-only" in said.reason
+    result = node.monitor()
+    assert result.code == 1 and "it is read-only" in result.reason
 
 
-def test_a_directory_on_which_nothing_is_mounted_is_refused(node: CyrusNode) -> None:
+def test_unmounted_directory_is_refused(node: CyrusNode) -> None:
     node.unmount("/var/spool/cyrus")
-    said = node.start()
-    assert said.code == 5 and "'/var/spool/cyrus/mail' is on ext4 '/dev/vda'" in said.reason
-    assert "system disk" in said.reason
+    result = node.start()
+    assert result.code == 5 and "'/var/spool/cyrus/mail' is on ext4 '/dev/vda'" in result.reason
+    assert "system disk" in result.reason
     assert node.start(require_mount="false").code == 0
 
 
-def test_on_the_node_s_own_disk_only_what_is_there_can_be_the_mail(node: CyrusNode) -> None:
-    """Without require_mount, a path that does not exist is all that is left of a missing disk."""
+def test_path_on_the_system_disk_must_exist(node: CyrusNode) -> None:
+    """Without require_mount, a missing path is the only sign of a missing disk."""
     node.unmount("/var/spool/cyrus")
     (node.root / "var/spool/cyrus/mail").rmdir()
-    said = node.start(require_mount="false")
-    assert said.code == 5 and "'/var/spool/cyrus/mail' does not exist on ext4" in said.reason
-    assert "require_mount" in said.reason and not node.running
+    result = node.start(require_mount="false")
+    assert result.code == 5 and "'/var/spool/cyrus/mail' does not exist on ext4" in result.reason
+    assert "require_mount" in result.reason and not node.running
     assert "does not exist" in node.validate(level=10, require_mount="false").err
-    # A database is made by Cyrus; a directory is not.
+    # Cyrus creates a missing database, but not a missing directory.
     (node.root / "var/spool/cyrus/mail").mkdir()
     node.put("/etc/imapd.conf", IMAPD_CONF + "quota_db_path: /var/lib/cyrus/quotas.db\n"
              "annotation_db_path: /var/lib/other/annotations.db\n")
-    said = node.start(require_mount="false")
-    assert said.code == 5 and "/var/lib/other" in said.reason and "quotas" not in said.reason
+    result = node.start(require_mount="false")
+    assert result.code == 5 and "/var/lib/other" in result.reason and "quotas" not in result.reason
 
 
-def test_a_path_that_is_missing_on_a_disk_of_its_own_is_a_warning(node: CyrusNode) -> None:
-    """A new server, or a blank disk in place of the right one."""
+def test_missing_path_on_a_separate_disk_is_a_warning(node: CyrusNode) -> None:
+    """This is a new server, or a blank disk instead of the right one."""
     (node.root / "var/spool/cyrus/mail").rmdir()
-    said = node.start()
-    assert said.code == 0 and len(said.warnings) == 1
-    assert "'/var/spool/cyrus/mail' does not exist on /dev/sdc" in said.warnings[0]
+    result = node.start()
+    assert result.code == 0 and len(result.warnings) == 1
+    assert "'/var/spool/cyrus/mail' does not exist on /dev/sdc" in result.warnings[0]
 
 
 class Torn:
-    """Lets the first reading of a table of mounts lack a line, as before Linux 5.8 while others
-    unmount something."""
+    """Drops a line from the first read of a mount table.
+
+    Before Linux 5.8, this happens while another process unmounts something.
+    """
 
     def __init__(self, node: CyrusNode, monkeypatch: pytest.MonkeyPatch, table: str,
                  lacking: str) -> None:
@@ -203,7 +201,7 @@ class Torn:
         monkeypatch.setattr(kind, "read", read)
 
 
-def test_a_table_that_changed_while_it_was_read_takes_nothing_down(
+def test_torn_read_of_the_mount_table_does_not_fail(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     for action in (node.start, node.monitor, functools.partial(node.monitor, level=10)):
         torn = Torn(node, monkeypatch, "/proc/self/mountinfo", "/var/spool/cyrus")
@@ -215,7 +213,7 @@ def test_a_table_that_changed_while_it_was_read_takes_nothing_down(
     assert node.monitor(require_mount="false").code == 0
 
 
-def test_several_unfit_paths_make_one_reason_that_names_them_all(node: CyrusNode) -> None:
+def test_one_reason_names_all_unsuitable_paths(node: CyrusNode) -> None:
     node.unmount("/var/spool/cyrus")
     node.unmount("/var/lib/cyrus")
     reason = node.start().reason
@@ -223,7 +221,7 @@ def test_several_unfit_paths_make_one_reason_that_names_them_all(node: CyrusNode
     assert "; also unfit: /var/spool/cyrus/mail; " in reason
 
 
-def test_stop_succeeds_over_everything_and_touches_nothing(
+def test_stop_always_succeeds_and_reads_nothing(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     serving(node)
     for damage in ("nfs", "garbage", "no configuration"):
@@ -231,11 +229,11 @@ def test_stop_succeeds_over_everything_and_touches_nothing(
     monkeypatch.setattr(type(node.machine.files), "read", None)
     monkeypatch.setattr(os, "readlink", None)
     monkeypatch.setattr(os, "fork", None)
-    said = node.stop(policy="nonsense", paths="relative")
-    assert said.code == 0 and not node.running
+    result = node.stop(policy="nonsense", paths="relative")
+    assert result.code == 0 and not node.running
 
 
-def test_a_run_that_cannot_be_written_never_fails_the_stop(
+def test_unwritable_run_does_not_fail_the_stop(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     serving(node)
 
@@ -243,48 +241,47 @@ def test_a_run_that_cannot_be_written_never_fails_the_stop(
         raise errors.Failed(f"cannot remove {path}: {os.strerror(errno.EROFS)}")
 
     monkeypatch.setattr(type(node.machine.files), "remove", refuse)
-    said = node.stop()
-    assert said.code == 0 and "cannot remove" in said.warnings[0]
-    assert node.probe().code == 7, "else a cleanup restarts the mail on the other node"
+    result = node.stop()
+    assert result.code == 0 and "cannot remove" in result.warnings[0]
+    assert node.probe().code == 7, "otherwise a cleanup restarts the mail on the other node"
 
 
-def test_a_run_that_cannot_be_written_fails_the_start(
-        node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unwritable_run_fails_the_start(node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(self: object, path: str, data: bytes, mode: int = 0o644) -> None:
         raise errors.Failed(f"cannot write {path}: {os.strerror(errno.ENOSPC)}")
 
     monkeypatch.setattr(type(node.machine.files), "write_atomic", refuse)
-    said = node.start()
-    assert said.code == 1 and "/run/mailha/cyrus-storage" in said.reason
+    result = node.start()
+    assert result.code == 1 and "/run/mailha/cyrus-storage" in result.reason
 
 
-# the list of mailboxes
+# The mailbox list
 
 @pytest.fixture
 def used(node: CyrusNode) -> CyrusNode:
-    """A node on whose disks Cyrus has run, with a mailbox; its list of mailboxes is gone."""
+    """A node on whose disks Cyrus has run. It has a mailbox, but no mailbox list."""
     node.put("/var/lib/cyrus/db/skipstamp", "1234")
     node.put("/var/spool/cyrus/mail/a/user/anna/cyrus.header", "x")
     return node
 
 
-def test_a_server_with_mail_and_without_its_list_of_mailboxes_is_refused(used: CyrusNode) -> None:
-    """Cyrus would make a new list and serve nobody, and everything would be green."""
-    said = used.start()
-    assert said.code == 5 and not used.running
-    assert "/var/lib/cyrus/mailboxes.db is missing, but mail exists; restore it" in said.reason
-    assert "/var/lib/cyrus/db.backup1" in said.reason[:128]
-    assert "/user/anna" in said.reason and "ctl_mboxlist -u < /dev/null" in said.reason
+def test_mail_without_mailbox_list_is_refused(used: CyrusNode) -> None:
+    """Cyrus would create an empty list and serve no user, and every monitor would pass."""
+    result = used.start()
+    assert result.code == 5 and not used.running
+    assert "/var/lib/cyrus/mailboxes.db is missing, but mail exists; restore it" in result.reason
+    assert "/var/lib/cyrus/db.backup1" in result.reason[:128]
+    assert "/user/anna" in result.reason and "ctl_mboxlist -u < /dev/null" in result.reason
     assert used.validate(level=10).code == 5
-    used.put("/var/lib/cyrus/mailboxes.db", "")     # an empty one is a new one for Cyrus
+    used.put("/var/lib/cyrus/mailboxes.db", "")     # Cyrus treats an empty file as a new list
     assert used.start().code == 5
     used.put("/var/lib/cyrus/mailboxes.db", "twoskip")
     assert used.start().code == 0
 
 
 @pytest.mark.parametrize("missing", ["db/skipstamp", "mail"])
-def test_a_server_that_is_new_or_was_emptied_needs_no_list(used: CyrusNode, missing: str) -> None:
-    """New is one to which the mail of another server was copied before Cyrus first runs."""
+def test_new_or_emptied_server_needs_no_mailbox_list(used: CyrusNode, missing: str) -> None:
+    """A server is also new if mail was copied to it before Cyrus first runs."""
     place = "/var/lib/cyrus/db/skipstamp" if missing == "db/skipstamp" \
         else "/var/spool/cyrus/mail/a/user/anna/cyrus.header"
     (used.root / place[1:]).unlink()
@@ -296,7 +293,7 @@ def test_a_server_that_is_new_or_was_emptied_needs_no_list(used: CyrusNode, miss
     ("mboxlist_db_path: {configdirectory}/boxes.db", "/var/lib/cyrus/boxes.db"),
     ("mboxlist_db: zeroskip", "/var/lib/cyrus/mailboxes.db/zeroskip"),
     ("mboxlist_db: sql", ""), ("imap_mboxlist_db_path: /var/lib/cyrus/other.db", "")])
-def test_the_list_of_mailboxes_is_looked_for_where_the_configuration_has_it(
+def test_mailbox_list_location_follows_the_configuration(
         used: CyrusNode, line: str, place: str) -> None:
     used.put("/etc/imapd.conf", IMAPD_CONF + line + "\n")
     if place:
@@ -305,7 +302,7 @@ def test_the_list_of_mailboxes_is_looked_for_where_the_configuration_has_it(
     assert used.start().code == 0
 
 
-# the configuration
+# The configuration
 
 BAD = {
     "missing": None,
@@ -320,30 +317,30 @@ BAD = {
 }
 
 
-def spoil_configuration(node: CyrusNode, what: str) -> None:
-    """Put something else in the place of imapd.conf."""
-    content = BAD[what]
+def spoil_configuration(node: CyrusNode, damage: str) -> None:
+    """Replace imapd.conf with bad content, or remove it."""
+    content = BAD[damage]
     if content is None:
         (node.root / "etc/imapd.conf").unlink()
     else:
         node.put("/etc/imapd.conf", content)
 
 
-@pytest.mark.parametrize("what", BAD)
-def test_a_configuration_of_no_use_is_5_at_start_and_no_fault_of_what_runs(
-        node: CyrusNode, what: str) -> None:
+@pytest.mark.parametrize("damage", BAD)
+def test_unusable_configuration_refuses_start_but_passes_monitor(
+        node: CyrusNode, damage: str) -> None:
     serving(node)
-    spoil_configuration(node, what)
+    spoil_configuration(node, damage)
     for level in (0, 10):
-        said = node.monitor(level=level)
-        assert said.code == 0 and "/etc/" in said.warnings[0], said
-        assert "using the paths that were checked at the start" in said.warnings[0]
-    said = node.start()
-    assert said.code == 5 and "/etc/" in said.reason and "Traceback" not in said.err
-    assert said.err.count("\n") == 1
+        result = node.monitor(level=level)
+        assert result.code == 0 and "/etc/" in result.warnings[0], result
+        assert "using the paths that were checked at the start" in result.warnings[0]
+    result = node.start()
+    assert result.code == 5 and "/etc/" in result.reason and "Traceback" not in result.err
+    assert result.err.count("\n") == 1
 
 
-def test_a_configuration_that_does_not_answer_is_no_fault_of_what_runs(
+def test_unresponsive_configuration_passes_the_monitor(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     serving(node)
 
@@ -351,40 +348,38 @@ def test_a_configuration_that_does_not_answer_is_no_fault_of_what_runs(
         raise DiskTimedOut("'/etc/imapd.conf' did not respond within 12 s")
 
     monkeypatch.setattr(config_reader, "read_imapd", hang)
-    said = node.monitor(level=10)
-    assert said.code == 0 and "did not respond within 12 s" in said.warnings[0]
+    result = node.monitor(level=10)
+    assert result.code == 0 and "did not respond within 12 s" in result.warnings[0]
 
 
-def test_what_the_start_examined_is_examined_while_the_configuration_cannot_be_read(
-        node: CyrusNode) -> None:
+def test_paths_of_the_start_are_checked_if_configuration_is_unreadable(node: CyrusNode) -> None:
     node.put("/etc/imapd.conf", IMAPD_CONF.encode() + b"partition-b: /var/spool/cyrus/b\xe4r x\n")
     serving(node)
     spoil_configuration(node, "garbage")
     assert node.monitor().code == 0
     node.mount("/var/spool/cyrus/mail", "nfs4", "nas:/mail")
-    said = node.monitor()
-    assert said.code == 1 and "/var/spool/cyrus/mail" in said.reason
+    result = node.monitor()
+    assert result.code == 1 and "/var/spool/cyrus/mail" in result.reason
 
 
-def test_a_marker_that_is_damaged_still_runs(node: CyrusNode) -> None:
+def test_damaged_marker_counts_as_running(node: CyrusNode) -> None:
     serving(node)
     spoil_configuration(node, "garbage")
     node.put("/run/mailha/cyrus-storage/cyrus_storage", b"\xff\0 what\n")
     assert node.monitor().code == 0
 
 
-def test_a_partition_that_is_added_while_it_runs_is_examined(
+def test_partition_added_after_start_is_checked(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     serving(node)
     node.mount("/srv/nas", "nfs4", "nas:/more")
     node.put("/etc/imapd.conf", IMAPD_CONF + "partition-more: /srv/nas/more\n")
-    said = node.monitor()
-    assert said.code == 190, "the mail that is there goes on"
-    assert said.reason.startswith("the next start will be refused: '/srv/nas/more' is on nfs4")
+    result = node.monitor()
+    assert result.code == 190, "the existing mail is still served"
+    assert result.reason.startswith("the next start will be refused: '/srv/nas/more' is on nfs4")
 
 
-def test_the_disk_of_a_partition_that_was_added_counts_once_it_has_been_fit(node: CyrusNode
-                                                                            ) -> None:
+def test_added_partition_is_required_once_it_was_suitable(node: CyrusNode) -> None:
     serving(node)
     node.put("/etc/imapd.conf", IMAPD_CONF + "partition-more: /srv/more\n")
     assert node.monitor().code == 190
@@ -394,17 +389,17 @@ def test_the_disk_of_a_partition_that_was_added_counts_once_it_has_been_fit(node
     assert node.monitor().code == 1
 
 
-def test_a_configuration_on_a_network_file_system_is_refused_unread(
+def test_configuration_on_nfs_is_refused_unread(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     node.mount("/srv/nas", "nfs4", "nas:/etc")
-    said = node.start(imapd_conf="/srv/nas/imapd.conf")
-    assert said.code == 5 and "is read from '/srv/nas' (nfs4 nas:/etc)" in said.reason
+    result = node.start(imapd_conf="/srv/nas/imapd.conf")
+    assert result.code == 5 and "is read from '/srv/nas' (nfs4 nas:/etc)" in result.reason
     (node.root / "etc/imapd.conf").unlink()
     node.link("/etc/imapd.conf", "/srv/nas/imapd.conf")
     assert "is read from '/srv/nas'" in node.start().reason
 
 
-def test_a_configuration_on_the_mail_s_own_disk_is_read_there(node: CyrusNode) -> None:
+def test_configuration_on_the_mail_disk_is_read(node: CyrusNode) -> None:
     node.put("/var/lib/cyrus/imapd.conf", IMAPD_CONF)
     (node.root / "etc/imapd.conf").unlink()
     node.link("/etc/imapd.conf", "../var/lib/cyrus/imapd.conf")
@@ -415,21 +410,21 @@ def test_a_configuration_on_the_mail_s_own_disk_is_read_there(node: CyrusNode) -
         assert "'/srv/b'" in node.monitor(level=level).reason
 
 
-def test_the_partitions_of_bluemind_are_examined(node: CyrusNode) -> None:
+def test_bluemind_partitions_are_checked(node: CyrusNode) -> None:
     node.put("/etc/cyrus-partitions", PARTITIONS)
     node.mount("/var/spool/cyrus/data", "nfs4", "nas:/data")
-    said = node.start()
-    assert said.code == 5 and "'/var/spool/cyrus/data/example_org' is on nfs4" in said.reason
+    result = node.start()
+    assert result.code == 5 and "'/var/spool/cyrus/data/example_org' is on nfs4" in result.reason
     node.put("/etc/cyrus-partitions", "no partition\n")
     assert "/etc/cyrus-partitions line 1" in node.start().reason
     assert node.start(partitions_file="/etc/none").code == 0
 
 
-# policies and profiles
+# Policies and profiles
 
 @pytest.fixture
 def split(node: CyrusNode) -> CyrusNode:
-    """A node as the French documents allow it: only the metadata on a disk."""
+    """A node with only the metadata on a disk, as the French documentation allows."""
     node.put("/etc/imapd.conf", SPLIT_CONF)
     node.put("/etc/cyrus-partitions", PARTITIONS)
     node.unmount("/var/spool/cyrus")
@@ -440,10 +435,10 @@ def split(node: CyrusNode) -> CyrusNode:
     return node
 
 
-def test_split_allows_messages_on_nfs_and_warns_of_it(split: CyrusNode) -> None:
-    said = split.start(policy="split")
-    assert said.code == 0
-    assert any("'/var/lib/cyrus' is on NFS" in warning for warning in said.warnings)
+def test_split_allows_messages_on_nfs_with_a_warning(split: CyrusNode) -> None:
+    result = split.start(policy="split")
+    assert result.code == 0
+    assert any("'/var/lib/cyrus' is on NFS" in warning for warning in result.warnings)
     assert split.monitor(policy="split").code == 0
     assert split.start().code == 5      # strict is the default
 
@@ -451,48 +446,46 @@ def test_split_allows_messages_on_nfs_and_warns_of_it(split: CyrusNode) -> None:
 @pytest.mark.parametrize("policy, code", [("strict", 5), ("split", 5)])
 def test_metadata_are_never_on_nfs(split: CyrusNode, policy: str, code: int) -> None:
     split.unmount("/var/spool/cyrus/meta")
-    said = split.start(policy=policy)
-    assert said.code == code and not split.running
+    result = split.start(policy=policy)
+    assert result.code == code and not split.running
     if policy == "split":
-        assert "'/var/spool/cyrus/meta/example_org' is on nfs4" in said.reason
+        assert "'/var/spool/cyrus/meta/example_org' is on nfs4" in result.reason
 
 
 @pytest.mark.parametrize("missing", ["header", "archivecache"])
-def test_split_proves_that_no_metadata_stay_beside_the_messages(
-        split: CyrusNode, missing: str) -> None:
+def test_split_refuses_metadata_next_to_the_messages(split: CyrusNode, missing: str) -> None:
     split.put("/etc/imapd.conf", SPLIT_CONF.replace(f" {missing}", ""))
-    said = split.start(policy="split")
-    assert said.code == 5 and "/var/spool/cyrus/data/example_org" in said.reason
-    assert f"because metadata stay in it ({missing}: metapartition_files" in said.reason
+    result = split.start(policy="split")
+    assert result.code == 5 and "/var/spool/cyrus/data/example_org" in result.reason
+    assert f"because metadata stay in it ({missing}: metapartition_files" in result.reason
 
 
-def test_split_refuses_messages_on_nfs_of_a_partition_without_metapartition(
-        split: CyrusNode) -> None:
+def test_split_refuses_nfs_partition_without_metapartition(split: CyrusNode) -> None:
     split.put("/etc/cyrus-partitions", PARTITIONS + "partition-b:/var/spool/cyrus/data/b\n")
     assert "there is no metapartition-b" in split.start(policy="split").reason
 
 
-def test_the_cyrus_of_bluemind_3_has_fewer_files_to_move(split: CyrusNode) -> None:
+def test_bluemind_3_has_fewer_metadata_files(split: CyrusNode) -> None:
     split.put("/etc/imapd.conf", SPLIT_CONF.replace("annotations lock dav archivecache", ""))
     assert split.start(policy="split").code == 5
     assert split.start(policy="split", profile="bluemind3").code == 0
 
 
-def test_split_over_block_devices_alone_is_fit_and_says_what_is_not_split(node: CyrusNode) -> None:
-    said = node.start(policy="split")
-    assert said.code == 0 and "has no metapartition" in said.warnings[0]
+def test_split_on_block_devices_warns_of_missing_metapartition(node: CyrusNode) -> None:
+    result = node.start(policy="split")
+    assert result.code == 0 and "has no metapartition" in result.warnings[0]
 
 
-def test_bluemind_4_wants_the_index_and_the_database_on_block_devices(node: CyrusNode) -> None:
-    said = node.start(profile="bluemind4")
-    assert said.code == 5 and "/var/spool/bm-elasticsearch" in said.reason
-    assert "/var/lib/postgresql" in said.reason
+def test_bluemind_4_needs_index_and_database_on_block_devices(node: CyrusNode) -> None:
+    result = node.start(profile="bluemind4")
+    assert result.code == 5 and "/var/spool/bm-elasticsearch" in result.reason
+    assert "/var/lib/postgresql" in result.reason
     node.mount("/var/spool/bm-elasticsearch", source=node.disk("sde"))
     node.mount("/var/lib/postgresql", source=node.disk("sdf"))
     assert node.start(profile="bluemind4").code == 0
 
 
-def test_bluemind_s_directories_count_where_nothing_is_named_in_them_yet(node: CyrusNode) -> None:
+def test_bluemind_directories_are_checked_even_if_unused(node: CyrusNode) -> None:
     node.put("/etc/imapd.conf", "configdirectory: /var/lib/cyrus\n")
     node.mount("/var/spool/cyrus", "nfs4", "nas:/cyrus")
     assert node.start().code == 0
@@ -509,14 +502,14 @@ def test_bluemind_allows_the_archive_on_nfs(node: CyrusNode) -> None:
     assert node.start(profile="bluemind3").code == 0
 
 
-def test_further_paths_must_be_on_block_devices(node: CyrusNode) -> None:
+def test_extra_paths_must_be_on_block_devices(node: CyrusNode) -> None:
     node.mount("/srv/nas", "nfs4", "nas:/x")
     assert "'/srv/nas/x' is on nfs4" in node.start(paths="/var/spool/cyrus,/srv/nas/x").reason
     node.mount("/srv/a", source=node.disk("sde"))
     assert node.start(paths="/srv/a /var/spool/cyrus").code == 0
 
 
-def test_scripts_may_be_on_nfs_but_not_on_the_node_s_own_disk(node: CyrusNode) -> None:
+def test_sieve_scripts_may_be_on_nfs_but_not_on_the_system_disk(node: CyrusNode) -> None:
     node.put("/etc/imapd.conf", IMAPD_CONF.replace(
         "sieveusehomedir: yes", "sievedir: /var/spool/sieve"))
     assert "'/var/spool/sieve'" in node.start().reason
@@ -524,7 +517,7 @@ def test_scripts_may_be_on_nfs_but_not_on_the_node_s_own_disk(node: CyrusNode) -
     assert node.start().code == 0
 
 
-def test_locks_and_proc_files_may_be_in_memory_but_not_on_a_server(node: CyrusNode) -> None:
+def test_lock_and_proc_files_may_be_on_tmpfs_but_not_on_nfs(node: CyrusNode) -> None:
     for point in ("/var/lib/cyrus/proc", "/var/lib/cyrus/lock"):
         node.mount(point, "tmpfs", "tmpfs")
     node.put("/etc/imapd.conf", "configdirectory: /var/lib/cyrus\n")
@@ -533,47 +526,48 @@ def test_locks_and_proc_files_may_be_in_memory_but_not_on_a_server(node: CyrusNo
     assert "'/var/lib/cyrus/lock' is on nfs4" in node.start().reason
 
 
-# the right disk
+# The expected device
 
 @pytest.mark.parametrize("device, code", [
     ("/dev/sdb", 5), ("/var/lib/cyrus=/dev/sdb /var/spool/cyrus=/dev/sdc", 0),
     ("/dev/sdc /var/lib/cyrus=/dev/sdb", 0), ("/dev/sdc /var/lib/cyrus=/dev/sdz", 5),
     ("/var/lib/cyrus=UUID=11-22,/var/spool=/dev/sdc", 0), ("/var/lib/cyrus=UUID=22-11", 5)])
-def test_the_disk_of_another_server_is_refused(node: CyrusNode, device: str, code: int) -> None:
+def test_disk_of_another_server_is_refused(node: CyrusNode, device: str, code: int) -> None:
     node.link("/dev/disk/by-uuid/11-22", "../../sdb")
     node.link("/dev/disk/by-uuid/22-11", "../../sdc")
     assert node.start(device=device).code == code
 
 
 @pytest.mark.parametrize("path", ["/var/lib/cyrsu", "/var/spool/cyrus/mail/user", "/var/lib/cyr"])
-def test_a_device_for_a_path_that_cyrus_does_not_use_is_refused(node: CyrusNode, path: str) -> None:
-    """It would be ignored, and any disk taken for the right one."""
+def test_device_for_unused_path_is_refused(node: CyrusNode, path: str) -> None:
+    """Otherwise the setting would be ignored, and any disk would be accepted."""
     wrong = f"/dev/sdc /var/lib/cyrus=/dev/sdb {path}=/dev/sdb"
-    said = node.start(device=wrong)
-    assert said.code == 5 and f"{path}=/dev/sdb matches no path of /etc/imapd.conf" in said.reason
-    assert "/var/lib/cyrus, /var/spool/cyrus/mail" in said.reason
-    assert any(f"{path}=/dev/sdb" in each for each in node.validate(device=wrong).warnings)
+    result = node.start(device=wrong)
+    assert result.code == 5 \
+        and f"{path}=/dev/sdb matches no path of /etc/imapd.conf" in result.reason
+    assert "/var/lib/cyrus, /var/spool/cyrus/mail" in result.reason
+    assert any(f"{path}=/dev/sdb" in warning for warning in node.validate(device=wrong).warnings)
     serving(node)
-    assert node.monitor(device=wrong).code == 0, "what serves is not taken down for it"
-    said = node.do("reload-agent", device=wrong)
-    assert said.code == 0 and f"the next start will be refused: device: {path}" in said.err
+    assert node.monitor(device=wrong).code == 0, "a running server is not stopped for this"
+    result = node.do("reload-agent", device=wrong)
+    assert result.code == 0 and f"the next start will be refused: device: {path}" in result.err
 
 
 @pytest.mark.parametrize("name, value", [
     ("policy", "loose"), ("imapd_conf", "etc/imapd.conf"), ("paths", "var/spool"),
     ("profile", "exchange"), ("device", "sdb"), ("require_mount", "perhaps")])
-def test_a_parameter_that_can_be_right_nowhere_is_6_and_stops_no_monitor(
+def test_invalid_parameter_is_6_at_start_and_passes_the_monitor(
         node: CyrusNode, name: str, value: str) -> None:
     serving(node)
-    said = node.do("start", **{name: value})
-    assert said.code == 6 and f"parameter {name}: " in said.reason
+    result = node.do("start", **{name: value})
+    assert result.code == 6 and f"parameter {name}: " in result.reason
     assert node.do("monitor", interval=30000, **{name: value}).code == 0
     assert node.do("stop", **{name: value}).code == 0
 
 
-# the running Cyrus
+# The running Cyrus
 
-def test_mounts_that_only_cyrus_sees_count(node: CyrusNode) -> None:
+def test_mounts_in_the_namespace_of_cyrus_are_checked(node: CyrusNode) -> None:
     serving(node)
     node.run_cyrus(namespace="mnt:[2]")
     node.put("/proc/4711/mountinfo", node.table())
@@ -581,29 +575,28 @@ def test_mounts_that_only_cyrus_sees_count(node: CyrusNode) -> None:
     node.mount("/var/spool/cyrus/mail", "nfs4", "nas:/mail")
     node.put("/proc/4711/mountinfo", node.table())
     node.unmount("/var/spool/cyrus/mail")
-    said = node.monitor()
-    assert said.code == 1
-    assert "Cyrus (process 4711) sees different mounts than this node" in said.reason
-    assert "nfs4 'nas:/mail'" in said.reason
+    result = node.monitor()
+    assert result.code == 1
+    assert "Cyrus (process 4711) sees different mounts than this node" in result.reason
+    assert "nfs4 'nas:/mail'" in result.reason
 
 
-def test_a_cyrus_that_stands_before_its_disks_in_the_group_is_told_to_stand_behind_them(
-        node: CyrusNode) -> None:
-    """It serves an empty directory, and bounces all mail."""
+def test_cyrus_started_before_its_disks_is_reported(node: CyrusNode) -> None:
+    """Cyrus then serves an empty directory and bounces all mail."""
     node.unmount("/var/spool/cyrus")
     node.run_cyrus(namespace="mnt:[2]")
     node.put("/proc/4711/mountinfo", node.table())
     node.mount("/var/spool/cyrus", "xfs", "/dev/sdc")
-    said = node.start()
-    assert said.code == 0
-    assert "Cyrus (process 4711) was started before cyrus_storage" in said.warnings[0]
-    said = node.monitor()
-    assert said.code == 1 and "Cyrus (process 4711) was started before its disk" in said.reason
-    assert "put Filesystem and cyrus_storage before Cyrus" in said.reason[:128]
+    result = node.start()
+    assert result.code == 0
+    assert "Cyrus (process 4711) was started before cyrus_storage" in result.warnings[0]
+    result = node.monitor()
+    assert result.code == 1 and "Cyrus (process 4711) was started before its disk" in result.reason
+    assert "put Filesystem and cyrus_storage before Cyrus" in result.reason[:128]
 
 
-def test_a_link_that_leads_to_a_disk_leads_there_for_cyrus_too(node: CyrusNode) -> None:
-    """Debian's unit has PrivateTmp=yes, so every Cyrus has mounts of its own."""
+def test_symlink_to_a_disk_is_resolved_in_the_namespace_of_cyrus(node: CyrusNode) -> None:
+    """Debian's unit sets PrivateTmp=yes, so every Cyrus has its own mount namespace."""
     node.link("/srv/link", "/var/spool/cyrus/mail")
     node.put("/etc/imapd.conf", IMAPD_CONF + "partition-b: /srv/link\n")
     serving(node)
@@ -614,7 +607,7 @@ def test_a_link_that_leads_to_a_disk_leads_there_for_cyrus_too(node: CyrusNode) 
     assert node.monitor() == (0, "")
 
 
-def test_what_a_unit_hides_from_cyrus_of_other_services_is_no_fault(node: CyrusNode) -> None:
+def test_extra_path_hidden_from_cyrus_is_not_a_fault(node: CyrusNode) -> None:
     node.mount("/srv/database", source=node.disk("sde"))
     serving(node, paths="/srv/database")
     node.run_cyrus(namespace="mnt:[2]")
@@ -625,51 +618,50 @@ def test_what_a_unit_hides_from_cyrus_of_other_services_is_no_fault(node: CyrusN
     assert node.monitor(paths="/srv/database") == (0, "")
 
 
-def test_a_cyrus_that_ends_while_it_is_looked_at_is_no_failure(node: CyrusNode) -> None:
+def test_cyrus_that_exits_during_the_check_is_not_a_failure(node: CyrusNode) -> None:
     serving(node)
-    node.run_cyrus(namespace="mnt:[2]")     # without a table, as when it has just gone
+    node.run_cyrus(namespace="mnt:[2]")     # no mountinfo, as when it has just exited
     (node.root / "proc/4711/stat").rename(node.root / "proc/4711/gone")
     assert node.monitor().code == 0
 
 
-# depth 10
+# Depth 10
 
-def test_the_probe_file_is_tried_on_each_disk_once_at_start_and_at_depth_10(
+def test_probe_file_is_written_once_per_disk_at_start_and_depth_10(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = []
+    probed = []
 
-    def try_out(machine: object, directory: str, *, timeout: float, mount_point: str) -> str:
-        tried.append(directory)
+    def probe_write(machine: object, directory: str, *, timeout: float, mount_point: str) -> str:
+        probed.append(directory)
         return ""
 
-    monkeypatch.setattr(data, "probe_write", try_out)
+    monkeypatch.setattr(data, "probe_write", probe_write)
     node.put("/etc/imapd.conf", IMAPD_CONF + "partition-b: /var/spool/cyrus/b\n"
              "mboxlist_db_path: /srv/db/mailboxes.db\n")
     node.mount("/srv/db", source=node.disk("sde"))
     serving(node)
-    assert tried == ["/var/lib/cyrus", "/var/spool/cyrus/mail", "/srv/db/mailboxes.db"]
+    assert probed == ["/var/lib/cyrus", "/var/spool/cyrus/mail", "/srv/db/mailboxes.db"]
     node.monitor()
-    assert len(tried) == 3
+    assert len(probed) == 3
     node.monitor(level=10)
-    assert len(tried) == 6
+    assert len(probed) == 6
 
 
-def test_a_disk_with_errors_is_unfit_and_a_full_one_is_a_warning(
+def test_disk_errors_fail_and_a_full_disk_is_a_warning(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object, **__: object) -> str:
         raise data.DiskFailed("cannot write to it", remedy="check it")
 
     serving(node)
     monkeypatch.setattr(data, "probe_write", lambda _, path, **__: f"{path} is full")
-    for said in (node.start(), node.monitor(level=10)):
-        assert said.code == 0 and said.warnings == ["/var/lib/cyrus is full",
-                                                    "/var/spool/cyrus/mail is full"]
+    for result in (node.start(), node.monitor(level=10)):
+        assert result.code == 0 and result.warnings == ["/var/lib/cyrus is full",
+                                                        "/var/spool/cyrus/mail is full"]
     monkeypatch.setattr(data, "probe_write", fail)
     assert (node.start().code, node.monitor(level=10).code, node.monitor().code) == (5, 1, 0)
 
 
-def test_a_disk_without_room_for_mail_is_shown_and_moves_nothing(
-        node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disk_without_space_only_degrades(node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     serving(node)
     room = os.statvfs("/")
     for spool_left, code in ((0, 190), (1 << 40, 0)):
@@ -678,13 +670,13 @@ def test_a_disk_without_room_for_mail_is_shown_and_moves_nothing(
             return SimpleNamespace(f_frsize=room.f_frsize, f_bavail=blocks, f_bfree=blocks)
 
         monkeypatch.setattr(os, "statvfs", statvfs)
-        said = node.monitor(level=10)
-        assert said.code == code
-        assert not code or "'/var/spool/cyrus' is full, so mail is refused" in said.reason
+        result = node.monitor(level=10)
+        assert result.code == code
+        assert not code or "'/var/spool/cyrus' is full, so mail is refused" in result.reason
         assert node.monitor().code == 0 and node.start().code == 0
 
 
-def test_a_disk_that_does_not_answer_fails_inside_the_budget(
+def test_unresponsive_disk_fails_within_the_timeout(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     waited = []
 
@@ -694,7 +686,7 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
 
     serving(node)
     monkeypatch.setattr(data, "probe_write", hang)
-    assert node.monitor(level=10).code == 190, "a snapshot of a minute restarted the mail"
+    assert node.monitor(level=10).code == 190, "a one-minute snapshot must not restart the mail"
     assert node.monitor().code == 190
     monkeypatch.setattr(disk_hang, "DISK_TIMEOUT", 0.0)
     assert node.monitor(level=10).code == 1
@@ -707,31 +699,32 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
 
 # validate-all and reload-agent
 
-def test_validate_all_warns_of_what_a_start_would_be_refused_for(node: CyrusNode) -> None:
+def test_validate_all_warns_of_what_would_refuse_a_start(node: CyrusNode) -> None:
     assert node.validate() == (0, "")
     node.mount("/var/spool/cyrus", "nfs4", "nas:/cyrus")
     before = node.files()
-    said = node.validate()
-    assert said.code == 0 and "nfs4 'nas:/cyrus'" in said.warnings[0]
+    result = node.validate()
+    assert result.code == 0 and "nfs4 'nas:/cyrus'" in result.warnings[0]
     assert node.validate(level=10).code == 5
     assert node.files() == before
 
 
-def test_validate_all_says_that_there_is_no_configuration(node: CyrusNode) -> None:
+def test_validate_all_reports_a_missing_configuration(node: CyrusNode) -> None:
     (node.root / "etc/imapd.conf").unlink()
-    said = node.validate()
-    assert said.code == 0 and "/etc/imapd.conf does not exist" in said.warnings[0]
+    result = node.validate()
+    assert result.code == 0 and "/etc/imapd.conf does not exist" in result.warnings[0]
 
 
-def test_reload_says_whether_what_runs_is_fit_under_the_new_parameters(node: CyrusNode) -> None:
+def test_reload_checks_the_new_parameters(node: CyrusNode) -> None:
     serving(node)
     assert "INFO: the changed parameters are in force" in node.do("reload-agent").err
-    said = node.do("reload-agent", device="/dev/sdz")
-    assert said.code == 0, "a typing error takes no mail down"
-    assert any("will be refused" in each and "/dev/sdz" in each for each in said.warnings)
-    said = node.monitor(device="/dev/sdz")
-    assert said.code == 190 and "/dev/sdz" in said.reason
+    result = node.do("reload-agent", device="/dev/sdz")
+    assert result.code == 0, "a typing error must not stop the mail"
+    assert any("will be refused" in warning and "/dev/sdz" in warning
+               for warning in result.warnings)
+    result = node.monitor(device="/dev/sdz")
+    assert result.code == 190 and "/dev/sdz" in result.reason
 
 
-def test_every_parameter_can_be_changed_while_the_mail_runs() -> None:
+def test_every_parameter_is_reloadable() -> None:
     assert all(parameter.reloadable for parameter in AGENT.parameters)

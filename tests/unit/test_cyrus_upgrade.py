@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The upgrade to Cyrus 3.6, after which a mailbox was gone and its letters bounced."""
+"""The upgrade to Cyrus 3.6, which can drop a mailbox so that its mail bounces."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ OLD = ("user.anna\t%(A %(anna lrs) I uw9sb9 P default V 17 C 1 F 1 M 17)\n"
 
 @pytest.fixture
 def node(tmp_path, capfd, monkeypatch):
-    """A node with Cyrus 3.6 and data on which 3.2.6 ran; the mailboxes lie in two ways."""
-    found = Node(tmp_path, capfd)
-    prepare(monkeypatch, found)
+    """A node with Cyrus 3.6 and data of 3.2.6. The mailboxes use two directory layouts."""
+    node = Node(tmp_path, capfd)
+    prepare(monkeypatch, node)
     data = tmp_path / "cyrus-server1/data"
     (data / "conf/mailboxes.db").write_bytes(b"\xa1\x02\x8b\rtwoskip file\0")
-    found.places = [data / "partition1" / place for place in ("b/user/ben", "user/carl",
-                                                              "d/user/dora")]
-    for place in found.places:
+    node.places = [data / "partition1" / place for place in ("b/user/ben", "user/carl",
+                                                             "d/user/dora")]
+    for place in node.places:
         place.mkdir(parents=True)
         (place / upgrade.HEADER).write_bytes(HEADER)
         write(place / index.NAME, 1, 1)
     (tmp_path / "cyrus-server1" / release.NAME).write_bytes(release.Record(
         "cyrus", Version("3.2.6-Debian-3.2.6-2+deb11u2"), "bob", 1_700_000_000.0).content())
-    found.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=OLD.encode())
-    release.accept(found.machine, "server1", Version("3.6.1-Debian-3.6.1-4+deb12u5"))
-    found.mailboxes = Mailboxes(found.machine, data / "partition1")
-    found.mailboxes.listed = ["user.anna", "user.ben", "user.carl", "user.dora"]
-    return found
+    node.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=OLD.encode())
+    release.accept(node.machine, "server1", Version("3.6.1-Debian-3.6.1-4+deb12u5"))
+    node.mailboxes = Mailboxes(node.machine, data / "partition1")
+    node.mailboxes.listed = ["user.anna", "user.ben", "user.carl", "user.dora"]
+    return node
 
 
 def tool(node, *options):
@@ -55,38 +55,38 @@ def checked(node):
     node.machine.children.answer(cib.QUERY, stdout=configuration(
         '<primitive id="server1" class="ocf" provider="mailha" type="cyrus"/>'))
     unknown = []
-    found = findings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT], unknown)
+    states = findings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT], unknown)
     node.answer_cib("crm_two_devices.xml")
     assert not unknown
-    return list(findings.find_problems({"alice": found}))
+    return list(findings.find_problems({"alice": states}))
 
 
 def drop_carl(node):
-    """Upgrade, and lose a mailbox that looked well."""
+    """Upgrade, and lose a mailbox that seemed intact."""
     assert node.start().code == 0
     node.mailboxes.listed.remove("user.carl")
 
 
-def test_a_mailbox_that_its_user_deletes_after_the_upgrade_is_not_missed(node):
+def test_mailbox_deleted_after_the_upgrade_is_not_reported(node):
     assert node.start().code == tool(node, "--repair").code == 0
     node.mailboxes.listed.remove("user.carl")
     assert tool(node, "--repair").code == node.monitor(level=10).code == 0 and not checked(node)
 
 
-def test_a_dropped_mailbox_is_named_by_the_tool_and_by_check(node):
+def test_dropped_mailbox_is_reported_by_mailboxes_and_check(node):
     drop_carl(node)
-    said = tool(node)
-    assert said.code == 1 and "user.carl: the upgrade has dropped it" in said.out
-    assert "--forget server1" in said.err
+    result = tool(node)
+    assert result.code == 1 and "user.carl: the upgrade has dropped it" in result.out
+    assert "--forget server1" in result.err
     [finding] = checked(node)
     assert (finding.check, finding.level) == ("dropped-mailbox", "critical")
     assert "'user.carl'" in finding.found and "--forget server1" in finding.remedy
 
 
-def test_a_dropped_mailbox_is_not_green_again_after_a_reboot(node):
+def test_dropped_mailbox_is_still_reported_after_a_reboot(node):
     drop_carl(node)
     assert tool(node, "--repair").code == 1 and node.monitor(level=10).code == 190
-    node.mailboxes.listed.remove("user.dora")       # by her own wish
+    node.mailboxes.listed.remove("user.dora")       # deleted by its user
     node.machine.reboot()
     node.machine.sockets.addresses.add(node.one.address)
     node.machine.mount(node.one.root, "ext4", "/dev/server1")
@@ -96,7 +96,7 @@ def test_a_dropped_mailbox_is_not_green_again_after_a_reboot(node):
     assert "dora" not in answer.reason + checked(node)[0].found
 
 
-def test_the_report_ends_when_the_mailbox_is_back(node):
+def test_report_ends_when_the_mailbox_is_back(node):
     drop_carl(node)
     assert tool(node, "--repair").code == 1
     node.mailboxes.listed.append("user.carl")
@@ -104,16 +104,16 @@ def test_the_report_ends_when_the_mailbox_is_back(node):
     assert tool(node, "--repair").code == node.monitor(level=10).code == 0
 
 
-def test_the_report_ends_when_the_administrator_gives_the_mailbox_up(node):
+def test_report_ends_after_forget(node):
     drop_carl(node)
     assert tool(node, "--repair").code == 1
-    said = tool(node, "--forget")
-    assert said.code == 0 and "user.carl" in said.out
+    result = tool(node, "--forget")
+    assert result.code == 0 and "user.carl" in result.out
     assert node.monitor(level=10).code == tool(node, "--repair").code == 0 and not checked(node)
 
 
-def test_a_dropped_mailbox_is_found_among_very_many(node):
-    """Their names are more than a small file has."""
+def test_dropped_mailbox_is_found_among_thousands(node):
+    """The names exceed the size limit for small files."""
     many = [f"user.anna.{number:0400}" for number in range(3000)]
     node.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=(
         OLD + "".join(f"{name}\t%(I x{name[-4:]} P default)\n" for name in many)).encode())
@@ -122,55 +122,55 @@ def test_a_dropped_mailbox_is_found_among_very_many(node):
     assert "user.carl: the upgrade has dropped it" in tool(node, "--repair").out
 
 
-def cut_short(path, length):
-    """Leave so many bytes of a file."""
+def truncate(path, length):
+    """Truncate a file to this length."""
     path.write_bytes(path.read_bytes()[:length])
 
 
 DAMAGES = {
     "no header": lambda place: (place / upgrade.HEADER).unlink(),
-    "empty header": lambda place: cut_short(place / upgrade.HEADER, 0),
-    "header without its end": lambda place: cut_short(place / upgrade.HEADER, -1),
+    "empty header": lambda place: truncate(place / upgrade.HEADER, 0),
+    "header without its end": lambda place: truncate(place / upgrade.HEADER, -1),
     "no index": lambda place: (place / index.NAME).unlink(),
-    "empty index": lambda place: cut_short(place / index.NAME, 0),
+    "empty index": lambda place: truncate(place / index.NAME, 0),
     "wrong checksum": lambda place: (place / index.NAME).write_bytes(
         (place / index.NAME).read_bytes().replace(b"\1\1\1\1", b"\1\1\0\1", 1)),
-    "closed": lambda place: write(place / index.NAME, 2, 1),
+    "damaged": lambda place: write(place / index.NAME, 2, 1),
     "no directory": shutil.rmtree}
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
 @pytest.mark.parametrize("number, name", [(0, "user.ben"), (1, "user.carl")])
-def test_a_mailbox_that_the_upgrade_would_drop_keeps_it_from_starting(node, damage, number, name):
+def test_mailbox_that_the_upgrade_would_drop_refuses_the_start(node, damage, number, name):
     """A real Cyrus drops them in tests/lab/test_cyrus_dropped_mailboxes.py."""
     DAMAGES[damage](node.places[number])
     node.refuses(5, f"the upgrade would drop the mailbox {name}: Cyrus cannot open it")
 
 
-def test_mailboxes_that_lie_in_an_unknown_way_keep_no_mail_away(node):
+def test_unknown_directory_layout_does_not_refuse_the_start(node):
     for place in node.places:
         shutil.rmtree(place)
     assert node.start().code == 0
 
 
-def test_a_disk_that_is_too_slow_to_look_at_all_is_compared_afterwards(node):
+def test_mailboxes_on_a_slow_disk_are_compared_after_the_start(node):
     node.machine.children.hanging.add("check_mailboxes")
     drop_carl(node)
     assert "user.carl" in tool(node).out
 
 
-def test_a_list_that_cannot_be_read_keeps_no_mail_away(node):
+def test_unreadable_mailbox_list_does_not_refuse_the_start(node):
     node.machine.children.answer([f"{BIN}/cyr_dbtool"], code=75)
     answer = node.start()
     assert answer.code == 0 and "cannot check whether the upgrade drops mailboxes" in answer.log
 
 
-@pytest.mark.parametrize("before, fit", [
+@pytest.mark.parametrize("before, safe", [
     ("2.4.17", False), ("3.2.6", False), ("3.2.6-Debian-3.2.6-2", False),
     ("3.2.6-Debian-3.2.6-2+deb11u1", False), ("3.2.6-Debian-3.2.6-2+deb11u2", True),
     ("3.2.6-Debian-3.2.6-2+deb11u10", True), ("3.2.10", True), ("3.4.1", False), ("3.4.4", True),
     ("3.6.0", True)])
-def test_the_release_that_must_have_run_before_is_named(before, fit):
-    told = upgrade.caution(Version(before), Version("3.6.1"))
-    assert not told if fit else "3.2.10, 3.4.4 or Debian's 3.2.6-2+deb11u2" in told
+def test_required_intermediate_release_is_named(before, safe):
+    caution = upgrade.caution(Version(before), Version("3.6.1"))
+    assert not caution if safe else "3.2.10, 3.4.4 or Debian's 3.2.6-2+deb11u2" in caution
     assert upgrade.caution(Version(before), Version("3.4.5")) == ""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What doveconf of Dovecot 2.3 and 2.4 prints, and where the mail is by that."""
+"""Parsing of doveconf's output in Dovecot 2.3 and 2.4, and the mail locations derived from it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mailha.products.dovecot.mailserver import disk_of
 from mailha.products.dovecot.validation import dangers
 from mailha.services.service import Listening
 
-# As printed for the same site by 2.3.19.1 and 2.4.1, without what nobody asks for.
+# The output of 2.3.19.1 and 2.4.1 for the same site, without the settings that are not read.
 OLD = Settings(r"""
 # 2.3.19.1 (9b53102964): /etc/dovecot/dovecot.conf
 base_dir = /run/dovecot
@@ -132,7 +132,7 @@ BOTH = pytest.mark.parametrize("settings", [OLD, NEW], ids=["2.3", "2.4"])
 
 
 @BOTH
-def test_both_releases_say_the_same_of_a_site(settings):
+def test_both_releases_give_the_same_settings(settings):
     assert settings.protocols() == {"imap", "lmtp", "sieve"}
     assert settings.listens() == [Listening("imap", "*", 143),
                                   Listening("tls", "203.0.113.100", 993)]
@@ -145,16 +145,17 @@ def test_both_releases_say_the_same_of_a_site(settings):
 
 
 @BOTH
-@pytest.mark.parametrize("user, found", [
+@pytest.mark.parametrize("user, expected", [
     ({"home": "/srv/vmail/anna"}, ["/srv/vmail/anna/Maildir"]),
     ({"home": "/srv/x", "mail": "sdbox:/srv/y/anna:INDEX=~/i"}, ["/srv/y/anna", "/srv/x/i"]),
     ({"home": "/srv/x", "mail_path": "/srv/y/anna"}, ["/srv/y/anna"])])
-def test_the_user_database_says_where_somebodys_mail_is(settings, user, found):
+def test_user_database_sets_the_mail_location(settings, user, expected):
     paths = places.of_user(settings, user)
-    assert paths[:len(found)] == found and {"/srv/alt", "/srv/index", "/srv/public"} <= {*paths}
+    assert paths[:len(expected)] == expected and {"/srv/alt", "/srv/index",
+                                                  "/srv/public"} <= {*paths}
 
 
-def test_a_systems_user_has_his_mail_where_the_settings_say():
+def test_system_user_gets_the_configured_mail_location():
     anna = {"home": "/home/anna"}
     assert places.of_user(Settings("mail_location = maildir:/var/mail/%u\n"), anna) \
         == ["/var/mail"]
@@ -164,7 +165,7 @@ def test_a_systems_user_has_his_mail_where_the_settings_say():
         == ["/home/anna/Maildir", "/home/anna/mail"]
 
 
-def test_a_certificate_that_stands_in_the_configuration_itself_is_no_file():
+def test_inline_certificate_is_not_a_file():
     settings = Settings("ssl = yes\nssl_cert = -----BEGIN CERTIFICATE-----\nssl_key = </etc/key\n")
     assert settings.certificates() == []
 
@@ -176,31 +177,30 @@ def test_a_certificate_that_stands_in_the_configuration_itself_is_no_file():
     ("listen = *", "listen = 127.0.0.1", "", "imap", "127.0.0.1"),
     ("listen = mail.town.example", "", "", "imap", ANY_ADDRESS),
     ("listen = [::1]", "", "", "imap", "::1")])
-def test_no_address_or_banner_is_expected_that_the_configuration_rules_out(
-        top, service, listener, protocol, host):
+def test_expected_listeners_follow_the_configuration(top, service, listener, protocol, host):
     settings = Settings(f"protocols = imap\n{top}\nservice imap-login {{\n{service}\n"
                         f"inet_listener imap {{\n{listener}\n}}\n}}")
     assert settings.listens() == [Listening(protocol, host, 143)]
 
 
-def test_only_the_sockets_of_the_service_lmtp_are_asked_for_its_banner():
+def test_only_sockets_of_service_lmtp_get_a_banner_check():
     settings = Settings("protocols = lmtp\nservice auth {\nunix_listener /run/lmtp-auth {\n}\n}\n"
                         "service lmtp {\nunix_listener lmtp {\nmode = 0\n}\n"
                         "unix_listener in {\n}\nunix_listener named {\npath = /run/mta\n}\n}")
     assert settings.lmtp_sockets() == ["/run/dovecot/in", "/run/mta"]
 
 
-def test_an_empty_file_of_users_counts_only_where_no_other_database_is():
+def test_user_file_is_ignored_if_another_userdb_exists():
     assert Settings("userdb {\ndriver = sql\nargs = /etc/sql\n}\nuserdb {\ndriver = passwd-file\n"
                     "args = /etc/dovecot/users\n}\n").user_files() == []
 
 
-def test_a_setting_that_loses_letters_at_a_power_cut_is_named():
+def test_setting_that_loses_mail_at_a_power_cut_is_reported():
     settings = Settings("mail_fsync = optimized\nprotocol lmtp {\n  mail_fsync = never\n}\n")
     assert dangers(settings)[0][0] == "mail_fsync = never"
 
 
-def test_a_mistake_in_the_configuration_is_named_with_its_line():
+def test_configuration_error_is_reported_with_its_line():
     machine = FakeMachine()
     with pytest.raises(errors.NotInstalled, match="Dovecot is not installed"):
         doveconf.read(machine, 5.0)
@@ -212,7 +212,7 @@ doveconf: Fatal: Error in configuration file /etc/dovecot/local.conf line 7: Unk
         doveconf.read(machine, 5.0)
 
 
-def test_the_record_of_the_last_release_lies_on_the_first_disk_before_dovecot():
+def test_version_record_is_on_the_first_disk_before_dovecot():
     def disk(name, directory, kind="ext4"):
         return (f'<primitive id="{name}" class="ocf" provider="heartbeat" type="Filesystem">'
                 f'<instance_attributes id="{name}-i"><nvpair id="{name}-d" name="directory" '
@@ -220,9 +220,9 @@ def test_the_record_of_the_last_release_lies_on_the_first_disk_before_dovecot():
                 "</instance_attributes></primitive>")
 
     dovecot = '<primitive id="dovecot_imapd" class="ocf" provider="mailha" type="dovecot"/>'
-    found = cib.parse(f"""<configuration><nodes><node id="1" uname="alice"/></nodes>
+    cluster = cib.parse(f"""<configuration><nodes><node id="1" uname="alice"/></nodes>
         <resources>{disk("web", "/srv/web")}
         <group id="dovecot">{disk("mail", "/srv/mail")}{disk("bind", "/var/vmail", "none")}
         {dovecot}</group></resources></configuration>""".encode())
-    assert disk_of(found, "dovecot_imapd") == "/srv/mail"
-    assert disk_of(found, "other") == ""
+    assert disk_of(cluster, "dovecot_imapd") == "/srv/mail"
+    assert disk_of(cluster, "other") == ""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Letters that were empty after a power loss: a start lets attachments be written at once."""
+"""A start makes Kopano write attachments synchronously, so a power loss empties no message."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ UNSYNCED, SYNCED = b"--------------e------- /x/.\n", b"--S---------e------- /x/.
 
 @pytest.fixture
 def unsynced(node: Node) -> Node:
-    """Return a node whose attachments are not written at once, as Kopano makes them."""
+    """Return a node whose attachments are written asynchronously, as Kopano does by default."""
     def chattr(ran: Ran) -> ChildResult:
         assert ran.argv == ["chattr", "+S", f"{node.data}/attachments/."]
         node.machine.children.answer(["lsattr"], stdout=SYNCED)
@@ -32,7 +32,7 @@ def walks(node: Node) -> List[Ran]:
     return [ran for ran in node.machine.children.ran if ran.argv[0] == "find"]
 
 
-def test_a_walk_that_was_cut_short_is_repeated(unsynced: Node) -> None:
+def test_interrupted_walk_is_repeated(unsynced: Node) -> None:
     unsynced.machine.children.answer(["find"], takes=1e6)
     unsynced.started()
     unsynced.stops()
@@ -41,8 +41,8 @@ def test_a_walk_that_was_cut_short_is_repeated(unsynced: Node) -> None:
     assert len(walks(unsynced)) == 2
 
 
-def test_every_recent_letter_was_empty_after_a_power_loss(unsynced: Node) -> None:
-    """Kopano acknowledges letters whose text it has not synced (measured on 8.7.25)."""
+def test_start_sets_the_sync_flag_once(unsynced: Node) -> None:
+    """Kopano acknowledges messages before it has synced their text (measured on 8.7.25)."""
     answer = unsynced.start()
     assert answer.code == 0 and "power loss" not in answer.log
     walk, = walks(unsynced)
@@ -50,22 +50,22 @@ def test_every_recent_letter_was_empty_after_a_power_loss(unsynced: Node) -> Non
                          "-maxdepth", "2", "-type", "d", "-exec", "chattr", "+S", "{}", "+"]
     unsynced.stops()
     unsynced.started()
-    assert len(walks(unsynced)) == 1, "the flag lasts"
+    assert len(walks(unsynced)) == 1, "the flag persists"
 
 
-@pytest.mark.parametrize("storage, version, done", [
+@pytest.mark.parametrize("storage, version, flagged", [
     ("files_v2", "11.0.2", True), ("files_v1-10-20", "11.0.2", True), ("auto", "11.0.2", True),
     ("database", "8.7.25", False), ("s3", "11.0.2", False)])
-def test_where_attachments_are_files(unsynced: Node, storage: str, version: str,
-                                     done: bool) -> None:
+def test_flag_is_set_only_for_file_storage(
+        unsynced: Node, storage: str, version: str, flagged: bool) -> None:
     unsynced.install(version)
     server = unsynced.machine.files.content["/etc/kopano/server.cfg"].decode()
     unsynced.write("server", server.replace("storage = files", f"storage = {storage}"))
     unsynced.started()
-    assert bool(walks(unsynced)) == done
+    assert bool(walks(unsynced)) == flagged
 
 
-def test_a_directory_that_kopano_makes_at_its_first_start(unsynced: Node) -> None:
+def test_directory_created_at_first_start_gets_the_flag(unsynced: Node) -> None:
     answers = [ChildResult(0, UNSYNCED)]
 
     def lsattr(ran: Ran) -> ChildResult:
@@ -78,15 +78,15 @@ def test_a_directory_that_kopano_makes_at_its_first_start(unsynced: Node) -> Non
 
 
 @pytest.mark.parametrize("kind, options", [("ext4", "rw,noatime,sync"), ("nfs4", "rw")])
-def test_a_file_system_that_is_safe_by_itself(unsynced: Node, kind: str, options: str) -> None:
+def test_synchronous_file_system_needs_no_flag(unsynced: Node, kind: str, options: str) -> None:
     unsynced.machine.mount(str(unsynced.data), kind, "/dev/drbd1", options)
     answer = unsynced.start()
     assert answer.code == 0 and not walks(unsynced) and "power loss" not in answer.log
 
 
 @pytest.mark.parametrize("trouble", ["btrfs", "dead disk", "no chattr"])
-def test_where_it_cannot_be_done_mail_starts_all_the_same(unsynced: Node, trouble: str) -> None:
-    """With one warning that says what is at risk and what to do."""
+def test_start_succeeds_if_the_flag_cannot_be_set(unsynced: Node, trouble: str) -> None:
+    """One warning names the risk and the remedy."""
     if trouble == "btrfs":
         unsynced.machine.mount(str(unsynced.data), "btrfs", "/dev/drbd1")
     elif trouble == "dead disk":

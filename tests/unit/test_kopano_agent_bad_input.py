@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whatever ocf:mailha:kopano is given, it answers with one reason and starts nothing."""
+"""On bad input, ocf:mailha:kopano prints one reason and starts nothing."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from mailha.products.kopano import agent, validation
 from mailha.products.kopano.profile import DEFAULT_SERVICES, SERVICES
 from mailha.services import data
 
-# Who calls, and what for
+# The caller and the resource name
 
 
 @pytest.mark.parametrize("action", ["start", "stop", "monitor", "reload-agent"])
-def test_everything_that_touches_the_node_needs_root(
+def test_actions_on_the_node_need_root(
         node: Node, monkeypatch: pytest.MonkeyPatch, action: str) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 65534)
     answer = node.call(action)
@@ -30,17 +30,17 @@ def test_everything_that_touches_the_node_needs_root(
     assert node.launched() == []
 
 
-def test_anybody_may_validate(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_validate_needs_no_root(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 65534)
     assert node.call("validate-all").code == 0
 
 
 @pytest.mark.parametrize("name", ["", "../../etc/passwd", ".hidden", "-r", "a\nb", "a/b"])
-def test_a_resource_needs_a_name_of_which_a_file_can_be_made(
+def test_resource_name_must_be_a_valid_file_name(
         node: Node, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    whole = node.environment
+    original = node.environment
     monkeypatch.setattr(node, "environment",
-                        lambda **more: {**whole(**more), "OCF_RESOURCE_INSTANCE": name})
+                        lambda **more: {**original(**more), "OCF_RESOURCE_INSTANCE": name})
     before = node.state()
     for action in ("start", "stop", "monitor"):
         answer = node.call(action)
@@ -48,7 +48,7 @@ def test_a_resource_needs_a_name_of_which_a_file_can_be_made(
     assert node.state() == before
 
 
-def test_an_empty_parameter_is_one_that_is_not_set(node: Node) -> None:
+def test_empty_parameter_counts_as_unset(node: Node) -> None:
     empty = {parameter.name: "" for parameter in agent.AGENT.parameters
              if parameter.name != "data_dir"}
     node.started(**empty)
@@ -68,7 +68,7 @@ FINDINGS: List[Any] = [
 
 
 @pytest.mark.parametrize("spoil, code, word", FINDINGS)
-def test_validate_warns_of_what_is_wrong_here_and_fails_only_when_asked_for_it(
+def test_validate_warns_and_fails_only_at_level_10(
         node: Node, spoil: Callable[[Node], None], code: int, word: str) -> None:
     spoil(node)
     before = node.state()
@@ -79,30 +79,30 @@ def test_validate_warns_of_what_is_wrong_here_and_fails_only_when_asked_for_it(
     assert node.state() == before and node.launched() == []
 
 
-def test_validate_of_parameters_that_can_be_right_nowhere(node: Node) -> None:
+def test_validate_rejects_invalid_parameters(node: Node) -> None:
     answer = node.call("validate-all", services="server server", manager="upstart")
     assert answer.code == 6
     assert "services" in answer.reason and "manager" in answer.reason
 
 
-def test_a_fit_node_has_nothing_to_say(node: Node) -> None:
+def test_validate_on_a_healthy_node_has_no_warning(node: Node) -> None:
     answer = node.call("validate-all", level=10)
     assert answer.code == 0 and "WARNING" not in answer.log
 
 
-def test_all_findings_are_reported_at_once_and_the_gravest_first(node: Node) -> None:
+def test_all_findings_are_reported_with_the_most_severe_first(node: Node) -> None:
     unit(node.machine, "gateway").load = "not-found"
     node.machine.sockets.addresses.discard(ADDRESS)
     node.machine.unmount(str(node.data))
     call = node.handler_call("validate-all")
     machine: Any = node.machine
-    found = [str(each) for each in validation.findings(call, machine)]
-    assert "kopano-gateway.service" in found[0]
-    assert sum(ADDRESS in each for each in found) >= 2
-    assert "not a mount point" in found[-1]
+    reasons = [str(finding) for finding in validation.findings(call, machine)]
+    assert "kopano-gateway.service" in reasons[0]
+    assert sum(ADDRESS in finding for finding in reasons) >= 2
+    assert "not a mount point" in reasons[-1]
 
 
-# What stands in parameters
+# Parameter values
 
 NASTY = ["'; rm -rf /", "a\nb", "-x", "\udcff\udcfe", "x" * 5000, "\x1b[31m",
          "server\u2028spooler", "../..", "/"]
@@ -123,7 +123,7 @@ def test_no_text_in_a_parameter_breaks_the_agent(node: Node, name: str) -> None:
         assert node.alive() == []
 
 
-# What stands in configuration files
+# Configuration files
 
 TEXTS = st.lists(st.one_of(
     st.binary(max_size=20),
@@ -137,7 +137,7 @@ TEXTS = st.lists(st.one_of(
 @given(name=st.sampled_from(["server", "gateway", "dagent", "ical", "spooler"]), text=TEXTS)
 def test_no_configuration_file_breaks_the_agent(node: Node, name: str, text: bytes) -> None:
     path = f"/etc/kopano/{name}.cfg"
-    whole = node.machine.files.content[path]
+    original = node.machine.files.content[path]
     node.machine.files.put(path, text)
     try:
         assert node.probe().code == 7
@@ -148,7 +148,7 @@ def test_no_configuration_file_breaks_the_agent(node: Node, name: str, text: byt
         assert node.stop().code == 0
         assert node.alive() == [] and not node.is_marked()
     finally:
-        node.machine.files.put(path, whole)
+        node.machine.files.put(path, original)
 
 
 @pytest.mark.parametrize("name, text, words", [
@@ -160,25 +160,25 @@ def test_no_configuration_file_breaks_the_agent(node: Node, name: str, text: byt
     ("gateway", "imap_listen = [::1\n", ["gateway.cfg line 1", "imap_listen", "bracket"]),
     ("ical", "no assignment at all\n", ["ical.cfg", "restore"]),
     ("gateway", "!include missing.cfg\n", ["/etc/kopano/missing.cfg", "gateway.cfg line 1"])])
-def test_the_reason_names_file_key_and_remedy(node: Node, name: str, text: str,
-                                              words: List[str]) -> None:
+def test_reason_names_file_key_and_remedy(
+        node: Node, name: str, text: str, words: List[str]) -> None:
     node.write(name, text)
     node.refuses(5, *words)
 
 
-def test_a_configuration_file_on_a_broken_disk(node: Node) -> None:
+def test_unreadable_configuration_file_is_refused(node: Node) -> None:
     node.machine.files.failing["/etc/kopano/server.cfg"] = errno.EIO
     node.refuses(5, "cannot read /etc/kopano/server.cfg", os.strerror(errno.EIO))
 
 
-def test_a_unit_that_reads_another_file(node: Node) -> None:
+def test_unit_that_reads_another_file_is_refused(node: Node) -> None:
     unit(node.machine, "gateway").properties["commands"] = [
         ["/usr/sbin/kopano-gateway", "-F", "-c", "/srv/gateway.cfg"]]
     node.refuses(5, "kopano-gateway.service reads /srv/gateway.cfg", "config_dir",
                  "systemctl edit")
 
 
-def test_another_resource_runs_the_service_here(node: Node) -> None:
+def test_service_of_another_resource_is_refused(node: Node) -> None:
     node.machine.files.put("/run/mailha/active/kopano_leaves", (
         "format 1\nmanager systemd\nservice ical\nunit kopano-ical.service\nend\n").encode())
     ical = unit(node.machine, "ical").program
@@ -191,23 +191,23 @@ def test_another_resource_runs_the_service_here(node: Node) -> None:
 
 @pytest.mark.parametrize("record", [
     b"format 1\nmanager systemd\nservice ical\nunit kopano-ical.service\nend\n", b"nonsense"])
-def test_the_record_of_a_resource_that_is_gone_bans_nobody(node: Node, record: bytes) -> None:
+def test_record_of_a_removed_resource_is_ignored(node: Node, record: bytes) -> None:
     node.machine.files.put("/run/mailha/active/renamed", record)
     assert node.start().code == 0
 
 
-def test_two_servers_in_a_clone_are_refused_everywhere(node: Node) -> None:
+def test_clone_is_a_configuration_error(node: Node) -> None:
     node.refuses(6, "clone of 2 instances", "clone-max=1", CRM_meta_clone_max="2")
 
 
-def test_no_kopano_installed_at_all(node: Node) -> None:
+def test_start_without_kopano_is_refused(node: Node) -> None:
     for name in NAMES:
         node.machine.files.remove(f"/usr/sbin/kopano-{name}")
         unit(node.machine, name).load = "not-found"
     node.refuses(5, "kopano-server.service", "install kopano-server")
 
 
-def test_a_package_database_that_hangs_costs_only_its_share(node: Node) -> None:
+def test_hanging_package_database_delays_the_start_briefly(node: Node) -> None:
     node.machine.children.answer(["dpkg-query"], takes=10_000)
     node.machine.children.answer(["rpm"], takes=10_000)
     node.machine.children.answer(["/usr/sbin/kopano-server", "-V"],
@@ -217,7 +217,7 @@ def test_a_package_database_that_hangs_costs_only_its_share(node: Node) -> None:
 
 
 @pytest.mark.parametrize("hanging", ["work", "marker"])
-def test_a_data_disk_that_is_dead(node: Node, hanging: str) -> None:
+def test_dead_data_disk_is_refused(node: Node, hanging: str) -> None:
     if hanging == "marker":
         node.machine.unmount(str(node.data))
     node.machine.children.hanging.add(hanging)
@@ -225,7 +225,7 @@ def test_a_data_disk_that_is_dead(node: Node, hanging: str) -> None:
     assert node.stop().code == 0
 
 
-def test_a_marker_says_that_a_directory_is_the_data_though_no_mount_point(node: Node) -> None:
+def test_marker_replaces_a_mount_point(node: Node) -> None:
     node.machine.unmount(str(node.data))
     node.machine.mount(str(node.data.parent), "ext4", "/dev/drbd1")
     node.refuses(1, data.MARKER)
@@ -236,14 +236,14 @@ def test_a_marker_says_that_a_directory_is_the_data_though_no_mount_point(node: 
     assert node.monitor().code == 1
 
 
-def test_without_require_mount_the_nodes_own_disk_will_do(node: Node) -> None:
+def test_system_disk_is_accepted_without_require_mount(node: Node) -> None:
     node.machine.unmount(str(node.data))
     node.started(require_mount="false")
     assert node.monitor(require_mount="false").code == 0
 
 
-def test_attachments_on_the_nodes_own_disk(node: Node) -> None:
-    """The whitepaper's mistake: they are there after every failover, and other ones each time."""
+def test_attachments_on_the_system_disk_are_refused(node: Node) -> None:
+    """The whitepaper makes this mistake: each node then has different attachments."""
     text = node.machine.files.content["/etc/kopano/server.cfg"].decode()
     node.write("server", text.replace(f"{node.data}/attachments", "/srv/attachments"))
     node.refuses(1, "/srv/attachments", "data_dir", "/etc/kopano/server.cfg")
@@ -251,7 +251,7 @@ def test_attachments_on_the_nodes_own_disk(node: Node) -> None:
     node.started()
 
 
-def test_leaves_alone_need_no_data(make_node: Callable[..., Node]) -> None:
+def test_frontends_need_no_data(make_node: Callable[..., Node]) -> None:
     node = make_node(names=("gateway", "ical"))
     node.machine.unmount(str(node.data))
     node.database.die()
@@ -259,19 +259,19 @@ def test_leaves_alone_need_no_data(make_node: Callable[..., Node]) -> None:
     assert node.monitor(10).code == 0 and node.monitor(20).code == 0
 
 
-def test_without_run_kopano_it_is_made_first(node: Node) -> None:
+def test_missing_run_kopano_is_created(node: Node) -> None:
     node.machine.files.directories -= {"/run/kopano", "/var/run/kopano"}
     node.started()
-    [made] = [ran.argv for ran in node.machine.children.ran if ran.argv[0] == "install"]
-    assert made[-1] == "/run/kopano" and "0775" in made
+    [command] = [ran.argv for ran in node.machine.children.ran if ran.argv[0] == "install"]
+    assert command[-1] == "/run/kopano" and "0775" in command
 
 
-def test_a_name_for_every_service_of_the_profile_is_accepted(node: Node) -> None:
-    words: Dict[str, str] = {"services": " ".join(SERVICES)}
-    assert node.call("validate-all", **words).code == 0
+def test_every_service_of_the_profile_can_be_named(node: Node) -> None:
+    parameters: Dict[str, str] = {"services": " ".join(SERVICES)}
+    assert node.call("validate-all", **parameters).code == 0
 
 
-def test_a_record_of_a_later_format_is_named_and_not_believed(node: Node) -> None:
+def test_record_in_a_later_format_is_reported_and_ignored(node: Node) -> None:
     node.machine.files.put(f"/run/mailha/active/{RESOURCE}", b"format 9\n")
     answer = node.probe()
     assert answer.code == 7 and f"/run/mailha/active/{RESOURCE}" in answer.log

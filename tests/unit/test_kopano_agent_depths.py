@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The deeper monitors of ocf:mailha:kopano: whose fault it is that something does not answer."""
+"""The deep monitors of ocf:mailha:kopano find the component that causes a failure."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ HEALTHY = b"220 2.1.5 LMTP server is ready\r\n"
 
 @pytest.fixture
 def running(node: Node) -> Node:
-    """Return a node on which everything serves and nobody has connected to anything yet."""
+    """Return a node with all services running and no connections recorded yet."""
     node.started()
     node.machine.sockets.connected.clear()
     node.machine.sockets.sent.clear()
     return node
 
 
-def asked_database(node: Node) -> bool:
+def probed_database(node: Node) -> bool:
     return DATABASE in node.machine.sockets.connected
 
 
@@ -36,13 +36,13 @@ def test_depth_0_connects_to_nothing_and_starts_no_child(running: Node) -> None:
     assert running.machine.sockets.connected == [] and running.machine.children.ran == []
 
 
-def test_depth_10_hears_every_service_and_leaves_politely(running: Node) -> None:
+def test_depth_10_probes_every_service_and_logs_out(running: Node) -> None:
     assert running.monitor(10).code == 0
     assert {HTTP, LMTP, IMAP, POP3, CALDAV} <= set(running.machine.sockets.connected)
     sent = b"".join(data for _, data in running.machine.sockets.sent)
     assert b"QUIT" in sent and b"LOGOUT" in sent
-    assert b"LOGIN" not in sent and b"USER" not in sent, "a failed login each time"
-    assert not asked_database(running)
+    assert b"LOGIN" not in sent and b"USER" not in sent, "each would be a failed login"
+    assert not probed_database(running)
 
 
 def test_depth_10_samples_the_server_with_one_logon_and_no_child(running: Node) -> None:
@@ -53,8 +53,8 @@ def test_depth_10_samples_the_server_with_one_logon_and_no_child(running: Node) 
     assert running.machine.children.ran == []
 
 
-def test_each_monitor_left_an_error_in_the_gateways_log(running: Node) -> None:
-    """It finds nobody to say goodbye to: "HrProcessCommand threw ... Broken pipe" (measured)."""
+def test_monitor_reads_the_logout_reply(running: Node) -> None:
+    """Otherwise the gateway logs "HrProcessCommand threw ... Broken pipe" (measured)."""
     imap = running.script("gateway", IMAP)
     imap.answers[b"LOGOUT"] = b"* BYE server logging out\r\na OK LOGOUT completed\r\n"
     imap.mood = "closes"
@@ -66,47 +66,47 @@ def test_each_monitor_left_an_error_in_the_gateways_log(running: Node) -> None:
 
     running.machine.sockets.connect = connected  # type: ignore[method-assign]
     assert running.monitor(10).code == 0
-    assert [each._buffer for each in connections if each._endpoint == IMAP] == [b""]
+    assert [connection._buffer
+            for connection in connections if connection._endpoint == IMAP] == [b""]
 
 
 def test_depth_20_opens_a_store_and_logs_off(running: Node) -> None:
     assert running.monitor(20).code == 0
-    said = [data for endpoint, data in running.machine.sockets.sent if endpoint == SOCKET]
-    assert [data.partition(b"<ns:")[2].partition(b">")[0] for data in said[-4:]] == [
+    requests = [data for endpoint, data in running.machine.sockets.sent if endpoint == SOCKET]
+    assert [data.partition(b"<ns:")[2].partition(b">")[0] for data in requests[-4:]] == [
         b"logon", b"getStore", b"getGroupListOfUser", b"logoff"]
 
 
-# LMTP, the proof from end to end
+# LMTP, the end-to-end check
 
-def test_lmtp_says_421_and_the_database_answers(running: Node) -> None:
+def test_lmtp_421_with_working_database_fails(running: Node) -> None:
     running.script("dagent", LMTP).greeting = NO_SESSION
     answer = running.monitor(10)
     assert answer.code == 1
     assert "421 internal error: GetSession failed" in answer.reason
     assert "dagent at 192.0.2.100:2003" in answer.reason
     assert "the database responds" in answer.reason
-    assert answer.seconds >= 4.0, "it was asked again before the verdict"
+    assert answer.seconds >= 4.0, "the probe was retried before the failure"
 
 
-def test_the_dagent_was_killed_during_a_deep_monitor_and_found_after_20_s(running: Node) -> None:
-    """The next shallow monitor, which sees a dead unit at once, had to wait for that one."""
+def test_dagent_killed_during_deep_monitor_is_noticed_quickly(running: Node) -> None:
+    """The next depth-0 monitor sees a dead unit at once, but used to wait 20 s for this one."""
     running.script("dagent", LMTP).mood = "refuses"
     answer = running.monitor(10)
     assert answer.code == 1 and "Connection refused" in answer.reason
     assert answer.seconds < 8.0
 
 
-def stick(node: Node) -> None:
-    """Let Kopano have given up its database, as it does after "Too many connections" (measured)."""
+def give_up_database(node: Node) -> None:
+    """Simulate a Kopano that gave up its database after "Too many connections" (measured)."""
     node.script("dagent", LMTP).greeting = NO_SESSION
     node.script("server", SOCKET).answers[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
 
 
 @pytest.mark.parametrize("level", [10, 20])
-def test_mail_stayed_down_after_the_database_had_refused_connections_for_5_s(running: Node,
-                                                                             level: int) -> None:
-    """Kopano never asks again, and only a restart cures it."""
-    stick(running)
+def test_kopano_that_gave_up_its_database_is_restarted(running: Node, level: int) -> None:
+    """After 5 s of refused connections Kopano never reconnects, and only a restart helps."""
+    give_up_database(running)
     answer = running.monitor(level)
     assert answer.code == 190 and "cannot use database 'kopano'" in answer.reason
     assert "by itself" not in answer.reason
@@ -116,28 +116,28 @@ def test_mail_stayed_down_after_the_database_had_refused_connections_for_5_s(run
     assert "Pacemaker restarts Kopano" in answer.reason
 
 
-def test_a_database_that_is_just_coming_back_gets_its_time_each_time(running: Node) -> None:
-    stick(running)
+def test_grace_period_restarts_when_the_database_returns(running: Node) -> None:
+    give_up_database(running)
     assert running.monitor(10).code == 190
     running.machine.clock.sleep(120.0)
     running.lose_database()
     assert running.monitor(10).code == 190
     running.machine.clock.sleep(120.0)
     running.regain_database()
-    stick(running)
-    assert running.monitor(10).code == 190, "the time before it was away does not count"
+    give_up_database(running)
+    assert running.monitor(10).code == 190, "the time before the outage does not count"
 
 
-def test_what_was_seen_before_a_long_maintenance_does_not_count(running: Node) -> None:
-    stick(running)
+def test_observation_before_a_long_maintenance_expires(running: Node) -> None:
+    give_up_database(running)
     assert running.monitor(10).code == 190
     running.machine.clock.sleep(7200.0)
     assert running.monitor(10).code == 190
 
 
-def test_a_full_database_is_waited_for_however_long(running: Node) -> None:
-    """A restart would fail, and keep Kopano from this node."""
-    stick(running)
+def test_database_at_connection_limit_is_waited_for_indefinitely(running: Node) -> None:
+    """A restart would fail and ban Kopano from this node."""
+    give_up_database(running)
     assert running.monitor(10).code == 190
     running.database.program.listens[DATABASE].greeting = \
         b"\x17\0\0\0\xff\x10\x04Too many connections"
@@ -146,15 +146,15 @@ def test_a_full_database_is_waited_for_however_long(running: Node) -> None:
     assert answer.code == 190 and "Too many connections" in answer.reason
 
 
-def test_a_full_run_directory_restarts_nobody(running: Node) -> None:
+def test_full_run_directory_causes_no_restart(running: Node) -> None:
     running.machine.files.failing["/run/mailha/kopano-database"] = errno.ENOSPC
-    stick(running)
+    give_up_database(running)
     for _ in range(3):
         assert running.monitor(10).code == 190
         running.machine.clock.sleep(120.0)
 
 
-def test_lmtp_says_421_because_the_database_is_away(running: Node) -> None:
+def test_lmtp_421_without_database_degrades(running: Node) -> None:
     running.lose_database()
     answer = running.monitor(10)
     assert answer.code == 190
@@ -162,8 +162,8 @@ def test_lmtp_says_421_because_the_database_is_away(running: Node) -> None:
         assert word in answer.reason
 
 
-def test_lmtp_says_421_once(running: Node) -> None:
-    """As it does for a moment after its server or the database came back."""
+def test_single_lmtp_421_is_tolerated(running: Node) -> None:
+    """The dagent replies 421 for a moment after the server or the database has come back."""
     lmtp = running.script("dagent", LMTP)
     lmtp.greeting = NO_SESSION
     running.machine.clock.after(2.0, lambda: setattr(lmtp, "greeting", HEALTHY))
@@ -173,8 +173,9 @@ def test_lmtp_says_421_once(running: Node) -> None:
 
 @pytest.mark.parametrize("lost, code, word", [(False, 1, "the database responds"),
                                               (True, 190, "192.0.2.101:3306")])
-def test_mute_lmtp(running: Node, lost: bool, code: int, word: str) -> None:
-    """A server that hangs makes the dagent mute; so does a database that hangs."""
+def test_unresponsive_lmtp_fails_only_with_working_database(
+        running: Node, lost: bool, code: int, word: str) -> None:
+    """The dagent sends no banner if either the server or the database hangs."""
     if lost:
         running.lose_database()
     running.script("dagent", LMTP).mood = "mute"
@@ -183,34 +184,34 @@ def test_mute_lmtp(running: Node, lost: bool, code: int, word: str) -> None:
     assert lost or "sends no banner" in answer.reason
 
 
-def test_a_database_that_takes_connections_and_is_mute_is_away(running: Node) -> None:
+def test_unresponsive_database_counts_as_down(running: Node) -> None:
     running.script("dagent", LMTP).greeting = NO_SESSION
     running.database.program.listens[DATABASE].mood = "mute"
     answer = running.monitor(10)
     assert answer.code == 190 and "192.0.2.101:3306" in answer.reason
 
 
-@pytest.mark.parametrize("greeting, word", [
+@pytest.mark.parametrize("banner, word", [
     (b"\x45\x00\x00\x00\xff\x10\x04Too many connections".replace(b"\x45", b"\x17", 1),
      "Too many connections"),
     (b"SSH-2.0-OpenSSH_9.2p1 Debian-2\r\n", "not MySQL")])
-def test_a_database_that_lets_nobody_in_is_away(running: Node, greeting: bytes,
-                                                word: str) -> None:
+def test_database_that_rejects_all_clients_counts_as_down(
+        running: Node, banner: bytes, word: str) -> None:
     running.script("dagent", LMTP).greeting = NO_SESSION
-    running.database.program.listens[DATABASE].greeting = greeting
+    running.database.program.listens[DATABASE].greeting = banner
     answer = running.monitor(10)
     assert answer.code == 190 and word in answer.reason
 
 
-def test_a_configuration_that_does_not_tell_the_database_blames_nobody(running: Node) -> None:
+def test_database_is_not_probed_if_the_configuration_is_invalid(running: Node) -> None:
     running.script("dagent", LMTP).greeting = NO_SESSION
     running.write("server", "server_bind = 192.0.2.100\n")
     answer = running.monitor(10)
-    assert answer.code == 1 and "421" in answer.reason and not asked_database(running)
+    assert answer.code == 1 and "421" in answer.reason and not probed_database(running)
     assert "the database responds" not in answer.reason
 
 
-def test_everything_is_mute_at_once_and_the_monitor_still_answers(running: Node) -> None:
+def test_monitor_returns_in_time_if_everything_hangs(running: Node) -> None:
     for name in NAMES:
         for script in (unit(running.machine, name).program.listens  # type: ignore[union-attr]
                        .values()):
@@ -223,7 +224,7 @@ def test_everything_is_mute_at_once_and_the_monitor_still_answers(running: Node)
     assert answer.code == 1 and "server" in answer.reason
 
 
-# The services in front
+# The frontend services
 
 @pytest.mark.parametrize("name, endpoint, script, words", [
     ("gateway", IMAP, Script(greeting=b"* BYE too many connections\r\n"),
@@ -234,39 +235,39 @@ def test_everything_is_mute_at_once_and_the_monitor_still_answers(running: Node)
     ("ical", CALDAV, Script(mood="mute"), ["ical at 192.0.2.100:8080", "sends no banner"]),
     ("ical", CALDAV, Script(answers={b"OPTIONS": b"\x16\x03\x01\x02\x00 TLS\r\n"}), ["ical"]),
     ("server", HTTP, Script(mood="mute"), ["server at 192.0.2.100:236", "sends no banner"])])
-def test_a_wrong_greeting_fails_and_is_quoted(running: Node, name: str, endpoint: object,
-                                              script: Script, words: List[str]) -> None:
-    its = unit(running.machine, name).program
-    assert its is not None
-    its.listens[endpoint] = script  # type: ignore[index]
+def test_wrong_banner_fails_and_is_quoted(
+        running: Node, name: str, endpoint: object, script: Script, words: List[str]) -> None:
+    program = unit(running.machine, name).program
+    assert program is not None
+    program.listens[endpoint] = script  # type: ignore[index]
     answer = running.monitor(10)
     assert answer.code == 1
     for word in words:
         assert word in answer.reason
-    assert asked_database(running) == (name == "server")
-    assert running.monitor().code == 0, "nothing of it can be seen without connecting"
+    assert probed_database(running) == (name == "server")
+    assert running.monitor().code == 0, "depth 0 does not connect, so it cannot see this"
 
 
-def test_an_optional_service_that_does_not_greet_degrades(running: Node) -> None:
+def test_optional_service_without_banner_degrades(running: Node) -> None:
     running.script("ical", CALDAV).mood = "mute"
     answer = running.monitor(10, optional_services="ical")
     assert answer.code == 190 and "ical at 192.0.2.100:8080" in answer.reason
 
 
-def test_a_required_service_counts_more_than_an_optional_one(running: Node) -> None:
+def test_required_service_outweighs_an_optional_one(running: Node) -> None:
     running.script("ical", CALDAV).mood = "mute"
     running.script("gateway", IMAP).mood = "mute"
     answer = running.monitor(10, optional_services="ical")
     assert answer.code == 1 and "gateway" in answer.reason
 
 
-def test_an_optional_dagent_and_no_database(running: Node) -> None:
+def test_optional_dagent_without_database_degrades(running: Node) -> None:
     running.lose_database()
     answer = running.monitor(10, optional_services="dagent")
     assert answer.code == 190 and "192.0.2.101:3306" in answer.reason
 
 
-def test_a_dead_optional_service_hides_no_fault_behind_it(running: Node) -> None:
+def test_dead_optional_service_hides_no_other_fault(running: Node) -> None:
     running.machine.systemd.lose("kopano-ical.service")
     running.script("gateway", IMAP).mood = "mute"
     assert running.monitor(optional_services="ical").code == 190
@@ -274,9 +275,9 @@ def test_a_dead_optional_service_hides_no_fault_behind_it(running: Node) -> None
     assert answer.code == 1 and "gateway" in answer.reason
 
 
-def test_the_monitor_of_leaves_whose_server_is_another_resource(
+def test_frontends_do_not_fail_for_the_server_of_another_resource(
         make_node: Callable[..., Node]) -> None:
-    """Their greetings say nothing about the server, so a dead one is not held against them."""
+    """Their banners do not depend on the server."""
     node = make_node(names=("gateway", "ical"))
     node.started()
     node.database.die()
@@ -285,7 +286,7 @@ def test_the_monitor_of_leaves_whose_server_is_another_resource(
 
 # The store
 
-def test_a_store_that_cannot_be_opened_for_want_of_the_database(running: Node) -> None:
+def test_store_error_without_database_degrades(running: Node) -> None:
     """The logon alone succeeds from the cache (measured)."""
     running.script("server", SOCKET).answers[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
     for level in (10, 20):
@@ -293,16 +294,16 @@ def test_a_store_that_cannot_be_opened_for_want_of_the_database(running: Node) -
         assert answer.code == 190 and "database" in answer.reason
 
 
-def test_a_server_without_its_users_is_degraded(running: Node) -> None:
-    """Every user is unknown and mail bounces; but a directory server is away for all nodes."""
+def test_server_without_user_plugin_degrades(running: Node) -> None:
+    """All users are unknown and mail bounces, but a directory server is down for all nodes."""
     running.script("server", SOCKET).answers[b"<ns:getGroupListOfUser>"] = soap(
         "getGroupListOfUser", er=0x80000002)
     answer = running.monitor(20)
     assert answer.code == 190 and "cannot use its user plugin" in answer.reason
 
 
-def test_a_logon_that_root_may_not_do_is_no_fault_of_the_service(running: Node) -> None:
-    """local_admin_users without root: restarting cures that nowhere."""
+def test_refused_root_logon_is_only_a_warning(running: Node) -> None:
+    """local_admin_users lacks root. Neither a restart nor a failover fixes that."""
     running.script("server", SOCKET).answers[b"<ns:logon>"] = soap("logon", er=0x80000009)
     for level in (10, 20):
         answer = running.monitor(level)
@@ -310,9 +311,9 @@ def test_a_logon_that_root_may_not_do_is_no_fault_of_the_service(running: Node) 
 
 
 @pytest.mark.parametrize("away, code", [(False, 1), (True, 190)])
-def test_a_server_that_hangs_only_at_its_socket(make_node: Callable[..., Node], away: bool,
-                                                code: int) -> None:
-    """Alone in its resource there is no LMTP to tell that the database hangs."""
+def test_server_that_hangs_only_at_its_socket(
+        make_node: Callable[..., Node], away: bool, code: int) -> None:
+    """A resource with only the server has no LMTP service to show that the database hangs."""
     node = make_node(names=("server",))
     node.started()
     node.script("server", SOCKET).mood = "mute"
@@ -323,15 +324,15 @@ def test_a_server_that_hangs_only_at_its_socket(make_node: Callable[..., Node], 
     assert ("192.0.2.101:3306" if away else "does not reply to logon") in answer.reason
 
 
-def test_every_monitor_restarted_kopano_11_over_a_logon_that_it_refused(running: Node) -> None:
-    """An error that is not known here may be the fault of the question."""
+def test_unknown_logon_error_only_degrades(running: Node) -> None:
+    """The request may be at fault. Every monitor used to restart Kopano 11 over this error."""
     running.script("server", SOCKET).answers[b"<ns:logon>"] = soap("logon", er=0x80000031)
     answer = running.monitor(20)
     assert answer.code == 190 and "0x80000031" in answer.reason
 
 
 @pytest.mark.parametrize("reply", [b"HTTP/1.1 200 OK\r\n\r\n", b"220 hello\r\n"])
-def test_a_server_that_answers_nonsense_has_failed(running: Node, reply: bytes) -> None:
+def test_invalid_soap_reply_fails(running: Node, reply: bytes) -> None:
     running.script("server", SOCKET).answers = {b"<ns:": reply}
     running.script("server", SOCKET).mood = "closes"
     answer = running.monitor(20)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What ocf:mailha:kopano answers: every finding at every action, with what it does and leaves.
+"""The exit code and the effects of ocf:mailha:kopano, for every finding and every action.
 
-The findings are those of the project's table of exit codes, one section each. A probe that says 0
-or 1 on the passive node, a start that says 5 or 6, and a stop that fails each make Pacemaker do
-something drastic, so it is fixed here which finding may do that.
+Each section covers one row of the project's table of exit codes. Pacemaker reacts drastically to a
+probe that returns 0 or 1 on the standby, to a start that returns 5 or 6, and to a failed stop.
+These tests define which findings may cause that.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from kopano_node import LMTP, Node
 Spoil = Callable[[Node], None]
 
 
-# A parameter that can be right nowhere
+# A parameter that is invalid on every node
 
-NOWHERE = [
+INVALID = [
     ({"services": "server typo"}, ["services", "'typo'"]),
     ({"data_dir": "lib/kopano"}, ["data_dir", "'lib/kopano'"]),
     ({"manager": "upstart"}, ["manager", "'upstart'", "systemd"]),
@@ -30,8 +30,8 @@ NOWHERE = [
 ]
 
 
-@pytest.mark.parametrize("parameters, words", NOWHERE)
-def test_a_parameter_that_can_be_right_nowhere_fails_only_a_start(
+@pytest.mark.parametrize("parameters, words", INVALID)
+def test_invalid_parameter_fails_only_the_start(
         node: Node, parameters: Dict[str, str], words: List[str]) -> None:
     assert node.probe(**parameters).code == 7
     node.refuses(6, *words, **parameters)
@@ -42,7 +42,7 @@ def test_a_parameter_that_can_be_right_nowhere_fails_only_a_start(
     assert node.alive() == []
 
 
-def test_a_wrong_parameter_is_a_warning_of_the_monitor(node: Node) -> None:
+def test_invalid_parameter_is_a_warning_in_the_monitor(node: Node) -> None:
     answer = node.started().monitor(services="server typo")
     assert answer.code == 0
     assert "WARNING: parameter services: " in answer.log and "'typo'" in answer.log
@@ -68,7 +68,8 @@ MISSING = [(miss_unit, ["kopano-dagent.service", "install kopano-dagent"]),
 
 
 @pytest.mark.parametrize("spoil, words", MISSING)
-def test_a_unit_that_is_missing_or_masked(node: Node, spoil: Spoil, words: List[str]) -> None:
+def test_missing_or_masked_unit_is_not_installed(
+        node: Node, spoil: Spoil, words: List[str]) -> None:
     spoil(node)
     assert node.probe().code == 5
     node.refuses(5, *words)
@@ -76,8 +77,7 @@ def test_a_unit_that_is_missing_or_masked(node: Node, spoil: Spoil, words: List[
 
 
 @pytest.mark.parametrize("spoil, words", MISSING)
-def test_a_unit_that_goes_missing_while_its_service_is_dead(
-        node: Node, spoil: Spoil, words: List[str]) -> None:
+def test_missing_unit_of_a_dead_service_fails(node: Node, spoil: Spoil, words: List[str]) -> None:
     node.started()
     spoil(node)
     node.lose("dagent")
@@ -86,8 +86,8 @@ def test_a_unit_that_goes_missing_while_its_service_is_dead(
     node.stops()
 
 
-def test_all_units_masked_and_nothing_alive_is_a_failure_and_names_the_remedy(node: Node) -> None:
-    """The record says that the group was started here, so this is no clean stop."""
+def test_all_units_masked_and_dead_fails_with_the_remedy(node: Node) -> None:
+    """The record shows that the group was started here, so this is not a clean stop."""
     node.started()
     for name in NAMES:
         unit(node.machine, name).load = "masked"
@@ -97,8 +97,8 @@ def test_all_units_masked_and_nothing_alive_is_a_failure_and_names_the_remedy(no
     assert "masked" in answer.reason and "systemctl unmask kopano-server" in answer.reason
 
 
-def test_a_service_that_serves_is_not_taken_down_for_its_masked_unit(node: Node) -> None:
-    """A check never harms: what serves is left alone, and only the next start will be refused."""
+def test_masked_unit_of_a_running_service_only_degrades(node: Node) -> None:
+    """A check must do no harm. The service keeps running, and only the next start is refused."""
     node.started()
     mask_unit(node)
     answer = node.monitor()
@@ -106,14 +106,14 @@ def test_a_service_that_serves_is_not_taken_down_for_its_masked_unit(node: Node)
     assert node.probe().code == 0
 
 
-def test_the_program_that_a_unit_runs_is_missing(node: Node) -> None:
+def test_missing_program_of_a_unit_is_refused(node: Node) -> None:
     node.machine.files.remove("/usr/sbin/kopano-gateway")
     assert node.probe().code in (5, 7)
     node.refuses(5, "/usr/sbin/kopano-gateway", "install kopano-gateway")
     node.stops()
 
 
-def test_without_units_the_programs_are_missing(node: Node) -> None:
+def test_missing_program_with_direct_manager_is_refused(node: Node) -> None:
     node.machine.files.remove("/usr/sbin/kopano-gateway")
     node.parameters["manager"] = "direct"
     assert node.probe().code == 5
@@ -121,14 +121,14 @@ def test_without_units_the_programs_are_missing(node: Node) -> None:
     node.stops()
 
 
-def test_systemd_does_not_run_here(node: Node) -> None:
+def test_start_without_systemd_is_refused(node: Node) -> None:
     node.machine.systemd.is_running = False
     assert node.probe().code in (5, 7)
     node.refuses(5, "systemd", "manager=direct")
     node.stops()
 
 
-def test_the_passive_node_has_no_kopano_at_all(node: Node) -> None:
+def test_standby_without_kopano_is_not_installed(node: Node) -> None:
     for name in NAMES:
         unit(node.machine, name).load = "not-found"
         node.machine.files.remove(f"/usr/sbin/kopano-{name}")
@@ -163,7 +163,7 @@ def remove_server_file(node: Node) -> None:
     (scramble_file, ["/etc/kopano/gateway.cfg", "line 1", "restore"]),
     (write_old_key, ["/etc/kopano/gateway.cfg line 1", "server_bind", "imap_listen"]),
     (remove_server_file, ["/etc/kopano/server.cfg", "copy it"])])
-def test_a_configuration_file_keeps_from_starting_and_from_nothing_else(
+def test_bad_configuration_file_fails_only_the_start(
         node: Node, spoil: Spoil, words: List[str]) -> None:
     spoil(node)
     assert node.probe().code == 7
@@ -172,8 +172,7 @@ def test_a_configuration_file_keeps_from_starting_and_from_nothing_else(
 
 
 @pytest.mark.parametrize("spoil", [hide_file, scramble_file, write_old_key, remove_server_file])
-def test_a_configuration_file_that_breaks_while_all_serves_changes_nothing(
-        node: Node, spoil: Spoil) -> None:
+def test_configuration_broken_after_start_changes_nothing(node: Node, spoil: Spoil) -> None:
     node.started()
     spoil(node)
     assert node.monitor().code == 0
@@ -197,14 +196,13 @@ def lose_address(node: Node) -> None:
     node.machine.sockets.addresses.discard(ADDRESS)
 
 
-GROUND = [(unmount, ["not a mount point", "Filesystem"]),
-          (mount_read_only, ["read-only", "/dev/drbd1"]),
-          (lose_address, [ADDRESS, "not an address of this node", "IPaddr2"])]
+LOST_RESOURCES = [(unmount, ["not a mount point", "Filesystem"]),
+                  (mount_read_only, ["read-only", "/dev/drbd1"]),
+                  (lose_address, [ADDRESS, "not an address of this node", "IPaddr2"])]
 
 
-@pytest.mark.parametrize("spoil, words", GROUND)
-def test_no_start_over_missing_data_or_without_the_address(
-        node: Node, spoil: Spoil, words: List[str]) -> None:
+@pytest.mark.parametrize("spoil, words", LOST_RESOURCES)
+def test_start_needs_the_data_and_the_address(node: Node, spoil: Spoil, words: List[str]) -> None:
     spoil(node)
     assert node.probe().code == 7
     reason = node.refuses(1, *words)
@@ -212,9 +210,8 @@ def test_no_start_over_missing_data_or_without_the_address(
     node.stops()
 
 
-@pytest.mark.parametrize("spoil, words", GROUND)
-def test_the_ground_is_lost_under_running_services(
-        node: Node, spoil: Spoil, words: List[str]) -> None:
+@pytest.mark.parametrize("spoil, words", LOST_RESOURCES)
+def test_lost_data_or_address_fails_the_monitor(node: Node, spoil: Spoil, words: List[str]) -> None:
     node.started()
     spoil(node)
     answer = node.monitor()
@@ -225,8 +222,8 @@ def test_the_ground_is_lost_under_running_services(
 
 # Some services up, some down
 
-def test_probe_of_a_passive_node_with_a_left_over_leaf(node: Node) -> None:
-    """Saying 0 or 1 here would stop the services on the active node."""
+def test_probe_ignores_a_leftover_frontend_on_the_standby(node: Node) -> None:
+    """Exit code 0 or 1 would stop the services on the active node."""
     node.machine.systemd.start("kopano-gateway.service")
     answer = node.probe()
     assert answer.code == 7
@@ -234,7 +231,7 @@ def test_probe_of_a_passive_node_with_a_left_over_leaf(node: Node) -> None:
 
 
 @pytest.mark.parametrize("name", ["server", "search"])
-def test_probe_of_a_passive_node_where_a_service_works_on_the_data(
+def test_probe_fails_if_a_standby_service_uses_the_data(
         make_node: Callable[..., Node], name: str) -> None:
     node = make_node(names=(*NAMES, "search"))
     node.machine.systemd.start(f"kopano-{name}.service")
@@ -242,7 +239,7 @@ def test_probe_of_a_passive_node_where_a_service_works_on_the_data(
     assert answer.code == 1 and "gateway" in answer.reason
 
 
-def test_start_completes_a_group_that_runs_in_part(node: Node) -> None:
+def test_start_completes_a_partly_running_group(node: Node) -> None:
     node.started()
     untouched = {name: node.main(name).pid for name in NAMES if name not in ("gateway", "ical")}
     node.main("gateway").die()
@@ -254,7 +251,7 @@ def test_start_completes_a_group_that_runs_in_part(node: Node) -> None:
     assert node.monitor().code == 0
 
 
-def test_the_recurring_monitor_names_the_one_that_is_down(node: Node) -> None:
+def test_monitor_names_the_dead_service(node: Node) -> None:
     for name in NAMES:
         node.started().lose(name)
         answer = node.monitor()
@@ -276,7 +273,7 @@ def test_all_down_is_not_running(node: Node) -> None:
 
 # The database cannot be reached
 
-def test_start_waits_for_the_database_to_the_end_of_its_budget(node: Node) -> None:
+def test_start_waits_for_the_database_until_its_timeout(node: Node) -> None:
     node.database.die()
     answer = node.start(timeout=120)
     assert answer.code == 1
@@ -286,14 +283,14 @@ def test_start_waits_for_the_database_to_the_end_of_its_budget(node: Node) -> No
     node.stops()
 
 
-def test_start_goes_on_when_the_database_comes(node: Node) -> None:
+def test_start_continues_when_the_database_comes_up(node: Node) -> None:
     node.database.die()
     node.machine.clock.after(70.0, node.regain_database)
     answer = node.start()
     assert answer.code == 0 and 70 <= answer.seconds < 80
 
 
-def test_a_database_that_is_lost_degrades_and_heals(node: Node) -> None:
+def test_lost_database_degrades_until_it_returns(node: Node) -> None:
     node.started()
     node.lose_database()
     assert node.probe().code == 0
@@ -308,17 +305,17 @@ def test_a_database_that_is_lost_degrades_and_heals(node: Node) -> None:
     node.stops()
 
 
-# Whatever else is wrong
+# Other faults
 
-def test_stop_as_ever_however_deaf_the_services(node: Node) -> None:
+def test_stop_succeeds_with_unresponsive_services(node: Node) -> None:
     node.started()
     node.script("dagent", LMTP).mood = "mute"
     node.main("server").state = "T"
     node.stops()
 
 
-def test_probe_while_processes_live_outside_of_their_units(node: Node) -> None:
-    """After a lost /run, or beside the cluster: a server is the one thing to be loud about."""
+def test_probe_fails_for_a_server_outside_its_unit(node: Node) -> None:
+    """This follows a lost /run or a start outside the cluster. A server must be reported."""
     outside = program("server")
     outside.listens = {}
     node.machine.processes.run(outside)

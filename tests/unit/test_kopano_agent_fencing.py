@@ -10,8 +10,8 @@ from kopano_node import Node
 from mailha.cluster.cib import QUERY
 
 
-def questions(node: Node) -> int:
-    """Return how often Pacemaker was asked for its configuration."""
+def cib_queries(node: Node) -> int:
+    """Return how often Pacemaker's configuration was queried."""
     return sum(ran.argv[0] == QUERY[0] for ran in node.machine.children.ran)
 
 
@@ -19,20 +19,20 @@ def hang_cib(node: Node) -> None:
     node.machine.children.answer([QUERY[0]], takes=10_000)
 
 
-def test_a_start_in_the_cluster_asks_and_nothing_else_does(node: Node) -> None:
+def test_only_the_start_queries_the_cib(node: Node) -> None:
     node.started()
-    assert questions(node) == 1
+    assert cib_queries(node) == 1
     for answer in (node.monitor(), node.monitor(10), node.monitor(20), node.probe(),
                    node.call("validate-all", level=10), node.call("reload-agent"), node.stop()):
         assert answer.code == 0, answer
-    assert questions(node) == 1
+    assert cib_queries(node) == 1
 
 
-def test_by_hand_nothing_changes_over_by_itself_so_nobody_is_asked(node: Node) -> None:
+def test_manual_start_does_not_query_the_cib(node: Node) -> None:
     node.in_cluster = False
     node.answer_cib("crm_stonith_off.xml")
     node.started()
-    assert questions(node) == 0
+    assert cib_queries(node) == 0
 
 
 def test_without_stonith_nothing_starts(node: Node) -> None:
@@ -41,57 +41,56 @@ def test_without_stonith_nothing_starts(node: Node) -> None:
     assert node.probe().code == 7 and node.stop().code == 0
 
 
-def test_devices_that_are_switched_off_do_not_count(node: Node) -> None:
+def test_disabled_fence_devices_do_not_count(node: Node) -> None:
     node.answer_cib("pcs_disabled.xml")
     node.refuses(5, "cannot be fenced", "device")
 
 
 @pytest.mark.parametrize("requires", ["nothing", "quorum"])
-def test_a_resource_that_pacemaker_starts_before_a_lost_node_is_fenced(node: Node,
-                                                                       requires: str) -> None:
-    own = (f'<primitive id="{RESOURCE}" class="ocf" provider="mailha" type="kopano">'
-           '<meta_attributes id="m"><nvpair id="r" name="requires" '
-           f'value="{requires}"/></meta_attributes></primitive></resources>')
+def test_start_is_refused_while_a_lost_node_is_unfenced(node: Node, requires: str) -> None:
+    primitive = (f'<primitive id="{RESOURCE}" class="ocf" provider="mailha" type="kopano">'
+                 '<meta_attributes id="m"><nvpair id="r" name="requires" '
+                 f'value="{requires}"/></meta_attributes></primitive></resources>')
     node.pacemaker.configuration = node.pacemaker.configuration.replace(b"</resources>",
-                                                                        own.encode())
+                                                                        primitive.encode())
     node.pacemaker.nodes["bob"] = "lost"
     node.refuses(5, "'bob' is lost and not fenced", f"requires={requires}", "'mailha takeover'")
 
 
-def test_without_stonith_the_named_node_may_start_it(node: Node) -> None:
+def test_without_stonith_the_manual_node_starts(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     node.started(manual_node="alice")
     assert node.alive() == sorted(NAMES)
 
 
-def test_without_stonith_no_other_node_may(node: Node) -> None:
+def test_without_stonith_other_nodes_are_refused(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     node.refuses(5, "'bob'", "make sure that 'bob' is off", manual_node="bob")
 
 
-def test_a_named_node_that_does_not_exist(node: Node) -> None:
+def test_unknown_manual_node_is_refused(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     node.refuses(5, "'carol'", "not a node of this cluster", manual_node="carol")
 
 
-def test_a_guard_in_front_may_answer_for_it(node: Node) -> None:
+def test_require_stonith_false_skips_the_check(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     node.started(require_stonith="false")
-    assert questions(node) == 0
+    assert cib_queries(node) == 0
 
 
-def test_a_silent_cib_without_a_verdict_of_this_boot(node: Node) -> None:
+def test_hanging_cib_without_recorded_result_is_refused(node: Node) -> None:
     hang_cib(node)
     node.refuses(1, "cannot check whether STONITH protects this cluster", "timed out after")
 
 
-def test_a_silent_cib_costs_a_bounded_part_of_the_budget(node: Node) -> None:
+def test_hanging_cib_uses_a_bounded_part_of_the_timeout(node: Node) -> None:
     hang_cib(node)
     assert node.start().seconds <= 30.0
     assert node.start(timeout=60).seconds <= 12.0
 
 
-def test_a_silent_cib_and_the_verdict_of_this_boot(node: Node) -> None:
+def test_hanging_cib_uses_the_result_of_this_boot(node: Node) -> None:
     node.started()
     node.stop()
     hang_cib(node)
@@ -102,19 +101,19 @@ def test_a_silent_cib_and_the_verdict_of_this_boot(node: Node) -> None:
     assert node.start().code == 1
 
 
-def test_a_silent_cib_and_a_refusal_of_this_boot(node: Node) -> None:
+def test_hanging_cib_uses_the_refusal_of_this_boot(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
     assert node.start().code == 5
     hang_cib(node)
     node.refuses(5, "STONITH is off")
 
 
-def test_a_node_without_pacemakers_tools(node: Node) -> None:
+def test_node_without_pacemaker_tools_is_refused(node: Node) -> None:
     node.machine.children.answer([QUERY[0]], code=127, stderr=b"not found")
     node.refuses(1, "STONITH")
 
 
-def test_stonith_that_is_switched_off_later_disturbs_nobody(node: Node) -> None:
+def test_stonith_disabled_after_start_changes_nothing(node: Node) -> None:
     node.started()
     node.answer_cib("crm_stonith_off.xml")
     assert node.monitor().code == node.monitor(10).code == node.probe().code == 0

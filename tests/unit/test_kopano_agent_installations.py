@@ -36,7 +36,7 @@ MORE: Dict[str, Program] = {
 
 @pytest.fixture
 def full(make_node: Callable[..., Node]) -> Node:
-    """Return a node on which every service is installed that can be named."""
+    """Return a node on which every supported service is installed."""
     node = make_node()
     for name, program in copy.deepcopy(MORE).items():
         script = program.arguments[1] if program.arguments else program.executable
@@ -48,8 +48,8 @@ def full(make_node: Callable[..., Node]) -> Node:
     return node
 
 
-def living(node: Node) -> List[str]:
-    """Return the units in which a process lives."""
+def running_units(node: Node) -> List[str]:
+    """Return the units that have a running process."""
     return sorted({running.cgroup.rpartition("/")[2]
                    for running in node.machine.processes.table.values()
                    if running is not node.database})
@@ -57,15 +57,15 @@ def living(node: Node) -> List[str]:
 
 # All services
 
-def test_every_service_that_can_be_named_is_started_watched_and_stopped(full: Node) -> None:
+def test_every_service_is_started_monitored_and_stopped(full: Node) -> None:
     full.started()
-    assert living(full) == sorted(profile.unit for profile in SERVICES.values())
+    assert running_units(full) == sorted(profile.unit for profile in SERVICES.values())
     assert full.monitor().code == 0 and full.monitor(10).code == 0 and full.probe().code == 0
-    assert full.stop().code == 0 and living(full) == []
+    assert full.stop().code == 0 and running_units(full) == []
     assert full.monitor().code == 7
 
 
-def test_each_of_them_is_missed_when_it_dies(full: Node) -> None:
+def test_death_of_each_extra_service_is_noticed(full: Node) -> None:
     full.started()
     for name in MORE:
         full.machine.systemd.lose(SERVICES[name].unit)
@@ -76,8 +76,7 @@ def test_each_of_them_is_missed_when_it_dies(full: Node) -> None:
 
 
 @pytest.mark.parametrize("name", ["statsd", "grapi"])
-def test_a_service_that_is_known_by_its_unit_alone_must_live_for_a_moment(
-        full: Node, name: str) -> None:
+def test_service_without_listener_must_survive_its_start(full: Node, name: str) -> None:
     program = full.machine.systemd._units[SERVICES[name].unit].program
     assert program is not None
     program.exit_after = 0.5
@@ -85,14 +84,14 @@ def test_a_service_that_is_known_by_its_unit_alone_must_live_for_a_moment(
     assert answer.code == 1 and f"{name} exited right after its start" in answer.reason
 
 
-def test_a_script_of_python_is_found_outside_of_its_unit_too(full: Node) -> None:
+def test_python_service_outside_its_unit_is_found(full: Node) -> None:
     outside = full.machine.processes.run(MORE["search"])
     answer = full.probe()
     assert answer.code == 1 and "search" in answer.reason
     assert full.stop().code == 0 and not outside.here
 
 
-def test_an_index_on_the_nodes_own_disk_is_refused(full: Node) -> None:
+def test_search_index_on_the_system_disk_is_refused(full: Node) -> None:
     full.machine.files.remove("/etc/kopano/search.cfg")
     answer = full.start()
     assert answer.code == 1
@@ -101,17 +100,17 @@ def test_an_index_on_the_nodes_own_disk_is_refused(full: Node) -> None:
 
 # Addresses
 
-@pytest.mark.parametrize("written, bound, asked", [
+@pytest.mark.parametrize("written, bound, probed", [
     ("*:2003", ("*", 2003), ("127.0.0.1", 2003)),
     (f"[{IPV6}]:2003", (IPV6, 2003), (IPV6, 2003)),
     ("[::]:2003", ("::", 2003), ("::1", 2003)),
     ("127.0.0.1:2003 *:2003", ("*", 2003), ("127.0.0.1", 2003))])
-def test_wildcards_and_ipv6(node: Node, written: str, bound: Any, asked: Any) -> None:
+def test_wildcards_and_ipv6(node: Node, written: str, bound: Any, probed: Any) -> None:
     node.machine.sockets.addresses.add(IPV6)
     node.write("dagent", f"lmtp_listen = {written}\n")
-    its = unit(node.machine, "dagent").program
-    assert its is not None
-    its.listens = {bound: its.listens[LMTP]}
+    program = unit(node.machine, "dagent").program
+    assert program is not None
+    program.listens = {bound: program.listens[LMTP]}
     connect, wanted = node.machine.sockets.connect, []
 
     def spy(endpoint: Any, timeout: float) -> Any:
@@ -120,18 +119,18 @@ def test_wildcards_and_ipv6(node: Node, written: str, bound: Any, asked: Any) ->
 
     node.machine.sockets.connect = spy  # type: ignore[method-assign]
     node.started()
-    assert asked in wanted
+    assert probed in wanted
     assert node.monitor().code == 0 and node.monitor(10).code == 0
 
 
-def test_an_ipv6_address_that_is_gone_is_missed(node: Node) -> None:
+def test_missing_ipv6_address_is_refused(node: Node) -> None:
     node.write("ical", f"ical_listen = [{IPV6}]:8080\n")
     answer = node.start()
     assert answer.code == 1 and IPV6 in answer.reason
 
 
-def test_an_address_that_is_away_for_a_moment_is_no_failure(node: Node) -> None:
-    """An IPv6 address is, after a link came back, until nobody else is found to have it."""
+def test_briefly_missing_address_is_not_a_failure(node: Node) -> None:
+    """After a link comes back, an IPv6 address is unusable during duplicate address detection."""
     node.started()
     node.machine.sockets.addresses.discard(ADDRESS)
     node.machine.clock.after(1.5, lambda: node.machine.sockets.addresses.add(ADDRESS))
@@ -139,36 +138,37 @@ def test_an_address_that_is_away_for_a_moment_is_no_failure(node: Node) -> None:
     assert answer.code == 0 and answer.seconds < 3
 
 
-def test_a_listener_on_one_interface_is_watched_and_not_asked(node: Node) -> None:
-    """kopano-gateway.cfg(5) has "*%eth0:143"."""
+def test_listener_bound_to_an_interface_gets_no_banner_check(node: Node) -> None:
+    """kopano-gateway.cfg(5) documents "*%eth0:143"."""
     node.write("dagent", "lmtp_listen = *%eth0:2003\n")
-    its = unit(node.machine, "dagent").program
-    assert its is not None
-    its.listens = {("*", 2003): its.listens[LMTP]}
+    program = unit(node.machine, "dagent").program
+    assert program is not None
+    program.listens = {("*", 2003): program.listens[LMTP]}
     node.started()
     assert node.monitor(10).code == 0
-    assert 2003 not in [each[1] for each in node.machine.sockets.connected]
+    assert 2003 not in [endpoint[1] for endpoint in node.machine.sockets.connected]
 
 
-def test_nodes_that_have_the_gateway_alone(make_node: Callable[..., Node]) -> None:
-    """Their server is elsewhere, and so is its package."""
+def test_node_with_only_frontends_needs_no_server_package(make_node: Callable[..., Node]) -> None:
+    """The server and its package are on another node."""
     node = make_node(names=("gateway", "ical"))
     node.machine.children.answer(["dpkg-query"], function=lambda ran: ChildResult(
         0, b"installed 8.7.25-1\n" if "kopano-gateway" in ran.argv else b"not-installed \n"))
     assert node.started().monitor(10).code == 0
 
 
-def test_two_releases_lie_side_by_side(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernel names a process by its path without links, and so has the agent to."""
+def test_two_releases_are_installed_side_by_side(
+        node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel reports the resolved path of a process, so the agent must resolve links too."""
     resolve, links = paths.resolve, {"/opt/kopano/sbin": "/opt/kopano-8.7.25/sbin"}
     monkeypatch.setattr(paths, "resolve", lambda machine, path, **more: links.get(path)
                         or resolve(machine, path, **more))
     for name in NAMES:
-        its = node.machine.children.programs[f"/usr/sbin/kopano-{name}"]
-        its.executable = f"/opt/kopano-8.7.25/sbin/kopano-{name}"
-        node.machine.children.programs[its.executable] = its
-        node.machine.files.put(its.executable, b"\x7fELF")
-    # No package knows it, and the one that is there, too, does not count.
+        program = node.machine.children.programs[f"/usr/sbin/kopano-{name}"]
+        program.executable = f"/opt/kopano-8.7.25/sbin/kopano-{name}"
+        node.machine.children.programs[program.executable] = program
+        node.machine.files.put(program.executable, b"\x7fELF")
+    # This release is not from a package, so the installed package must be ignored.
     node.install("8.4.0")
     node.machine.files.put("/opt/kopano/sbin/kopano-server", b"\x7fELF")
     node.machine.children.answer(["/opt/kopano/sbin/kopano-server", "-V"],
@@ -178,25 +178,25 @@ def test_two_releases_lie_side_by_side(node: Node, monkeypatch: pytest.MonkeyPat
     node.machine.files.remove(records.path_of(node.resource))
     assert node.probe().code == 0
     assert node.stop().code == 0
-    assert [each for each in node.machine.processes.table.values()
-            if "kopano" in each.program.executable] == []
+    assert [process for process in node.machine.processes.table.values()
+            if "kopano" in process.program.executable] == []
 
 
-def test_another_daemon_holds_the_port(node: Node) -> None:
-    thief = node.machine.processes.run(Program("/usr/sbin/dovecot", listens={
+def test_port_held_by_another_daemon_fails_the_start(node: Node) -> None:
+    dovecot = node.machine.processes.run(Program("/usr/sbin/dovecot", listens={
         (ADDRESS, 143): Script(greeting=b"* OK Dovecot ready\r\n")}))
-    its = unit(node.machine, "gateway").program
-    assert its is not None
-    del its.listens[(ADDRESS, 143)]
+    program = unit(node.machine, "gateway").program
+    assert program is not None
+    del program.listens[(ADDRESS, 143)]
     answer = node.start(timeout=60)
     assert answer.code == 1 and "another process" in answer.reason
-    assert node.stop().code == 0 and thief.here
+    assert node.stop().code == 0 and dovecot.here
 
 
 # The data directory
 
 @pytest.mark.parametrize("more", ["/", "//", "/."])
-def test_a_data_directory_may_be_written_in_several_ways(node: Node, more: str) -> None:
+def test_data_directory_may_be_written_in_several_ways(node: Node, more: str) -> None:
     path = f"{node.data}{more}"
     node.started(data_dir=path)
     assert node.monitor(data_dir=path).code == 0
@@ -204,7 +204,7 @@ def test_a_data_directory_may_be_written_in_several_ways(node: Node, more: str) 
     assert node.monitor(data_dir=path).code == 1
 
 
-def test_a_data_directory_behind_a_link(node: Node) -> None:
+def test_data_directory_may_be_a_symlink(node: Node) -> None:
     link = node.data.parent / f"{node.data.name}-link"
     link.symlink_to(node.data)
     node.started(data_dir=str(link))
@@ -214,7 +214,7 @@ def test_a_data_directory_behind_a_link(node: Node) -> None:
     assert answer.code == 1 and str(node.data) in answer.reason
 
 
-def test_a_monitor_and_a_stop_never_hang_with_the_data(node: Node) -> None:
+def test_monitor_and_stop_do_not_hang_with_the_data_disk(node: Node) -> None:
     node.started()
     node.machine.children.hanging.add("*")
     for answer in (node.monitor(), node.probe()):
@@ -227,7 +227,7 @@ def test_a_monitor_and_a_stop_never_hang_with_the_data(node: Node) -> None:
 # Time
 
 @pytest.mark.parametrize("jump", [-1e9, 1e9])
-def test_a_clock_that_jumps_changes_nothing(node: Node, jump: float) -> None:
+def test_clock_jump_changes_nothing(node: Node, jump: float) -> None:
     def leap() -> None:
         node.machine.clock.wall_offset += jump
 
@@ -239,25 +239,24 @@ def test_a_clock_that_jumps_changes_nothing(node: Node, jump: float) -> None:
 
 
 @pytest.mark.parametrize("timeout", [20, 60])
-def test_short_timeouts_do_for_a_healthy_node(node: Node, timeout: int) -> None:
+def test_short_timeouts_suffice_for_a_healthy_node(node: Node, timeout: int) -> None:
     node.started(timeout=timeout)
     assert node.monitor(10, timeout=timeout).code == 0
     assert node.stop(timeout=timeout).code == 0
 
 
 @pytest.mark.parametrize("timeout", [20, 60])
-def test_short_timeouts_are_kept_by_a_sick_one(node: Node, timeout: int) -> None:
+def test_short_timeouts_are_met_on_a_faulty_node(node: Node, timeout: int) -> None:
     for name in NAMES:
-        its = unit(node.machine, name).program
-        assert its is not None
-        its.ignores_term, its.mute_for = True, 10_000.0
+        program = unit(node.machine, name).program
+        assert program is not None
+        program.ignores_term, program.mute_for = True, 10_000.0
     answer = node.start(timeout=timeout)
     assert answer.code == 1 and "server" in answer.reason
     assert node.stop(timeout=timeout).code == 0 and node.alive() == []
 
 
-def test_leaves_whose_server_does_not_serve_do_not_serve_either(
-        make_node: Callable[..., Node]) -> None:
+def test_frontends_do_not_start_without_their_server(make_node: Callable[..., Node]) -> None:
     node = make_node(names=("dagent", "gateway"))
     node.script("dagent", LMTP).greeting = NO_SESSION
     answer = node.start(timeout=60)
@@ -265,7 +264,7 @@ def test_leaves_whose_server_does_not_serve_do_not_serve_either(
     assert node.stop().code == 0 and node.alive() == []
 
 
-def test_a_package_that_is_updated_under_running_services(node: Node) -> None:
+def test_package_update_under_running_services_is_tolerated(node: Node) -> None:
     node.started()
     node.install("8.7.26.0-0+1.1")
     assert node.monitor().code == node.monitor(10).code == node.monitor(20).code == 0

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:kopano is killed at any moment, and the next action puts everything right.
+"""ocf:mailha:kopano may be killed at any moment, and the next action recovers.
 
-At a timeout Pacemaker kills the agent with SIGKILL, wherever it is, and calls stop. Here it dies
-before the first thing that it does to the machine, before the second, and so on to the last:
-between two of them it only looks, so these are all the moments that there are.
+At a timeout, Pacemaker kills the agent with SIGKILL and calls stop. These tests kill it before its
+first change to the machine, before the second, and so on to the last. Between two changes the agent
+only reads, so this covers every possible moment.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from mailha.services.stop import SIGNALLED_DIRECTORY
 
 NAMES = ("server", "gateway")
 PARTS = ("clock", "files", "processes", "cgroups", "systemd", "sockets", "children")
-LOOKS = frozenset((
+READ_ONLY = frozenset((
     "monotonic", "wall", "exists", "modified", "names", "read", "all", "find",
     "find_each", "is_same", "age", "populated", "processes", "running", "units", "job_state",
     "state", "listeners", "unix_listeners", "owned_inodes", "local_addresses"))
-"""What changes nothing. Whatever is not named here is a step."""
+"""The calls that change nothing. Every other call is a step."""
 
 
 LONG = 1_000_000
-"""Steps that no agent needs."""
+"""More steps than any action needs."""
 
 
 class Killed(BaseException):
-    """Stands for SIGKILL: no handler runs, so it is no Exception."""
+    """Simulates SIGKILL. No handler may run, so it is not an Exception."""
 
 
-class Mortal:
-    """A machine on which the agent lives for so many steps; after that, no call has any effect.
+class KillingMachine:
+    """A machine that kills the agent after a number of steps. Later calls have no effect.
 
     watch: called before each step.
     """
@@ -52,7 +52,7 @@ class Mortal:
             setattr(self, name, _Part(self, getattr(machine, name)))
 
     def step(self) -> None:
-        """Take one step, or die. Cleaning up on the way out is nothing that the dead can do."""
+        """Take one step, or raise Killed. A killed process cannot clean up."""
         self._watch()
         self.steps -= 1
         if self.steps < 0:
@@ -60,14 +60,14 @@ class Mortal:
 
 
 class _Part:
-    """One part of a mortal's machine: the real one, step by step."""
+    """Wraps one part of the machine and counts its steps."""
 
-    def __init__(self, owner: Mortal, part: Any) -> None:
+    def __init__(self, owner: KillingMachine, part: Any) -> None:
         self._owner, self._part = owner, part
 
     def __getattr__(self, name: str) -> Any:
         value = getattr(self._part, name)
-        if not callable(value) or name in LOOKS and self._owner.steps > 0:
+        if not callable(value) or name in READ_ONLY and self._owner.steps > 0:
             return value
 
         def stepping(*arguments: Any, **named: Any) -> Any:
@@ -77,7 +77,7 @@ class _Part:
 
 
 def act(node: Node, action: str, machine: Any = None) -> None:
-    """Call the handler of an action, past everything that would catch a death."""
+    """Call the handler of an action directly, so that nothing catches Killed."""
     declared = agent.AGENT.action(action)
     assert declared is not None
     handler: Callable[..., None] = declared.handler
@@ -86,11 +86,11 @@ def act(node: Node, action: str, machine: Any = None) -> None:
 
 def survives(node: Node, action: str, steps: int,
              watch: Callable[[], None] = lambda: None) -> bool:
-    """Call the agent, which dies after so many steps; tell whether it has lived to the end."""
+    """Call the agent and kill it after this many steps. Return True if it finished before."""
     try:
-        act(node, action, Mortal(node.machine, steps, watch))
+        act(node, action, KillingMachine(node.machine, steps, watch))
     except Killed:
-        node.machine.files.locked.clear()       # the kernel's locks end with their holder
+        node.machine.files.locked.clear()       # the kernel releases a dead process's locks
         return False
     return True
 
@@ -101,7 +101,7 @@ def start(node: Node) -> None:
 
 
 def stop(node: Node) -> None:
-    """Stop, which must be a success that leaves nothing."""
+    """Assert that a stop succeeds and leaves nothing behind."""
     act(node, "stop")
     assert node.alive() == [] and not node.is_marked()
     assert not node.machine.files.exists(f"{SIGNALLED_DIRECTORY}/{RESOURCE}")
@@ -112,11 +112,11 @@ def stop(node: Node) -> None:
 
 @pytest.fixture
 def nodes(make_node: Callable[..., Node]) -> Callable[..., Node]:
-    """Return a function that makes a fresh node with two services that take their time."""
+    """Return a function that creates a node with two services that start and stop slowly."""
     def make(manager: str = "systemd") -> Node:
         node = make_node(names=NAMES)
         node.parameters["manager"] = manager
-        node.in_cluster = False         # what the cluster says is asked before all else
+        node.in_cluster = False         # the cluster is queried before any change
         for name in NAMES:
             program = node.machine.children.programs[f"/usr/sbin/kopano-{name}"]
             program.listen_after, program.term_takes = 0.2, 0.3
@@ -124,20 +124,20 @@ def nodes(make_node: Callable[..., Node]) -> Callable[..., Node]:
     return make
 
 
-def condition(node: Node) -> object:
-    """Return all that a next action could find: files, units, processes and what they listen on."""
+def snapshot(node: Node) -> object:
+    """Return the state that the next action could see: files, units, processes and listeners."""
     machine = node.machine
-    units = [(each.active, each.sub, each.job) for each in (unit(machine, name) for name in NAMES)]
+    units = [(service.active, service.sub, service.job)
+             for service in (unit(machine, name) for name in NAMES)]
     processes = [(running.program.executable, running.state, running.terms, sorted(
         map(str, running.open))) for running in machine.processes.table.values()]
     return repr((sorted(node.state().items()), units, processes))
 
 
-def deaths(nodes: Callable[[], Node], before: str, action: str) -> Iterator[Node]:
-    """Return the nodes on which an agent died, each in a condition that none before was in.
+def killed_nodes(nodes: Callable[[], Node], before: str, action: str) -> Iterator[Node]:
+    """Yield nodes on which the agent was killed, each in a different state.
 
-    before: the action that succeeds first, "" for none. The last one is that of the agent that
-    lived to the end.
+    before: an action that succeeds first, "" for none. On the last node, the agent has finished.
     """
     def prepared() -> Node:
         node = nodes()
@@ -150,9 +150,9 @@ def deaths(nodes: Callable[[], Node], before: str, action: str) -> Iterator[Node
     steps = itertools.count()
 
     def watch() -> None:
-        step, found = next(steps), condition(first)
-        if found not in seen:
-            seen.add(found)
+        step, state = next(steps), snapshot(first)
+        if state not in seen:
+            seen.add(state)
             moments.append(step)
 
     first = prepared()
@@ -167,8 +167,8 @@ def deaths(nodes: Callable[[], Node], before: str, action: str) -> Iterator[Node
     yield node
 
 
-def tells_the_truth(node: Node) -> None:
-    """Probe: "not running" is said when nothing lives and at no other time."""
+def assert_probe_is_right(node: Node) -> None:
+    """Assert that a probe reports "not running" if and only if no process runs."""
     try:
         act(node, "monitor")
         stopped = False
@@ -180,34 +180,31 @@ def tells_the_truth(node: Node) -> None:
 
 
 @pytest.mark.parametrize("manager", ["systemd", "direct"])
-def test_a_start_killed_at_any_moment_is_stopped_and_started_again(
-        nodes: Callable[..., Node], manager: str) -> None:
-    for node in deaths(lambda: nodes(manager), "", "start"):
-        tells_the_truth(node)
+def test_killed_start_can_be_stopped_and_repeated(nodes: Callable[..., Node], manager: str) -> None:
+    for node in killed_nodes(lambda: nodes(manager), "", "start"):
+        assert_probe_is_right(node)
         stop(node)
         start(node)
 
 
 @pytest.mark.parametrize("manager", ["systemd", "direct"])
-def test_a_stop_killed_at_any_moment_succeeds_the_next_time(
-        nodes: Callable[..., Node], manager: str) -> None:
-    for node in deaths(lambda: nodes(manager), "start", "stop"):
-        tells_the_truth(node)
-        everybody = list(node.machine.processes.table.values())
+def test_killed_stop_succeeds_the_next_time(nodes: Callable[..., Node], manager: str) -> None:
+    for node in killed_nodes(lambda: nodes(manager), "start", "stop"):
+        assert_probe_is_right(node)
+        processes = list(node.machine.processes.table.values())
         stop(node)
-        assert all(running.terms <= 1 for running in everybody), "a second one cuts an upgrade"
+        assert all(running.terms <= 1 for running in processes), "a second one aborts an upgrade"
         start(node)
 
 
-def test_a_completion_killed_at_any_moment_leaves_alone_what_serves(
-        nodes: Callable[[], Node]) -> None:
+def test_killed_partial_start_leaves_running_services_alone(nodes: Callable[[], Node]) -> None:
     def half() -> Node:
         node = nodes()
         act(node, "start")
         node.machine.processes.table[node.processes("gateway")[0].pid].die()
         return node
 
-    for node in deaths(half, "", "start"):
+    for node in killed_nodes(half, "", "start"):
         server = node.processes("server")[0].pid
         start(node)
         assert node.processes("server")[0].pid == server
@@ -215,7 +212,7 @@ def test_a_completion_killed_at_any_moment_leaves_alone_what_serves(
 
 
 def test_approval_of_a_newer_release_survives_a_killed_start(nodes: Callable[[], Node]) -> None:
-    """Either it is still there or the version is recorded; never neither."""
+    """Either the approval still exists or the version is recorded."""
     def upgraded() -> Node:
         node = nodes()
         machine: Any = node.machine
@@ -224,13 +221,13 @@ def test_approval_of_a_newer_release_survives_a_killed_start(nodes: Callable[[],
         release.accept(machine, RESOURCE, Version(VERSION))
         return node
 
-    for node in deaths(upgraded, "", "start"):
+    for node in killed_nodes(upgraded, "", "start"):
         stop(node)
         start(node)
 
 
-def test_a_node_that_loses_power_in_the_middle_starts_again(nodes: Callable[[], Node]) -> None:
-    for node in deaths(nodes, "", "start"):
+def test_start_succeeds_after_power_loss_during_a_start(nodes: Callable[[], Node]) -> None:
+    for node in killed_nodes(nodes, "", "start"):
         node.machine.reboot()
         node.machine.files.directories |= {"/run/kopano", "/var/run/kopano"}
         node.machine.mount(str(node.data))

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ocf:mailha:kopano on a node with a full disk, a read-only /run, or no memory.
 
-A check that cannot be made is a failure and never "not running", and only what lives makes a stop
-fail: these are findings about the node that may be gone a moment later.
+These conditions may be gone a moment later. So a check that cannot run is a failure, never "not
+running", and a stop fails only if a process survives.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from mailha.services import records, release
 
 @pytest.mark.parametrize("place", ["/run", "/run/mailha", "/etc/systemd"])
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS])
-def test_a_start_that_cannot_write_starts_nothing(node: Node, place: str, number: int) -> None:
+def test_start_that_cannot_write_starts_nothing(node: Node, place: str, number: int) -> None:
     node.machine.files.failing[place] = number
     assert node.probe().code == 7
     node.refuses(1, place, {errno.ENOSPC: "free space", errno.EROFS: "remount"}[number])
@@ -29,7 +29,7 @@ def test_a_start_that_cannot_write_starts_nothing(node: Node, place: str, number
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS])
-def test_a_disk_that_fills_up_under_running_services(node: Node, number: int) -> None:
+def test_run_that_fills_up_does_not_affect_running_services(node: Node, number: int) -> None:
     node.started()
     node.machine.files.failing["/run"] = number
     assert node.probe().code == 0
@@ -41,7 +41,7 @@ def test_a_disk_that_fills_up_under_running_services(node: Node, number: int) ->
     assert node.monitor().code == 7
 
 
-def test_a_data_disk_that_is_full(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_data_disk_fails_the_start(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*arguments: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -55,7 +55,7 @@ def test_a_data_disk_that_is_full(node: Node, monkeypatch: pytest.MonkeyPatch) -
     node.stops()
 
 
-def test_a_run_that_cannot_be_read(node: Node) -> None:
+def test_unreadable_record_is_tolerated(node: Node) -> None:
     node.started()
     node.machine.files.failing[records.path_of(RESOURCE)] = errno.EIO
     answer = node.monitor()
@@ -73,7 +73,7 @@ def fail_for_memory(*arguments: Any, **named: Any) -> Any:
     raise errors.Failed("cannot ask the kernel: Cannot allocate memory", remedy="free memory")
 
 
-def test_a_check_for_which_the_kernel_has_no_memory(node: Node) -> None:
+def test_check_without_memory_fails(node: Node) -> None:
     node.started()
     node.machine.sockets.listeners = fail_for_memory  # type: ignore[method-assign]
     for answer in (node.monitor(), node.probe()):
@@ -81,10 +81,10 @@ def test_a_check_for_which_the_kernel_has_no_memory(node: Node) -> None:
     node.stops()
 
 
-@pytest.mark.parametrize("asked_before", [False, True])
-def test_a_start_for_which_the_kernel_has_no_process(node: Node, asked_before: bool) -> None:
-    """That passes, so it must not ban the node."""
-    if asked_before:
+@pytest.mark.parametrize("started_before", [False, True])
+def test_start_that_cannot_fork_fails(node: Node, started_before: bool) -> None:
+    """This condition is temporary, so it must not ban the node."""
+    if started_before:
         node.started().stops()
         node.machine.systemd.calls.clear()
     node.machine.children.run = no_process  # type: ignore[method-assign]
@@ -99,7 +99,7 @@ def no_process(*arguments: Any, **named: Any) -> Any:
                       errno=errno.ENOMEM)
 
 
-def test_a_stop_fails_only_where_something_lives(node: Node) -> None:
+def test_stop_fails_only_if_a_process_survives(node: Node) -> None:
     node.started()
     node.main("dagent").state = "D"
     answer = node.stop()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What has brought down clusters with Kopano, and what ocf:mailha:kopano makes of it."""
+"""Known causes of outages in Kopano clusters, and how ocf:mailha:kopano handles them."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ LOCK = "/tmp/kopano-upgrade-lock"
 PID_FILES = {name: f"/var/run/kopano/{name}.pid" for name in NAMES}
 
 
-def found_at_launch(node: Node, path: str) -> Dict[str, bytes]:
-    """Return what stands in a file when each service is launched; b"" for no such file."""
+def content_at_launch(node: Node, path: str) -> Dict[str, bytes]:
+    """Return the content of a file at the launch of each service; b"" if it does not exist."""
     seen: Dict[str, bytes] = {}
     start = node.machine.systemd.start
 
@@ -29,28 +29,27 @@ def found_at_launch(node: Node, path: str) -> Dict[str, bytes]:
     return seen
 
 
-# What a dead Kopano leaves behind
+# Files that a dead Kopano leaves behind
 
-@pytest.mark.parametrize("name, whose", [
-    ("spooler", "nobody"), ("monitor", "an editor"), ("spooler", "zombie"),
+@pytest.mark.parametrize("name, owner", [
+    ("spooler", "no process"), ("monitor", "an editor"), ("spooler", "zombie"),
     ("monitor", "kernel thread"), ("spooler", "huge"), ("monitor", "init")])
-def test_a_stale_pid_file_never_keeps_a_service_from_starting(
-        node: Node, name: str, whose: str) -> None:
-    """Measured: spooler and monitor refuse to start over that of a zombie or a kernel thread."""
+def test_stale_pid_file_does_not_block_the_start(node: Node, name: str, owner: str) -> None:
+    """Measured: spooler and monitor do not start if it names a zombie or a kernel thread."""
     program = {"an editor": "/usr/bin/vi", "zombie": f"/usr/sbin/kopano-{name}",
-               "kernel thread": ""}.get(whose, "")
+               "kernel thread": ""}.get(owner, "")
     running = node.machine.processes.run(Program(program), cgroup="/")
-    if whose == "zombie":
+    if owner == "zombie":
         running.state = "Z"
-    pid = {"nobody": 4_194_303, "huge": 10 ** 30, "init": 1}.get(whose, running.pid)
+    pid = {"no process": 4_194_303, "huge": 10 ** 30, "init": 1}.get(owner, running.pid)
     node.machine.files.put(PID_FILES[name], b"%d\n" % pid)
-    seen = found_at_launch(node, PID_FILES[name])
+    seen = content_at_launch(node, PID_FILES[name])
     node.started()
     assert seen[name] == b""
     assert node.machine.files.content[PID_FILES[name]] == b"%d\n" % node.main(name).pid
 
 
-def test_the_pid_file_of_a_service_that_serves_stays(node: Node) -> None:
+def test_pid_file_of_a_running_service_is_kept(node: Node) -> None:
     node.started()
     text = node.machine.files.content[PID_FILES["server"]]
     node.main("ical").die()
@@ -58,7 +57,7 @@ def test_the_pid_file_of_a_service_that_serves_stays(node: Node) -> None:
     assert node.machine.files.content[PID_FILES["server"]] == text
 
 
-def test_after_a_stop_no_pid_file_and_no_socket_is_left(node: Node) -> None:
+def test_stop_removes_pid_files_and_sockets(node: Node) -> None:
     node.started()
     for path in (*PID_FILES.values(), SOCKET):
         assert node.machine.files.exists(path)
@@ -67,7 +66,7 @@ def test_after_a_stop_no_pid_file_and_no_socket_is_left(node: Node) -> None:
         assert not node.machine.files.exists(path)
 
 
-def test_left_over_files_prove_nothing_to_a_monitor(node: Node) -> None:
+def test_leftover_files_do_not_count_as_running(node: Node) -> None:
     node.started()
     node.lose(*NAMES)
     assert node.machine.files.exists(SOCKET) and node.machine.files.exists(PID_FILES["server"])
@@ -75,17 +74,17 @@ def test_left_over_files_prove_nothing_to_a_monitor(node: Node) -> None:
     assert node.probe().code == 7
 
 
-def test_an_upgrade_lock_that_was_left_behind_blocks_neither_start_nor_stop(node: Node) -> None:
-    """With it, the init scripts' stop says "do not stop this process" and fails for ever."""
+def test_stale_upgrade_lock_blocks_neither_start_nor_stop(node: Node) -> None:
+    """With this lock, the stop of the init scripts prints "do not stop this process" and fails."""
     node.machine.files.put(LOCK, b"")
     assert node.stop().code == 0
     node.machine.files.put(LOCK, b"")
-    seen = found_at_launch(node, PID_FILES["server"])
+    seen = content_at_launch(node, PID_FILES["server"])
     node.started()
     assert "server" in seen and not node.machine.files.exists(LOCK)
 
 
-def test_the_upgrade_lock_of_a_living_server_is_its_own(node: Node) -> None:
+def test_upgrade_lock_of_a_running_server_is_kept(node: Node) -> None:
     node.started()
     node.machine.files.put(LOCK, b"")
     node.main("ical").die()
@@ -93,22 +92,22 @@ def test_the_upgrade_lock_of_a_living_server_is_its_own(node: Node) -> None:
     assert node.machine.files.exists(LOCK)
 
 
-# A start that takes its time, or does not succeed
+# A slow or failing start
 
-def test_a_start_waits_for_a_database_upgrade_of_minutes(node: Node) -> None:
-    """The ports are open and mute meanwhile, and systemd calls the unit active."""
-    its = unit(node.machine, "server").program
-    assert its is not None
-    its.mute_for = 420.0
+def test_start_waits_for_a_long_database_upgrade(node: Node) -> None:
+    """Meanwhile the ports are open but unresponsive, and systemd reports the unit as active."""
+    daemon = unit(node.machine, "server").program
+    assert daemon is not None
+    daemon.mute_for = 420.0
     answer = node.start()
     assert answer.code == 0 and answer.seconds >= 420
     assert node.main("gateway").born >= node.main("server").born + 420
 
 
-def test_an_upgrade_that_outlasts_the_start_is_told_to_end_once_and_waited_for(node: Node) -> None:
-    its = unit(node.machine, "server").program
-    assert its is not None
-    its.mute_for, its.term_takes = 10_000.0, 300.0
+def test_upgrade_past_the_start_timeout_gets_one_sigterm(node: Node) -> None:
+    daemon = unit(node.machine, "server").program
+    assert daemon is not None
+    daemon.mute_for, daemon.term_takes = 10_000.0, 300.0
     answer = node.start()
     assert answer.code == 1 and "raise the timeout" in answer.reason
     assert node.launched() == ["server"]
@@ -121,12 +120,12 @@ def test_an_upgrade_that_outlasts_the_start_is_told_to_end_once_and_waited_for(n
 
 @pytest.mark.parametrize("name, exit_code", [
     ("server", 1), ("dagent", 0), ("ical", 0), ("gateway", 255)])
-def test_a_service_that_dies_at_once_ends_the_start_with_its_last_words(
+def test_service_that_exits_at_once_fails_with_its_last_log_line(
         node: Node, name: str, exit_code: int) -> None:
     """Measured: exit code 0 for a dagent that cannot bind and an ical with a wrong file."""
-    its = unit(node.machine, name).program
-    assert its is not None
-    its.exit_after, its.exit_code, its.listen_after = 0.3, exit_code, 60.0
+    daemon = unit(node.machine, name).program
+    assert daemon is not None
+    daemon.exit_after, daemon.exit_code, daemon.listen_after = 0.3, exit_code, 60.0
     node.machine.children.answer(["journalctl"], stdout=b"[error  ] Unable to bind port\n")
     answer = node.start()
     assert answer.code == 1 and answer.seconds < 5
@@ -135,19 +134,19 @@ def test_a_service_that_dies_at_once_ends_the_start_with_its_last_words(
     assert node.stop().code == 0 and node.alive() == [] and not node.is_marked()
 
 
-def test_a_journal_that_hangs_does_not_eat_the_reason(node: Node) -> None:
-    its = unit(node.machine, "gateway").program
-    assert its is not None
-    its.exit_after, its.listen_after = 0.3, 60.0
+def test_hanging_journal_does_not_hide_the_reason(node: Node) -> None:
+    daemon = unit(node.machine, "gateway").program
+    assert daemon is not None
+    daemon.exit_after, daemon.listen_after = 0.3, 60.0
     node.machine.children.answer(["journalctl"], takes=10_000)
     answer = node.start()
     assert answer.code == 1 and "gateway exited right after its start" in answer.reason
 
 
-def test_an_optional_service_that_dies_at_once_is_a_warning(node: Node) -> None:
-    its = unit(node.machine, "ical").program
-    assert its is not None
-    its.exit_after, its.listen_after = 0.3, 60.0
+def test_optional_service_that_dies_at_once_is_a_warning(node: Node) -> None:
+    daemon = unit(node.machine, "ical").program
+    assert daemon is not None
+    daemon.exit_after, daemon.listen_after = 0.3, 60.0
     answer = node.start(optional_services="ical")
     assert answer.code == 0 and "WARNING: optional service ical" in answer.log
     assert node.monitor(optional_services="ical").code == 190
@@ -157,7 +156,7 @@ def test_an_optional_service_that_dies_at_once_is_a_warning(node: Node) -> None:
     (lambda node: setattr(unit(node.machine, "ical"), "load", "masked"), "masked"),
     (lambda node: node.write("ical", "server_bind = 1.2.3.4\n"), "ical_listen"),
     (lambda node: node.write("ical", "ical_listen = 192.0.2.77:8080\n"), "192.0.2.77")])
-def test_an_optional_service_that_cannot_run_here_is_left_out_and_missed(
+def test_optional_service_that_cannot_run_is_skipped_and_degrades(
         node: Node, spoil: Any, word: str) -> None:
     spoil(node)
     answer = node.start(optional_services="ical")
@@ -170,37 +169,37 @@ def test_an_optional_service_that_cannot_run_here_is_left_out_and_missed(
     assert node.stop(optional_services="ical").code == 0 and node.alive() == []
 
 
-def test_two_starts_at_once_do_not_run_side_by_side(node: Node) -> None:
+def test_concurrent_start_is_refused(node: Node) -> None:
     node.machine.files.locked_by_others.add(f"{records.LOCK_DIRECTORY}/{RESOURCE}")
     answer = node.start()
     assert answer.code == 1 and "another start or stop" in answer.reason
     assert node.launched() == []
 
 
-def test_a_stop_does_not_wait_for_ever_for_a_start_that_hangs(node: Node) -> None:
+def test_stop_does_not_wait_for_ever_for_a_hanging_start(node: Node) -> None:
     node.started()
     node.machine.files.locked_by_others.add(f"{records.LOCK_DIRECTORY}/{RESOURCE}")
     answer = node.stop()
     assert node.alive() == [] and "stopping anyway" in answer.log
-    # Nobody knows what that start will do next, so this is no success.
+    # That start may still start services, so the stop must not succeed.
     assert answer.code == 1 and "another start or stop" in answer.reason
 
 
-def test_a_start_that_waits_for_its_database_gives_way_to_a_stop(node: Node) -> None:
-    """One by hand went on after the stop had succeeded and the other node had taken over."""
+def test_start_waiting_for_the_database_yields_to_a_stop(node: Node) -> None:
+    """A manual start once continued after the stop had succeeded and the other node took over."""
     node.lose_database()
-    wanted = f"{records.STOP_REQUEST_DIRECTORY}/{RESOURCE}"
-    node.machine.clock.after(20.0, lambda: node.machine.files.put(wanted, b""))
+    request = f"{records.STOP_REQUEST_DIRECTORY}/{RESOURCE}"
+    node.machine.clock.after(20.0, lambda: node.machine.files.put(request, b""))
     answer = node.start()
     assert answer.code == 1 and "aborted because a stop was requested" in answer.reason
     assert answer.seconds < 22.0 and node.launched() == []
-    # What a stop that was killed has left holds up nobody.
+    # The request of a killed stop does not block the next start.
     node.regain_database()
     assert node.start().code == 0
-    assert not node.machine.files.exists(wanted)
+    assert not node.machine.files.exists(request)
 
 
-def test_a_start_looks_again_after_it_has_waited_for_its_database(node: Node) -> None:
+def test_start_checks_again_after_waiting_for_the_database(node: Node) -> None:
     node.lose_database()
     node.machine.clock.after(20.0, lambda: node.machine.sockets.addresses.discard(ADDRESS))
     node.machine.clock.after(21.0, node.regain_database)
@@ -210,8 +209,7 @@ def test_a_start_looks_again_after_it_has_waited_for_its_database(node: Node) ->
 
 
 @pytest.mark.parametrize("action", ["probe", "stop"])
-def test_a_resource_that_names_a_running_service_too_does_not_take_it_down(
-        node: Node, action: str) -> None:
+def test_second_resource_leaves_a_running_service_alone(node: Node, action: str) -> None:
     node.started()
     alive = node.alive()
     node.resource = "second"
@@ -223,8 +221,7 @@ def test_a_resource_that_names_a_running_service_too_does_not_take_it_down(
 @pytest.mark.parametrize("words", [["-c", "server.cfg"], ["-c", "/etc/kopano//server.cfg"],
                                    ["-c", "/etc/kopano/../kopano/server.cfg"],
                                    ["--config=./server.cfg"], ["-c/etc/kopano/server.cfg"]])
-def test_a_server_whose_configuration_is_spelled_otherwise_is_found(
-        node: Node, words: List[str]) -> None:
+def test_server_is_found_by_any_spelling_of_its_configuration(node: Node, words: List[str]) -> None:
     outside = program("server")
     outside.listens, outside.pid_file = {}, ""
     outside.arguments = [outside.executable, "-F", *words]
@@ -233,7 +230,7 @@ def test_a_server_whose_configuration_is_spelled_otherwise_is_found(
     assert node.stop().code == 0 and node.alive() == []
 
 
-def test_nothing_starts_on_a_node_that_shuts_down_and_all_stops_there(node: Node) -> None:
+def test_shutting_down_node_refuses_the_start_and_can_stop(node: Node) -> None:
     node.machine.systemd.manager_state = "stopping"
     answer = node.start()
     assert answer.code == 1 and "shutting down" in answer.reason
@@ -242,14 +239,14 @@ def test_nothing_starts_on_a_node_that_shuts_down_and_all_stops_there(node: Node
     node.started()
     node.machine.systemd.manager_state = "stopping"
     for name in NAMES:
-        unit(node.machine, name).queued = True      # its stop waits for Pacemaker, which waits
+        unit(node.machine, name).queued = True      # the job waits for Pacemaker to stop
     answer = node.stop()
     assert answer.code == 0 and answer.seconds < 30 and node.alive() == []
 
 
-# What happens to the record
+# A lost or damaged record
 
-def test_the_record_is_deleted_while_all_serves(node: Node) -> None:
+def test_deleted_record_is_only_a_warning(node: Node) -> None:
     node.started()
     node.machine.files.remove(records.path_of(RESOURCE))
     answer = node.monitor()
@@ -259,7 +256,7 @@ def test_the_record_is_deleted_while_all_serves(node: Node) -> None:
     assert node.stop().code == 0 and node.alive() == []
 
 
-def test_the_record_is_deleted_and_a_configuration_file_breaks(node: Node) -> None:
+def test_deleted_record_with_broken_configuration_is_tolerated(node: Node) -> None:
     node.started()
     node.machine.files.remove(records.path_of(RESOURCE))
     node.write("gateway", "\0")
@@ -267,7 +264,7 @@ def test_the_record_is_deleted_and_a_configuration_file_breaks(node: Node) -> No
     assert node.stop().code == 0 and node.alive() == []
 
 
-def test_a_second_start_brings_a_deleted_record_back(node: Node) -> None:
+def test_second_start_restores_a_deleted_record(node: Node) -> None:
     node.started()
     pids = {name: node.main(name).pid for name in NAMES}
     node.machine.files.remove(records.path_of(RESOURCE))
@@ -276,7 +273,7 @@ def test_a_second_start_brings_a_deleted_record_back(node: Node) -> None:
 
 
 @pytest.mark.parametrize("damage", [b"", b"format 2\n", b"\xff\xfe", b"format 1\nmanager x\nend\n"])
-def test_a_damaged_record_stops_nothing_from_stopping(node: Node, damage: bytes) -> None:
+def test_damaged_record_does_not_block_the_stop(node: Node, damage: bytes) -> None:
     node.started()
     node.machine.files.put(records.path_of(RESOURCE), damage)
     assert node.monitor().code == 0
@@ -285,7 +282,7 @@ def test_a_damaged_record_stops_nothing_from_stopping(node: Node, damage: bytes)
     assert node.alive() == [] and not node.is_marked()
 
 
-def test_a_record_of_the_version_before_is_understood(node: Node) -> None:
+def test_record_of_previous_version_is_read(node: Node) -> None:
     """The package is upgraded between a start and its stop."""
     node.started()
     path = records.path_of(RESOURCE)
@@ -295,9 +292,9 @@ def test_a_record_of_the_version_before_is_understood(node: Node) -> None:
     assert node.monitor().code == 0 and node.stop().code == 0
 
 
-# Outside of the cluster's hands
+# Services started outside the cluster
 
-def test_after_a_power_loss_enabled_units_do_not_start_by_themselves(node: Node) -> None:
+def test_guarded_units_do_not_start_after_power_loss(node: Node) -> None:
     node.started()
     node.machine.reboot()
     for name in NAMES:
@@ -306,19 +303,18 @@ def test_after_a_power_loss_enabled_units_do_not_start_by_themselves(node: Node)
     assert node.probe().code == 7
 
 
-def test_before_the_first_start_a_server_that_booted_beside_the_cluster_is_seen(node: Node) -> None:
+def test_probe_finds_services_started_at_boot(node: Node) -> None:
     for name in NAMES:
         node.machine.systemd.start(f"kopano-{name}.service")
-    assert node.probe().code == 0, "Pacemaker has to know that it is active here"
+    assert node.probe().code == 0, "Pacemaker must know that it is active here"
     assert node.stop().code == 0 and node.alive() == []
 
 
 @pytest.mark.parametrize("manager", ["systemd", "direct"])
-def test_a_server_that_was_started_by_hand_is_not_joined_by_a_second_one(
-        node: Node, manager: str) -> None:
-    """Measured: two of them on the same data start without a word."""
-    its = Program("/usr/sbin/kopano-server", ["/usr/sbin/kopano-server"])
-    by_hand = node.machine.processes.run(its)
+def test_manually_started_server_fails_the_start(node: Node, manager: str) -> None:
+    """Measured: a second server starts on the same data without any error."""
+    daemon = Program("/usr/sbin/kopano-server", ["/usr/sbin/kopano-server"])
+    by_hand = node.machine.processes.run(daemon)
     answer = node.start(manager=manager)
     assert answer.code == 1
     assert "server" not in node.launched()
@@ -337,7 +333,7 @@ def test_another_kopano_on_the_node_is_left_alone(node: Node) -> None:
 # systemd
 
 @pytest.mark.parametrize("action", ["start", "monitor", "stop"])
-def test_systemd_executes_itself_anew_in_the_middle(node: Node, action: str) -> None:
+def test_actions_survive_a_systemd_reexec(node: Node, action: str) -> None:
     if action != "start":
         node.started()
     clock = node.machine.clock
@@ -346,7 +342,7 @@ def test_systemd_executes_itself_anew_in_the_middle(node: Node, action: str) -> 
     assert answer.code == 0, answer.reason
 
 
-def test_systemd_hangs_for_good(node: Node) -> None:
+def test_hanging_systemd_fails_only_the_start(node: Node) -> None:
     node.started()
     node.machine.systemd.unavailable = True
     assert node.monitor().code == 0 and node.probe().code == 0
@@ -358,7 +354,7 @@ def test_systemd_hangs_for_good(node: Node) -> None:
 
 
 def weaken_condition(node: Node) -> None:
-    """Be a drop-in with "ConditionPathExists=", which empties the list of conditions."""
+    """Add a drop-in with "ConditionPathExists=", which empties the list of conditions."""
     for name in NAMES:
         node.machine.files.put(f"/etc/systemd/system/kopano-{name}.service.d/zzz.conf",
                                b"[Unit]\nConditionPathExists=\n")
@@ -371,7 +367,7 @@ def restart_always(node: Node) -> None:
 
 @pytest.mark.parametrize("spoil, word", [(weaken_condition, "does not see its condition"),
                                          (restart_always, "Restart=always is in effect")])
-def test_another_drop_in_cannot_weaken_the_guard_unseen(node: Node, spoil: Any, word: str) -> None:
+def test_drop_in_that_weakens_the_guard_is_refused(node: Node, spoil: Any, word: str) -> None:
     spoil(node)
     answer = node.start()
     assert answer.code == 1
@@ -380,35 +376,35 @@ def test_another_drop_in_cannot_weaken_the_guard_unseen(node: Node, spoil: Any, 
     assert node.launched() == [] and not node.is_marked()
 
 
-def test_a_reload_of_the_agent_changes_nothing(node: Node) -> None:
+def test_reload_of_the_agent_changes_nothing(node: Node) -> None:
     node.started()
     before = node.state()
     assert node.call("reload-agent", optional_services="ical").code == 0
     assert node.state() == before
 
 
-def test_the_floating_address_may_be_the_only_one(node: Node) -> None:
+def test_floating_address_may_be_the_only_one(node: Node) -> None:
     node.write("server", node.machine.files.content["/etc/kopano/server.cfg"].decode().replace(
         " 127.0.0.1:236", ""))
     node.started()
     assert (ADDRESS, 236) in node.machine.sockets.connected
 
 
-def test_a_server_that_dies_while_the_others_come_up_is_noticed(node: Node) -> None:
+def test_server_that_dies_during_the_start_is_noticed(node: Node) -> None:
     for name in ("gateway", "ical"):
-        its = unit(node.machine, name).program
-        assert its is not None
-        its.listen_after = 20.0
-    its = unit(node.machine, "server").program
-    assert its is not None
-    its.exit_after = 10.0
+        daemon = unit(node.machine, name).program
+        assert daemon is not None
+        daemon.listen_after = 20.0
+    daemon = unit(node.machine, "server").program
+    assert daemon is not None
+    daemon.exit_after = 10.0
     answer = node.start()
     assert answer.code == 1 and "server exited right after its start" in answer.reason
     assert node.stop().code == 0 and node.alive() == []
 
 
-def test_an_order_that_systemd_has_not_begun_is_taken_back(node: Node) -> None:
-    """Or the unit would come up behind the cluster's back when its queue moves on."""
+def test_queued_start_job_is_cancelled(node: Node) -> None:
+    """Otherwise systemd would start the unit later, without the cluster's knowledge."""
     unit(node.machine, "monitor").queued = True
     answer = node.start(timeout=60)
     assert answer.code == 1

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Every version of Kopano with its own keys, and which version may open which data."""
+"""The configuration keys of each Kopano version, and which version may open which data."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ OLD, MIXED, NEW = "old keys", "old keys but server_listen", "new keys"
 
 
 def files(style: str, data: str) -> Dict[str, str]:
-    """Return configuration files in the keys of one time."""
+    """Return configuration files with the keys of this style."""
     if style == NEW:
         return configuration_files(data)
     old = old_configuration_files(data)
@@ -24,7 +24,7 @@ def files(style: str, data: str) -> Dict[str, str]:
 
 
 def configure(node: Node, style: str) -> None:
-    """Write the files; a server that was told one address listens on no other."""
+    """Write the files. A server with one configured address listens only there."""
     for name, text in files(style, str(node.data)).items():
         node.write(name, text)
 
@@ -34,7 +34,7 @@ def configure(node: Node, style: str) -> None:
 @pytest.mark.parametrize("version, style", [
     ("8.0.0.1166-1", OLD), ("8.5.0.0-1", OLD), ("8.5.0.0-1", MIXED), ("8.6.9.0-1", MIXED),
     ("8.7.0.0-1", NEW), ("11.0.2.51-1", NEW)])
-def test_a_configuration_in_the_keys_of_its_version_starts(
+def test_configuration_with_the_keys_of_its_version_starts(
         node: Node, version: str, style: str) -> None:
     node.install(version)
     configure(node, style)
@@ -65,12 +65,12 @@ def test_keys_of_another_version_are_refused_with_the_right_ones(
     assert node.launched() == [] and node.state() == before
 
 
-def test_a_dagent_that_ignores_an_old_key_is_expected_where_it_really_listens(node: Node) -> None:
-    """Measured: it says nothing and binds every address."""
+def test_dagent_that_ignores_an_old_key_is_probed_where_it_listens(node: Node) -> None:
+    """Measured: it logs nothing and binds to every address."""
     node.write("dagent", f"server_bind = {ADDRESS}\n")
-    its = unit(node.machine, "dagent").program
-    assert its is not None
-    its.listens = {("*", 2003): its.listens[(ADDRESS, 2003)]}
+    program = unit(node.machine, "dagent").program
+    assert program is not None
+    program.listens = {("*", 2003): program.listens[(ADDRESS, 2003)]}
     answer = node.start()
     assert answer.code == 0
     assert "WARNING: /etc/kopano/dagent.cfg line 1: server_bind" in answer.log
@@ -78,12 +78,13 @@ def test_a_dagent_that_ignores_an_old_key_is_expected_where_it_really_listens(no
 
 @pytest.mark.parametrize("version, has_them", [("8.7.25-1", True), ("9.0.3-1", True),
                                                ("10.0.7-1", False), ("11.0.2-1", False)])
-def test_pid_files_of_a_version_that_has_them(node: Node, version: str, has_them: bool) -> None:
+def test_pid_files_are_recorded_only_before_version_10(
+        node: Node, version: str, has_them: bool) -> None:
     node.install(version)
     for name in NAMES:
-        its = unit(node.machine, name).program
-        assert its is not None
-        its.pid_file = its.pid_file if has_them else ""
+        program = unit(node.machine, name).program
+        assert program is not None
+        program.pid_file = program.pid_file if has_them else ""
     node.started()
     record = records.read(node.machine, RESOURCE)  # type: ignore[arg-type]
     assert record is not None
@@ -94,13 +95,13 @@ def test_pid_files_of_a_version_that_has_them(node: Node, version: str, has_them
 # Which version may open the data
 
 def ran(node: Node, version: str) -> None:
-    """Let this version have run on the data, on the other node."""
+    """Record that this version last ran on the data, on the other node."""
     release.write(node.machine, str(node.data),  # type: ignore[arg-type]
                   release.Record("kopano", Version(version), "bob", 1_600_000_000.0), 5.0)
 
 
 def recorded(node: Node) -> str:
-    """Return the version that last ran on the data, as it is written there."""
+    """Return the version in the record of the last run."""
     record = release.read(node.machine, str(node.data), 5.0)  # type: ignore[arg-type]
     return record.version.text if record else ""
 
@@ -122,14 +123,14 @@ def test_older_software_never_opens_newer_data(node: Node, before: str) -> None:
 
 
 @pytest.mark.parametrize("before", ["8.7.25.0-0+122.9", "1:8.7.0-1"])
-def test_a_newer_build_of_the_same_release_starts(node: Node, before: str) -> None:
+def test_newer_build_of_the_same_release_starts(node: Node, before: str) -> None:
     ran(node, before)
     node.started()
     assert recorded(node) == VERSION
 
 
 @pytest.mark.parametrize("before", ["8.6.9.0-1", "8.6.82-1"])
-def test_a_newer_release_waits_for_approval(node: Node, before: str) -> None:
+def test_newer_release_waits_for_approval(node: Node, before: str) -> None:
     ran(node, before)
     state = node.state()
     answer = node.start()
@@ -145,16 +146,16 @@ def test_a_newer_release_waits_for_approval(node: Node, before: str) -> None:
     assert recorded(node) == VERSION
 
 
-@pytest.mark.parametrize("word", ["8.7.24.0-1", "8.7.25.0-0+124.1", "8.7.25", "9.0.0"])
-def test_an_approval_is_for_exactly_one_version(node: Node, word: str) -> None:
+@pytest.mark.parametrize("approved", ["8.7.24.0-1", "8.7.25.0-0+124.1", "8.7.25", "9.0.0"])
+def test_approval_is_for_exactly_one_version(node: Node, approved: str) -> None:
     ran(node, "8.6.9.0-1")
-    accept(node, word)
+    accept(node, approved)
     assert node.start().code == 5
     assert node.launched() == []
     assert node.machine.files.exists(release.path_of(RESOURCE))
 
 
-def test_an_approval_is_used_up_by_the_start_that_relies_on_it(node: Node) -> None:
+def test_start_consumes_the_approval(node: Node) -> None:
     ran(node, "8.6.9.0-1")
     accept(node, VERSION)
     node.started()
@@ -162,11 +163,11 @@ def test_an_approval_is_used_up_by_the_start_that_relies_on_it(node: Node) -> No
     assert node.stop().code == 0
     node.started()
     assert node.stop().code == 0
-    ran(node, "8.6.9.0-1")      # a backup is played back
+    ran(node, "8.6.9.0-1")      # a backup is restored
     assert node.start().code == 5
 
 
-def test_an_approval_is_not_used_up_by_a_start_that_is_refused(node: Node) -> None:
+def test_refused_start_keeps_the_approval(node: Node) -> None:
     ran(node, "8.6.9.0-1")
     accept(node, VERSION)
     node.database.die()
@@ -175,7 +176,7 @@ def test_an_approval_is_not_used_up_by_a_start_that_is_refused(node: Node) -> No
     assert recorded(node) == "8.6.9.0-1"
 
 
-def test_an_approval_that_cannot_be_understood(node: Node) -> None:
+def test_unreadable_approval_is_refused(node: Node) -> None:
     ran(node, "8.6.9.0-1")
     node.machine.files.put(release.path_of(RESOURCE), b"yes\n")
     answer = node.start()
@@ -191,8 +192,8 @@ def test_data_without_a_record_warns_and_starts(node: Node) -> None:
 
 
 @pytest.mark.parametrize("damage", [b"", b"format 2\nend\n"])
-def test_a_damaged_record_waits_for_approval(node: Node, damage: bytes) -> None:
-    """What ran last is unknown, and a later mailha may have written it for later software."""
+def test_damaged_record_waits_for_approval(node: Node, damage: bytes) -> None:
+    """The last version is unknown; a later mailha may have written the record for newer data."""
     (node.data / release.NAME).write_bytes(damage)
     answer = node.start()
     assert answer.code == 5 and node.launched() == []
@@ -206,7 +207,7 @@ def test_a_damaged_record_waits_for_approval(node: Node, damage: bytes) -> None:
     assert not node.machine.files.exists(release.path_of(RESOURCE)), "it counts once"
 
 
-def test_a_record_that_is_a_link_to_somewhere_is_not_followed(node: Node) -> None:
+def test_symlinked_record_is_not_followed(node: Node) -> None:
     """The directory belongs to Kopano's user, who could point it at /etc/shadow."""
     target = node.data.parent / "target"
     target.write_text("mine")
@@ -218,7 +219,7 @@ def test_a_record_that_is_a_link_to_somewhere_is_not_followed(node: Node) -> Non
     assert target.read_text() == "mine" and recorded(node) == VERSION
 
 
-def test_the_version_is_recorded_before_the_server_can_touch_the_data(node: Node) -> None:
+def test_version_is_recorded_before_the_server_starts(node: Node) -> None:
     seen = []
     start = node.machine.systemd.start
 
@@ -231,12 +232,12 @@ def test_the_version_is_recorded_before_the_server_can_touch_the_data(node: Node
     assert seen[0] == ("kopano-server.service", VERSION)
 
 
-def test_the_record_names_the_node(node: Node) -> None:
+def test_record_names_the_node(node: Node) -> None:
     node.started()
     assert "node alice\n" in (node.data / release.NAME).read_text()
 
 
-def test_leaves_alone_neither_read_nor_write_the_record(make_node: Callable[..., Node]) -> None:
+def test_frontends_neither_read_nor_write_the_record(make_node: Callable[..., Node]) -> None:
     node = make_node(names=("gateway", "ical"))
     ran(node, "11.0.0-1")
     node.started()
@@ -244,18 +245,17 @@ def test_leaves_alone_neither_read_nor_write_the_record(make_node: Callable[...,
 
 
 @pytest.mark.parametrize("before", ["", "8.7.24.0-1"])
-def test_a_server_whose_log_says_that_the_data_is_newer_bans_the_node(
-        node: Node, before: str) -> None:
-    """It ends with exit code 0 then; only a lost record, or a restored database, lets us try it.
+def test_server_that_logs_newer_data_bans_the_node(node: Node, before: str) -> None:
+    """The server exits with 0. Only a lost record or a restored database leads to this attempt.
 
-    The record must not say then that this version ran: the newer one, on the other node, would wait
-    for somebody's word to open its own data.
+    The record must not name this version afterwards. Otherwise the newer version on the other node
+    would need approval to open its own data.
     """
     if before:
         ran(node, before)
-    its = unit(node.machine, "server").program
-    assert its is not None
-    its.exit_after, its.listen_after = 0.5, 60.0
+    program = unit(node.machine, "server").program
+    assert program is not None
+    program.exit_after, program.listen_after = 0.5, 60.0
     node.machine.children.answer(["journalctl"], stdout=(
         b"[crit   ] WARNING: Database version (9,0,0,0,119) is newer than the server version "
         b"(8,7,25,0,118)\n[warning] You can force the server to start with a flag\n"))
@@ -270,8 +270,8 @@ NEWER = (b"[crit   ] WARNING: Database version (9,0,0,0,119) is newer than the s
          b"(8,7,25,0,118)\n")
 
 
-def test_a_unit_made_of_an_init_script_tells_of_newer_data_too(node: Node) -> None:
-    """systemd goes on calling it active (exited), however dead its daemon is."""
+def test_newer_data_is_detected_with_an_init_script_unit(node: Node) -> None:
+    """systemd reports the unit as active (exited) after its daemon has died."""
     server = unit(node.machine, "server")
     assert server.program is not None
     server.remain = True
@@ -281,17 +281,17 @@ def test_a_unit_made_of_an_init_script_tells_of_newer_data_too(node: Node) -> No
     assert answer.code == 5 and "9,0,0,0,119" in answer.reason, str(answer)
 
 
-def test_a_server_that_ends_while_its_sockets_are_looked_at_tells_why(node: Node) -> None:
-    """It listens before it looks at its database, so it may end between two looks of ours."""
+def test_server_that_exits_during_the_socket_check_reports_why(node: Node) -> None:
+    """The server listens before it checks its database, so it may exit between two checks."""
     node.machine.children.answer(["journalctl"], stdout=NEWER)
-    look = node.machine.sockets.owned_inodes
+    owned_inodes = node.machine.sockets.owned_inodes
 
     def die_first(pid: int, wanted: Any = None) -> Any:
         main = unit(node.machine, "server").main
         if main is not None and main.pid == pid:
             main.die(0)
             return set()
-        return look(pid, wanted)
+        return owned_inodes(pid, wanted)
 
     node.machine.sockets.owned_inodes = die_first  # type: ignore[method-assign]
     answer = node.start()

@@ -24,7 +24,7 @@ DIRECTORY = "/etc/kopano"
 
 
 def load(service: str, text: str, version: str = "8.7.25", **more: str) -> ServiceConfiguration:
-    """Load a configuration whose file says text; more: other files by name without ".cfg"."""
+    """Load a configuration with this text. more: other files, by name without ".cfg"."""
     machine: Any = FakeMachine()
     for name, content in {service: text, **more}.items():
         machine.files.put(f"{DIRECTORY}/{name}.cfg", content.encode("utf-8", "surrogateescape"))
@@ -32,7 +32,7 @@ def load(service: str, text: str, version: str = "8.7.25", **more: str) -> Servi
 
 
 def refusal(service: str, text: str, version: str = "8.7.25", **more: str) -> str:
-    """Return why a configuration is refused, with the remedy; the class is that of code 5."""
+    """Return the reason and remedy for a refused configuration; assert exit code 5."""
     with pytest.raises(errors.NotAllowedHere) as caught:
         load(service, text, version, **more)
     assert caught.value.code == errors.ERR_INSTALLED
@@ -42,14 +42,14 @@ def refusal(service: str, text: str, version: str = "8.7.25", **more: str) -> st
 
 # Keys of another version
 
-def test_the_white_papers_server_bind_stops_8_7_and_the_reason_has_the_new_line() -> None:
+def test_server_bind_is_refused_in_8_7_with_the_new_line() -> None:
     assert refusal("server", "# c\nserver_bind = 203.0.113.100\n") == (
         "/etc/kopano/server.cfg line 2: server_bind: unknown to Kopano since 8.7, so "
         "kopano-server 8.7.25 would not start; write 'server_listen = 203.0.113.100:236' "
         "instead")
 
 
-def test_all_old_keys_are_named_at_once_with_the_administrators_own_port() -> None:
+def test_all_old_keys_are_reported_at_once_with_the_configured_port() -> None:
     reason = refusal("server", "server_bind=192.0.2.1\nserver_tcp_port=2360\n"
                                "server_ssl_enabled=yes\n")
     assert "line 1: server_bind, server_tcp_port and server_ssl_enabled:" in reason
@@ -66,11 +66,12 @@ def test_all_old_keys_are_named_at_once_with_the_administrators_own_port() -> No
     ("server", "server_tcp_enabled = no", "'server_listen ='"),
     ("server", "server_port = 2360\nserver_tcp_port = 2360", "'server_listen = *:2360'")])
 @pytest.mark.parametrize("version", ["8.6.82", "8.7.25", "10.0.7", "11.0.2"])
-def test_old_keys_stop_later_versions(service: str, text: str, lines: str, version: str) -> None:
+def test_old_keys_are_refused_in_later_versions(
+        service: str, text: str, lines: str, version: str) -> None:
     assert f"write {lines} instead" in refusal(service, text, version)
 
 
-def test_an_old_key_that_says_nothing_new_has_only_to_go() -> None:
+def test_redundant_old_key_must_only_be_removed() -> None:
     assert refusal("server", "server_ssl_enabled = no").endswith("; remove it")
 
 
@@ -82,30 +83,31 @@ def test_an_old_key_that_says_nothing_new_has_only_to_go() -> None:
      "'server_bind = 2001:db8::1' and 'imap_port = 1143'"),
     ("gateway", "pop3_listen =", "8.5.0", "'pop3_enable = no'"),
     ("ical", "ical_listen = 192.0.2.1:8080", "8.6.80", "'server_bind = 192.0.2.1'")])
-def test_new_keys_stop_earlier_versions(service: str, text: str, version: str, lines: str) -> None:
+def test_new_keys_are_refused_in_earlier_versions(
+        service: str, text: str, version: str, lines: str) -> None:
     reason = refusal(service, text, version)
     assert "unknown to Kopano before 8." in reason and f"write {lines} instead" in reason
 
 
 def test_dagent_ignores_an_old_key_and_listens_everywhere() -> None:
-    """Measured: no error, and *:2003. So the floating address is not where it listens."""
-    found = load("dagent", "server_bind = 192.0.2.1\nlmtp_port = 2004\n")
-    assert found.endpoints == (("lmtp", "*", 2003),)
-    assert len(found.warnings) == 1
-    assert "silently ignores" in found.warnings[0]
-    assert "'lmtp_listen = 192.0.2.1:2004'" in found.warnings[0]
+    """Measured: no error, and it listens on *:2003 instead of the floating address."""
+    loaded = load("dagent", "server_bind = 192.0.2.1\nlmtp_port = 2004\n")
+    assert loaded.endpoints == (("lmtp", "*", 2003),)
+    assert len(loaded.warnings) == 1
+    assert "silently ignores" in loaded.warnings[0]
+    assert "'lmtp_listen = 192.0.2.1:2004'" in loaded.warnings[0]
 
 
-def test_dagent_goes_by_the_new_key_beside_an_old_one() -> None:
-    found = load("dagent", "server_bind = 192.0.2.1\nlmtp_listen = 192.0.2.1:2003\n")
-    assert found.endpoints == (("lmtp", "192.0.2.1", 2003),)
-    assert "every address" not in found.warnings[0]
+def test_dagent_prefers_the_new_key() -> None:
+    loaded = load("dagent", "server_bind = 192.0.2.1\nlmtp_listen = 192.0.2.1:2003\n")
+    assert loaded.endpoints == (("lmtp", "192.0.2.1", 2003),)
+    assert "every address" not in loaded.warnings[0]
 
 
 def test_dagent_ignores_a_new_key_too() -> None:
-    found = load("dagent", "lmtp_listen = 192.0.2.1:2004\n", "8.6.9")
-    assert found.endpoints == (("lmtp", "*", 2003),)
-    assert "'server_bind = 192.0.2.1' and 'lmtp_port = 2004'" in found.warnings[0]
+    loaded = load("dagent", "lmtp_listen = 192.0.2.1:2004\n", "8.6.9")
+    assert loaded.endpoints == (("lmtp", "*", 2003),)
+    assert "'server_bind = 192.0.2.1' and 'lmtp_port = 2004'" in loaded.warnings[0]
 
 
 @pytest.mark.parametrize("service, text, version, words", [
@@ -115,15 +117,15 @@ def test_dagent_ignores_a_new_key_too() -> None:
     ("server", "attachment_s3_region = x", "8.0.1", "unknown to Kopano before 8.2"),
     ("server", "mysql_pasword = secret", "8.7.25", "write 'mysql_password' instead"),
     ("server", "Server_Listen = *:236", "8.7.25", "write 'server_listen' instead")])
-def test_an_option_that_kopano_ends_over_is_refused(service: str, text: str, version: str,
-                                                    words: str) -> None:
-    """'Unknown option "..." found!' would show first when the other node has to take over."""
+def test_option_that_makes_kopano_exit_is_refused(
+        service: str, text: str, version: str, words: str) -> None:
+    """Otherwise 'Unknown option "..." found!' would first appear at a failover."""
     reason = refusal(service, text, version)
     assert words in reason and "secret" not in reason
     assert text.partition(" =")[0] in reason
 
 
-def test_an_option_that_no_release_is_known_to_have_is_a_warning() -> None:
+def test_option_unknown_in_every_release_is_a_warning() -> None:
     warning, = load("server", "cache_cell_size = 1G\nnew_in_12 = yes\n").warnings
     assert "'new_in_12' is not a known option" in warning
     assert load("server", "new_in_12 = yes\n", "12.0.0").warnings == ()
@@ -134,7 +136,7 @@ def test_an_option_that_no_release_is_known_to_have_is_a_warning() -> None:
 @pytest.mark.parametrize("version, endpoints", [
     ("8.4.4", (("http", "*", 236),)), ("8.5.0", ()), ("8.6.9", ()),
     ("8.7.25", (("http", "*", 236),)), ("11.0.2", (("http", "*", 236),))])
-def test_the_server_of_8_5_and_8_6_listens_nowhere_by_itself(version: str, endpoints: Any) -> None:
+def test_server_8_5_and_8_6_has_no_default_listener(version: str, endpoints: Any) -> None:
     """Its built-in server_listen is empty and server_tcp_enabled "no" (ECServer.cpp)."""
     assert load("server", "log_level = 5\n", version).endpoints == endpoints
 
@@ -150,7 +152,7 @@ def test_built_in_addresses(service: str, endpoints: Any, version: str) -> None:
 
 
 @pytest.mark.parametrize("version", ["8.0.0", "8.4.4"])
-def test_the_old_style_of_the_server(version: str) -> None:
+def test_old_style_of_the_server(version: str) -> None:
     assert load("server", "server_bind = 192.0.2.1\n", version).endpoints == (
         ("http", "192.0.2.1", 236),)
 
@@ -160,14 +162,14 @@ def test_the_old_style_of_the_server(version: str) -> None:
     ("dagent", (("lmtp", "192.0.2.1", 2003),)),
     ("gateway", (("imap", "192.0.2.1", 143), ("pop3", "192.0.2.1", 110))),
     ("ical", (("caldav", "192.0.2.1", 8080),))])
-def test_the_old_style(service: str, endpoints: Any, version: str) -> None:
+def test_old_style(service: str, endpoints: Any, version: str) -> None:
     assert load(service, "server_bind = 192.0.2.1\n", version).endpoints == endpoints
 
 
-def test_the_old_style_with_ports_and_protocols() -> None:
-    found = load("gateway", "server_bind=192.0.2.1\npop3_enable=no\nimaps_enable=yes\n"
-                            "imap_port=1143\n", "8.4.0")
-    assert found.endpoints == (("imap", "192.0.2.1", 1143), ("imaps", "192.0.2.1", 993))
+def test_old_style_with_ports_and_protocols() -> None:
+    loaded = load("gateway", "server_bind=192.0.2.1\npop3_enable=no\nimaps_enable=yes\n"
+                             "imap_port=1143\n", "8.4.0")
+    assert loaded.endpoints == (("imap", "192.0.2.1", 1143), ("imaps", "192.0.2.1", 993))
 
 
 def test_8_6_reads_both_styles_of_the_server() -> None:
@@ -181,21 +183,21 @@ def test_8_6_reads_both_styles_of_the_server() -> None:
     assert load("server", off, "8.6.9").endpoints == (("http", "127.0.0.1", 236),)
 
 
-def test_the_new_style_takes_several_addresses_and_every_way_to_write_them() -> None:
-    found = load("server", "server_listen = 192.0.2.1:236  [2001:db8::1]:236\t*%lo:1236 "
-                           "192.0.2.1:236\nserver_listen_tls = 192.0.2.1\n")
-    assert found.endpoints == (
+def test_new_style_accepts_several_addresses_in_any_spelling() -> None:
+    loaded = load("server", "server_listen = 192.0.2.1:236  [2001:db8::1]:236\t*%lo:1236 "
+                            "192.0.2.1:236\nserver_listen_tls = 192.0.2.1\n")
+    assert loaded.endpoints == (
         ("http", "192.0.2.1", 236), ("http", "2001:db8::1", 236), ("http", "*", 1236),
         ("https", "192.0.2.1", 237))
 
 
-def test_a_protocol_is_switched_off_by_an_empty_key() -> None:
+def test_empty_key_disables_a_protocol() -> None:
     assert load("gateway", "pop3_listen =\n").endpoints == (("imap", "*", 143),)
 
 
 def test_lmtp_over_a_unix_socket() -> None:
-    found = load("dagent", "lmtp_listen = unix:/run/kopano/lmtp.sock\n")
-    assert found.endpoints == () and found.pipes == ("/run/kopano/lmtp.sock",)
+    loaded = load("dagent", "lmtp_listen = unix:/run/kopano/lmtp.sock\n")
+    assert loaded.endpoints == () and loaded.pipes == ("/run/kopano/lmtp.sock",)
 
 
 @pytest.mark.parametrize("text, part", [
@@ -206,20 +208,20 @@ def test_lmtp_over_a_unix_socket() -> None:
     ("[::1:143", "closing bracket"), ("[::1]143", "has no port"),
     ("unix:lmtp.sock", "no absolute path"), ("192.0.2.256:143", "is not a numeric address"),
     ("$ADDRESS", "service's environment")])
-def test_addresses_that_cannot_be_used(text: str, part: str) -> None:
+def test_invalid_addresses_are_refused(text: str, part: str) -> None:
     reason = refusal("gateway", f"\nimap_listen = 127.0.0.1:143 {text}\n" if text[0] != "$"
                      else f"\nimap_listen = {text}\n")
     assert reason.startswith("/etc/kopano/gateway.cfg line 2: imap_listen: ") and part in reason
     assert "; write " in reason
 
 
-def test_an_address_on_one_interface_listens_and_is_not_asked() -> None:
-    """kopano-gateway.cfg(5) has it; from this node itself it cannot be reached."""
+def test_address_bound_to_an_interface_has_no_banner_check() -> None:
+    """kopano-gateway.cfg(5) documents this form. The node itself cannot connect to it."""
     assert load("gateway", "imap_listen = *%eth0:143 *%lo:144\n").endpoints == (
         ("tcp", "*", 143), ("imap", "*", 144), ("pop3", "*", 110))
 
 
-def test_a_name_is_never_looked_up_but_localhost_is_known() -> None:
+def test_host_names_are_never_resolved_but_localhost_is_known() -> None:
     for service, text in (("server", "server_listen = localhost:236"),
                           ("gateway", "imap_listen = localhost:143")):
         assert "write 127.0.0.1 instead of localhost" in refusal(service, text)
@@ -230,27 +232,27 @@ def test_a_name_is_never_looked_up_but_localhost_is_known() -> None:
 
 
 @given(st.text(), st.integers(0, 70000))
-def test_any_text_is_an_address_or_wrong(text: str, usual: int) -> None:
+def test_any_text_is_an_address_or_invalid(text: str, usual: int) -> None:
     try:
-        found = cfg.parse_listeners(text, usual)
+        listeners = cfg.parse_listeners(text, usual)
     except Invalid as error:
         assert "; " in str(error)
     else:
-        assert all(each.path or 0 < each.port for each in found) or usual > 65535
+        assert all(listener.path or 0 < listener.port for listener in listeners) or usual > 65535
 
 
-# How a file is read
+# Syntax
 
-def test_the_last_assignment_wins_and_blanks_around_it_do_not_count() -> None:
-    found = load("spooler", "smtp_server = a\n#smtp_server = b\n\tsmtp_server\t= \t c d \r\n")
-    assert found.values["smtp_server"] == "c d"
+def test_last_assignment_wins_and_blanks_are_stripped() -> None:
+    loaded = load("spooler", "smtp_server = a\n#smtp_server = b\n\tsmtp_server\t= \t c d \r\n")
+    assert loaded.values["smtp_server"] == "c d"
 
 
 def test_quotes_are_part_of_a_value() -> None:
     assert load("spooler", 'smtp_server = "a"\n').values["smtp_server"] == '"a"'
 
 
-def test_a_comment_after_blanks_is_an_unknown_option_to_kopano() -> None:
+def test_indented_comment_is_an_unknown_option() -> None:
     """ECConfigImpl.cpp looks for '#' in the first column only."""
     reason = refusal("server", "\n  # server_bind = 192.0.2.1\n")
     assert "server.cfg line 2: " in reason and "'#' in the first column" in reason
@@ -259,20 +261,20 @@ def test_a_comment_after_blanks_is_an_unknown_option_to_kopano() -> None:
     assert load("search", "  # x = y\nlog_level = 5\n").warnings == ()
 
 
-def test_a_line_without_equals_is_skipped_by_kopano_so_it_is_a_warning() -> None:
-    found = load("server", "server_listen 192.0.2.1:236\nlog_level = 5\n")
-    assert found.endpoints == (("http", "*", 236),)
-    assert found.warnings == (
+def test_line_without_equals_sign_is_a_warning() -> None:
+    loaded = load("server", "server_listen 192.0.2.1:236\nlog_level = 5\n")
+    assert loaded.endpoints == (("http", "*", 236),)
+    assert loaded.warnings == (
         "/etc/kopano/server.cfg line 1: the line has no '=', so Kopano skips it",)
 
 
-def test_a_file_without_a_single_assignment_is_garbage() -> None:
+def test_file_without_any_assignment_is_refused() -> None:
     assert "is not a configuration file" in refusal("server",
                                                     "Dear diary,\ntoday I forgot it all.\n")
 
 
 @pytest.mark.parametrize("text", ["", "\n", "# from an old Mac\rmysql_host = 192.0.2.2\r"])
-def test_an_empty_server_cfg_means_roots_database(text: str) -> None:
+def test_empty_server_cfg_is_refused(text: str) -> None:
     assert "would log in as root to the default database" in refusal("server", text)
     assert load("gateway", text).endpoints == (("imap", "*", 143), ("pop3", "*", 110))
 
@@ -281,19 +283,19 @@ def test_comments_may_be_in_any_encoding() -> None:
     assert load("monitor", "# gr\udcfc\udcdfe\nlog_level = 5\n").values == {"log_level": "5"}
 
 
-def test_a_control_character_in_a_comment_is_nobodys_business() -> None:
+def test_control_character_in_a_comment_is_ignored() -> None:
     """A public project ships such a server.cfg, and Kopano skips the line."""
     assert load("server", "# save with \x13\nlog_level = 5\n").values == {"log_level": "5"}
 
 
 @pytest.mark.parametrize("content", ["a = b\nx\0y = 1\n", "a = b\n\x7fELF\x02\n", "a=b\n\x01\n"])
-def test_binary_content_is_no_text(content: str) -> None:
+def test_binary_content_is_refused(content: str) -> None:
     reason = refusal("server", content)
     assert "/etc/kopano/server.cfg line 2: not a text file (byte 0x" in reason
     assert "restore" in reason
 
 
-def test_a_file_that_cannot_be_read() -> None:
+def test_unreadable_file_is_refused() -> None:
     machine: Any = FakeMachine()
     machine.files.put("/etc/kopano/gateway.cfg", b"")
     machine.files.failing["/etc/kopano/gateway.cfg"] = errno.EACCES
@@ -301,18 +303,18 @@ def test_a_file_that_cannot_be_read() -> None:
         configuration.load(machine, "gateway", DIRECTORY, Version("8.7.25"))
 
 
-def test_a_directory_in_place_of_a_file() -> None:
+def test_directory_instead_of_a_file_is_refused() -> None:
     machine: Any = FakeMachine()
     machine.files.make_directory("/etc/kopano/gateway.cfg")
     with pytest.raises(errors.NotAllowedHere, match="Is a directory"):
         configuration.load(machine, "gateway", DIRECTORY, Version("8.7.25"))
 
 
-def test_a_file_of_absurd_size() -> None:
+def test_oversized_file_is_refused() -> None:
     assert "larger than" in refusal("gateway", "#" * (cfg.LARGEST + 1))
 
 
-def test_the_server_needs_its_file_because_without_it_it_makes_another_database() -> None:
+def test_server_needs_its_file_or_it_would_create_another_database() -> None:
     machine: Any = FakeMachine()
     with pytest.raises(errors.NotAllowedHere, match="/etc/kopano/server.cfg does not exist"):
         configuration.load(machine, "server", DIRECTORY, Version("8.7.25"))
@@ -320,9 +322,9 @@ def test_the_server_needs_its_file_because_without_it_it_makes_another_database(
 
 def test_other_services_run_without_a_file_since_8_5() -> None:
     machine: Any = FakeMachine()
-    found = configuration.load(machine, "gateway", DIRECTORY + "/", Version("8.5.0"))
-    assert found.endpoints == (("imap", "*", 143), ("pop3", "*", 110))
-    assert found.path == "/etc/kopano/gateway.cfg" and "does not exist" in found.warnings[0]
+    loaded = configuration.load(machine, "gateway", DIRECTORY + "/", Version("8.5.0"))
+    assert loaded.endpoints == (("imap", "*", 143), ("pop3", "*", 110))
+    assert loaded.path == "/etc/kopano/gateway.cfg" and "does not exist" in loaded.warnings[0]
     with pytest.raises(errors.NotAllowedHere,
                        match="does not start without it"):
         configuration.load(machine, "gateway", DIRECTORY, Version("8.4.4"))
@@ -330,31 +332,31 @@ def test_other_services_run_without_a_file_since_8_5() -> None:
 
 # Included files
 
-def test_an_included_file_counts_where_it_is_included() -> None:
-    found = load("server", "log_level = 1\n!include common.cfg\nserver_name = here\n",
-                 common="log_level = 2\nserver_name = there\n")
-    assert found.values == {"log_level": "2", "server_name": "here"}
+def test_included_file_is_read_at_its_position() -> None:
+    loaded = load("server", "log_level = 1\n!include common.cfg\nserver_name = here\n",
+                  common="log_level = 2\nserver_name = there\n")
+    assert loaded.values == {"log_level": "2", "server_name": "here"}
 
 
-def test_the_reason_names_the_included_file() -> None:
+def test_reason_names_the_included_file() -> None:
     assert refusal("server", "!include /etc/kopano/common.cfg\n",
                    common="#\nserver_bind = 192.0.2.1\n").startswith(
         "/etc/kopano/common.cfg line 2: server_bind")
 
 
 def test_files_that_include_each_other_are_read_once() -> None:
-    found = load("server", "!include common.cfg\nlog_level = 1\n",
-                 common="!include server.cfg\nlog_level = 2\n!unknown x\n!include\tserver.cfg\n")
-    assert found.values == {"log_level": "1"}
+    loaded = load("server", "!include common.cfg\nlog_level = 1\n",
+                  common="!include server.cfg\nlog_level = 2\n!unknown x\n!include\tserver.cfg\n")
+    assert loaded.values == {"log_level": "1"}
 
 
-def test_a_missing_included_file_is_named_with_its_place() -> None:
+def test_missing_included_file_is_reported_with_the_including_line() -> None:
     reason = refusal("server", "\n!include lost.cfg\n")
     assert "cannot read /etc/kopano/lost.cfg, included in /etc/kopano/server.cfg line 2: No such" \
         in reason
 
 
-def test_an_included_file_on_a_dead_disk_does_not_hang() -> None:
+def test_included_file_on_a_dead_disk_does_not_hang() -> None:
     machine: Any = FakeMachine()
     machine.files.put("/etc/kopano/server.cfg", b"!include /net/dead.cfg\n")
     machine.children.hanging.add("read_included")
@@ -362,41 +364,41 @@ def test_an_included_file_on_a_dead_disk_does_not_hang() -> None:
         configuration.load(machine, "server", DIRECTORY, Version("8.7.25"))
 
 
-def test_a_relative_include_is_beside_the_file_that_a_link_points_to(tmp_path: Path) -> None:
+def test_relative_include_starts_at_the_symlink_target(tmp_path: Path) -> None:
     (tmp_path / "etc/kopano").mkdir(parents=True)
     (tmp_path / "srv").mkdir()
     (tmp_path / "srv/server.cfg").write_text("!include common.cfg\n")
     (tmp_path / "srv/common.cfg").write_text("log_level = 6\n")
     (tmp_path / "etc/kopano/server.cfg").symlink_to(tmp_path / "srv/server.cfg")
-    found = configuration.load(Machine(str(tmp_path)), "server", DIRECTORY, Version("8.7.25"))
-    assert found.values == {"log_level": "6"}
+    loaded = configuration.load(Machine(str(tmp_path)), "server", DIRECTORY, Version("8.7.25"))
+    assert loaded.values == {"log_level": "6"}
 
 
-# What else is in it
+# Other settings
 
 def test_secrets_are_not_kept() -> None:
-    found = load("server", "mysql_password = geheim\nserver_ssl_key_pass = geheim\n"
-                           "attachment_s3_secretaccesskey = geheim\nlog_level = 5\n")
-    assert found.values == {"log_level": "5"}
-    assert "geheim" not in repr(found.database)
+    loaded = load("server", "mysql_password = geheim\nserver_ssl_key_pass = geheim\n"
+                            "attachment_s3_secretaccesskey = geheim\nlog_level = 5\n")
+    assert loaded.values == {"log_level": "5"}
+    assert "geheim" not in repr(loaded.database)
 
 
-def test_a_line_without_an_option_is_not_quoted_since_it_may_hold_a_secret() -> None:
+def test_invalid_line_is_not_quoted_because_it_may_hold_a_secret() -> None:
     assert "geheim" not in refusal("server", "mysql password geheim = x\n")
     assert "geheim" not in load("server", "mysql_password geheim\na = b\n").warnings[0]
 
 
-def test_the_servers_database() -> None:
-    found = load("server", "mysql_host = 192.0.2.2\nmysql_port = 3307\nmysql_user = kopano\n"
-                           "mysql_database = mail\n").database
-    assert found == configuration.DatabaseAddress("192.0.2.2", 3307, "", "kopano", "mail")
+def test_servers_database() -> None:
+    database = load("server", "mysql_host = 192.0.2.2\nmysql_port = 3307\nmysql_user = kopano\n"
+                              "mysql_database = mail\n").database
+    assert database == configuration.DatabaseAddress("192.0.2.2", 3307, "", "kopano", "mail")
     assert load("server", "mysql_port =\nmysql_socket=/run/m.sock").database == \
         configuration.DatabaseAddress("localhost", 3306, "/run/m.sock", "root", "kopano")
     assert load("spooler", "").database is None
     assert "mysql_port: 'x' has no port" in refusal("server", "mysql_port = x")
 
 
-def test_the_servers_sockets() -> None:
+def test_servers_sockets() -> None:
     assert load("server", "log_level = 5").pipes == ("/var/run/kopano/server.sock",
                                                      "/var/run/kopano/prio.sock")
     assert load("server", "server_pipe_enabled = no\nserver_pipe_priority = /run/p\n").pipes == (
@@ -433,12 +435,12 @@ def test_log_files(text: str, path: str) -> None:
     assert load("monitor", text).log_file == path
 
 
-def test_whom_it_runs_as() -> None:
+def test_run_as_user_and_group() -> None:
     assert (load("ical", "").run_as_user, load("ical", "run_as_group =").run_as_group) == (
         "kopano", "")
 
 
-# Whatever stands in a file
+# Arbitrary content
 
 KEYS = st.sampled_from(["server_listen", "server_bind", "server_tcp_port", "imap_listen",
                         "log_file", "pop3_enable", "lmtp_listen", "mysql_port", "pid_file",
@@ -458,11 +460,11 @@ def test_every_file_is_understood_or_refused_in_one_line(
     machine.files.put(f"/etc/kopano/{service}.cfg", text)
     machine.files.put("/etc/kopano/a.cfg", b"log_level = 5\n!include /b\n")
     try:
-        found = configuration.load(machine, service, DIRECTORY, Version(version))
+        loaded = configuration.load(machine, service, DIRECTORY, Version(version))
     except errors.NotAllowedHere as error:
         assert str(error).startswith("/etc/kopano/") or "cannot read /" in str(error)
     else:
-        assert all(0 < port < 65536 and host for _, host, port in found.endpoints)
+        assert all(0 < port < 65536 and host for _, host, port in loaded.endpoints)
 
 
 @given(st.binary())
@@ -478,19 +480,19 @@ def test_every_content_is_read_or_refused(content: bytes) -> None:
 @given(st.dictionaries(st.from_regex(r"[a-z][a-z0-9_]{0,20}", fullmatch=True),
                        st.text(st.characters(blacklist_categories=("Cc", "Cs"))).map(str.strip),
                        max_size=5))
-def test_what_is_written_is_read(values: dict[str, str]) -> None:
+def test_written_values_are_read_back(values: dict[str, str]) -> None:
     machine: Any = FakeMachine()
     text = "".join(f"{key} = wrong\n{key} = {value}\n" for key, value in values.items())
     machine.files.put("/x.cfg", text.encode())
     assert cfg.read(machine, "/x.cfg").values() == values
 
 
-@pytest.mark.parametrize("transport, replies, found", [
+@pytest.mark.parametrize("transport, replies, count", [
     ("lmtp:127.0.0.1:2003", "", 1), ("lmtp:127.0.0.1:2003", "regexp:/etc/postfix/replies", 0),
     ("virtual", "", 0)])
-def test_a_postfix_that_returns_letters_while_kopano_is_restarted(
-        transport: str, replies: str, found: int) -> None:
+def test_postfix_that_bounces_mail_during_a_restart_is_reported(
+        transport: str, replies: str, count: int) -> None:
     machine: Any = FakeMachine()
     assert PRODUCT.dangers(machine, None) == [], "without Postfix"
     machine.children.answer(["postconf"], stdout=f"{transport}\n{replies}\n".encode())
-    assert len(PRODUCT.dangers(machine, None)) == found
+    assert len(PRODUCT.dangers(machine, None)) == count

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Faults after which Kopano was away for minutes longer than it had to be."""
+"""Faults that used to keep Kopano down for minutes longer than necessary."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HEAD = "  sl  local_address rem_address st tx_queue tr tm->when retrnsmt uid tim
 
 
 def open_sessions(node: Node, inodes: range, waiting: int = 0) -> None:
-    """Let LMTP sessions be open, and so many others wait for the dagent in the kernel."""
+    """Simulate open LMTP sessions, and connections that wait in the dagent's accept queue."""
     lines = [f"   0: 0A0200C0:{PORT} 0A0200C0:C000 01 0:0 0:0 0 0 0 {inode} 1\n"
              for inode in [*inodes, *[0] * waiting]]
     node.machine.files.put("/proc/net/tcp", (HEAD + "".join(lines)).encode())
@@ -23,14 +23,14 @@ def open_sessions(node: Node, inodes: range, waiting: int = 0) -> None:
 
 @pytest.fixture
 def full(node: Node) -> Node:
-    """A Kopano into which a Postfix empties its queue: the next session gets no greeting."""
+    """A Kopano that is busy with Postfix's queue: the next session gets no banner."""
     node.started()
     node.script("dagent", LMTP).mood = "mute"
     open_sessions(node, range(100, 120), waiting=5)
     return node
 
 
-def test_a_postfix_that_empties_its_queue_does_not_restart_kopano(full: Node) -> None:
+def test_flushed_postfix_queue_does_not_restart_kopano(full: Node) -> None:
     for first in (100, 110, 140):
         open_sessions(full, range(first, first + 20))
         answer = full.monitor(10)
@@ -40,12 +40,12 @@ def test_a_postfix_that_empties_its_queue_does_not_restart_kopano(full: Node) ->
     assert full.monitor(10).code == 0
 
 
-def test_a_dagent_is_not_busy_with_fewer_sessions_than_it_has_threads(full: Node) -> None:
+def test_dagent_with_free_threads_is_not_busy(full: Node) -> None:
     full.write("dagent", f"lmtp_listen = {LMTP[0]}:2003\nlmtp_max_threads = 21\n")
     assert "hangs; killing it" in full.monitor(10).log
 
 
-def test_a_dagent_none_of_whose_sessions_ends_for_ten_minutes_hangs(full: Node) -> None:
+def test_dagent_hangs_if_no_session_ends_for_ten_minutes(full: Node) -> None:
     before = full.main("server").pid
     assert full.monitor(10).code == 190
     full.machine.clock.sleep(620.0)
@@ -64,8 +64,7 @@ def test_depth_0_leaves_a_busy_dagent_alone(full: Node, setting: str, sessions: 
 
 
 @pytest.mark.parametrize("level, code", [(0, 0), (10, 190)])
-def test_a_busy_dagent_between_two_sessions_is_not_killed(full: Node, level: int, code: int
-                                                          ) -> None:
+def test_busy_dagent_between_two_sessions_is_not_killed(full: Node, level: int, code: int) -> None:
     before = full.main("dagent").pid
     open_sessions(full, range(101, 120), waiting=5)
     full.machine.clock.after(15.0, lambda: open_sessions(full, range(101, 121), waiting=4))
@@ -91,27 +90,26 @@ def leaked(node: Node) -> Node:
     return node
 
 
-def test_a_dagent_without_threads_stayed_mute_until_the_deep_monitor(leaked: Node) -> None:
+def test_dagent_without_threads_is_killed_at_depth_0(leaked: Node) -> None:
     server, dagent = leaked.main("server").pid, leaked.main("dagent").pid
     answer = leaked.monitor()
     assert answer.code == 0 and "dagent hangs; killing it" in answer.log
     assert leaked.main("server").pid == server and leaked.main("dagent").pid != dagent
 
 
-def test_a_client_that_has_just_connected_is_no_fault(leaked: Node) -> None:
+def test_newly_connected_client_is_not_a_fault(leaked: Node) -> None:
     leaked.script("dagent", LMTP).mood = "closes"
     answer = leaked.monitor()
     assert (answer.code, answer.log) == (0, "") and answer.seconds < 1.0
 
 
-def test_depth_0_does_not_blame_a_dagent_that_accepts_and_waits_for_its_server(leaked: Node
-                                                                               ) -> None:
+def test_depth_0_tolerates_a_dagent_that_waits_for_its_server(leaked: Node) -> None:
     leaked.machine.clock.after(1.0, lambda: open_sessions(leaked, range(100, 104)))
     answer = leaked.monitor()
     assert (answer.code, answer.log) == (0, "")
 
 
-def test_a_dagent_is_not_restarted_before_the_database_is_back(leaked: Node) -> None:
+def test_dagent_is_not_restarted_before_the_database_is_back(leaked: Node) -> None:
     """The new one would lose its threads, too."""
     before = leaked.main("dagent").pid
     leaked.lose_database()
@@ -122,17 +120,17 @@ def test_a_dagent_is_not_restarted_before_the_database_is_back(leaked: Node) -> 
     assert leaked.monitor().code == 0 and leaked.main("dagent").pid != before
 
 
-def test_a_stop_waited_30_s_for_threads_that_the_dagent_had_lost(node: Node) -> None:
+def test_stop_does_not_wait_30_s_for_lost_dagent_threads(node: Node) -> None:
     node.started()
     node.main("dagent").program.term_takes = 30.0
     answer = node.stop()
     assert answer.code == 0 and answer.seconds < 8.0
 
 
-# The server loses the threads that the database has refused
+# The server loses each thread whose database connection was refused
 
 def kill_threads(node: Node, dead: Collection[int]) -> None:
-    """Let 8 threads take the calls in turn; those with these numbers have no database."""
+    """Simulate 8 threads that take the calls in turn. dead: the threads without a database."""
     answers, turns = node.script("server", SOCKET).answers, itertools.cycle(range(8))
     healthy = dict(answers)
 
@@ -145,15 +143,14 @@ def kill_threads(node: Node, dead: Collection[int]) -> None:
 
 
 def fail_stores(node: Node, failing: Collection[int]) -> None:
-    """Let the calls of getStore with these numbers fail, counted from now."""
+    """Make the getStore calls with these numbers fail, counted from now."""
     numbers = itertools.count()
     node.script("server", SOCKET).answers[b"<ns:getStore>"] = lambda request: soap(
         "getStore", er=0x80000007 if next(numbers) in failing else 0)
 
 
 @pytest.mark.parametrize("dead", [range(2, 8), *([number] for number in range(8))])
-def test_mail_stayed_down_and_all_was_green_with_some_threads_dead(node: Node,
-                                                                   dead: Collection[int]) -> None:
+def test_server_with_some_dead_threads_is_restarted(node: Node, dead: Collection[int]) -> None:
     node.started()
     kill_threads(node, dead)
     codes = [node.monitor(10).code]
@@ -164,7 +161,7 @@ def test_mail_stayed_down_and_all_was_green_with_some_threads_dead(node: Node,
 
 
 @pytest.mark.parametrize("level", [0, 10, 20])
-def test_one_clean_sample_does_not_end_the_state(node: Node, level: int) -> None:
+def test_one_clean_sample_does_not_clear_the_fault(node: Node, level: int) -> None:
     node.started()
     fail_stores(node, [0])
     assert node.monitor(10).code == 190
@@ -173,7 +170,7 @@ def test_one_clean_sample_does_not_end_the_state(node: Node, level: int) -> None
     assert node.monitor(level).code == 1
 
 
-def test_a_slow_server_is_not_restarted(node: Node) -> None:
+def test_slow_server_is_not_restarted(node: Node) -> None:
     node.started()
     node.script("server", SOCKET).delay = 0.5
     for _ in range(3):
@@ -181,7 +178,7 @@ def test_a_slow_server_is_not_restarted(node: Node) -> None:
         node.machine.clock.sleep(120.0)
 
 
-def test_a_timeout_neither_confirms_nor_ends_the_state(node: Node) -> None:
+def test_timeout_neither_confirms_nor_clears_the_fault(node: Node) -> None:
     node.started()
     kill_threads(node, [3])
     assert node.monitor(10).code == 190
@@ -192,7 +189,7 @@ def test_a_timeout_neither_confirms_nor_ends_the_state(node: Node) -> None:
     assert node.monitor().code == 1
 
 
-def test_the_minute_begins_again_when_depth_0_finds_the_database_away(node: Node) -> None:
+def test_grace_period_restarts_if_depth_0_finds_the_database_down(node: Node) -> None:
     """A start without the database would fail, and ban the node."""
     node.started()
     kill_threads(node, [3])
@@ -204,7 +201,7 @@ def test_the_minute_begins_again_when_depth_0_finds_the_database_away(node: Node
     assert node.monitor(10).code == 190
 
 
-def test_a_new_server_gets_a_new_minute(node: Node) -> None:
+def test_restarted_server_gets_a_new_grace_period(node: Node) -> None:
     node.started()
     kill_threads(node, [3])
     assert node.monitor(10).code == 190
@@ -213,7 +210,7 @@ def test_a_new_server_gets_a_new_minute(node: Node) -> None:
     assert node.started().monitor(10).code == 190
 
 
-def test_the_monitor_itself_used_up_the_threads_of_the_dagent(node: Node) -> None:
+def test_monitor_does_not_use_up_the_dagent_threads(node: Node) -> None:
     node.started()
     kill_threads(node, range(2, 8))
     node.script("dagent", LMTP).greeting = NO_SESSION
@@ -222,8 +219,8 @@ def test_the_monitor_itself_used_up_the_threads_of_the_dagent(node: Node) -> Non
     assert node.machine.sockets.connected.count(LMTP) == 1
 
 
-def test_a_database_that_refused_for_five_seconds_costs_no_five_minutes(node: Node) -> None:
-    """Kopano never asks again after "Too many connections", and has to be restarted."""
+def test_brief_database_refusal_causes_a_restart_within_95_s(node: Node) -> None:
+    """Kopano never reconnects after "Too many connections", so it must be restarted."""
     node.started()
     store = node.script("server", SOCKET).answers
     store[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
@@ -233,11 +230,11 @@ def test_a_database_that_refused_for_five_seconds_costs_no_five_minutes(node: No
     begin = node.machine.clock.monotonic()
     while node.monitor().code == 190:
         node.machine.clock.sleep(30.0)
-    assert node.monitor().code == 0, "the restart is due once"
+    assert node.monitor().code == 0, "the restart is requested only once"
     assert 60.0 <= node.machine.clock.monotonic() - begin <= 95.0
 
 
-def test_a_server_that_found_its_database_again_is_not_asked_any_more(node: Node) -> None:
+def test_depth_0_stops_probing_a_recovered_server(node: Node) -> None:
     node.started()
     store = node.script("server", SOCKET).answers
     healthy = store[b"<ns:getStore>"]
@@ -249,7 +246,7 @@ def test_a_server_that_found_its_database_again_is_not_asked_any_more(node: Node
     assert node.monitor().code == 0 and node.machine.sockets.connected == []
 
 
-def test_spooler_and_server_do_not_wait_for_a_hung_database_one_after_the_other(node: Node) -> None:
+def test_spooler_and_server_wait_for_a_hung_database_in_parallel(node: Node) -> None:
     node.started()
     for name in ("spooler", "server"):
         node.main(name).program.ignores_term = True
@@ -257,7 +254,7 @@ def test_spooler_and_server_do_not_wait_for_a_hung_database_one_after_the_other(
     assert answer.code == 0 and 85.0 <= answer.seconds < 95.0
 
 
-def test_a_server_whose_database_hangs_is_killed_after_a_minute(node: Node) -> None:
+def test_server_whose_database_hangs_is_killed_after_a_minute(node: Node) -> None:
     node.started()
     node.main("server").program.ignores_term = True
     answer = node.stop()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The logon at kopano-server, with the answers that were measured and with wrong ones."""
+"""The logon at kopano-server, with measured replies and with invalid ones."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ HEALTHY = {"logon": LOGON, "getStore": "<er>0</er>", "getGroupListOfUser": "<er>
 
 
 def machine_that_answers(answers: Dict[str, bytes] | None = None, **elements: str) -> Any:
-    """Return a machine whose server answers; elements replace those of the healthy answer."""
+    """Return a machine with a server. elements: replace those of the healthy replies."""
     machine = FakeMachine()
     scripted: Any = {f"<ns:{call}>".encode(): answer(call, text)
                      for call, text in {**HEALTHY, **elements}.items()}
@@ -57,13 +57,13 @@ def calls(machine: Any) -> list[str]:
             for _, data in machine.sockets.sent]
 
 
-def test_a_healthy_server_opens_a_store_and_knows_its_users() -> None:
+def test_healthy_server_opens_a_store_and_knows_its_users() -> None:
     machine = machine_that_answers()
     log_on(machine)
     assert calls(machine) == ["logon", "getStore", "getGroupListOfUser", "logoff"]
 
 
-def test_every_child_is_in_the_logon_because_without_one_it_is_refused() -> None:
+def test_logon_has_every_element_in_order() -> None:
     """Measured: omitting szImpersonateUser gives 0x80000009."""
     machine = machine_that_answers()
     log_on(machine)
@@ -79,27 +79,30 @@ def test_every_child_is_in_the_logon_because_without_one_it_is_refused() -> None
     assert f"Content-Length: {len(body)}" in head
 
 
-def test_the_calls_of_a_sample_follow_each_other_in_one_session() -> None:
+def test_sample_uses_one_session() -> None:
     machine = machine_that_answers()
     soap.sample_threads(machine, PIPE, 10.0, 3)
     assert calls(machine) == ["logon", "getStore", "getStore", "getStore", "logoff"]
 
 
-def test_the_client_claims_unicode_because_kopano_9_to_11_refuse_it_else() -> None:
-    """By source 0x80000031 from 11.0.2, 0x80040103 before; 8.7.25 takes it, too (measured)."""
+def test_client_claims_unicode_for_kopano_9_to_11() -> None:
+    """Without it, the source returns 0x80000031 since 11.0.2, and 0x80040103 before.
+
+    8.7.25 accepts the flag, too (measured).
+    """
     machine = machine_that_answers()
     log_on(machine)
     assert b"<ulCapabilities>512</ulCapabilities>" in machine.sockets.sent[0][1]
 
 
-def test_the_logon_succeeds_from_the_cache_but_the_store_tells_that_the_database_is_dead() -> None:
+def test_dead_database_shows_in_getstore_not_in_logon() -> None:
     machine = machine_that_answers(getStore=f"<er>{0x80000007}</er>")
     with pytest.raises(soap.DatabaseUnusable):
         log_on(machine)
     assert calls(machine) == ["logon", "getStore", "logoff"]
 
 
-def test_a_dead_server_is_refused_or_missing() -> None:
+def test_dead_server_is_refused_or_missing() -> None:
     machine: Any = FakeMachine()
     with pytest.raises(soap.ServerDead, match="No such file"):
         log_on(machine)
@@ -108,7 +111,7 @@ def test_a_dead_server_is_refused_or_missing() -> None:
         log_on(machine)
 
 
-def test_an_upgrading_or_stopped_server_takes_connections_and_is_mute() -> None:
+def test_upgrading_or_stopped_server_is_unresponsive() -> None:
     machine = machine_that_answers()
     process = next(iter(machine.processes.table.values()))
     process.state = "T"
@@ -117,7 +120,7 @@ def test_an_upgrading_or_stopped_server_takes_connections_and_is_mute() -> None:
     assert machine.clock.slept <= 10.5
 
 
-def test_a_server_that_hangs_in_the_store_still_ends_in_time() -> None:
+def test_server_that_hangs_in_getstore_times_out() -> None:
     machine = machine_that_answers()
     script = next(iter(machine.processes.table.values())).program.listens[PIPE]
     del script.answers[b"<ns:getStore>"]
@@ -126,7 +129,7 @@ def test_a_server_that_hangs_in_the_store_still_ends_in_time() -> None:
     assert machine.clock.slept <= 10.5
 
 
-def test_root_is_no_administrator() -> None:
+def test_refused_root_logon_names_local_admin_users() -> None:
     with pytest.raises(soap.LogonRefused, match="local_admin_users"):
         log_on(machine_that_answers(logon=f"<er>{0x80000009}</er>"))
 
@@ -138,12 +141,12 @@ def test_other_errors_are_named() -> None:
         log_on(machine_that_answers(logon="<er>0</er>"))
 
 
-def test_a_logoff_that_fails_is_no_fault() -> None:
+def test_failed_logoff_is_ignored() -> None:
     log_on(machine_that_answers(logoff="<er>5</er>"))
     log_on(machine_that_answers({"logoff": b"garbage\r\n"}))
 
 
-def test_a_server_that_hangs_in_the_logoff_costs_little() -> None:
+def test_hanging_logoff_times_out_quickly() -> None:
     machine = machine_that_answers()
     script = next(iter(machine.processes.table.values())).program.listens[PIPE]
     del script.answers[b"<ns:logoff>"]
@@ -151,24 +154,24 @@ def test_a_server_that_hangs_in_the_logoff_costs_little() -> None:
     assert machine.clock.slept <= 2.5
 
 
-def test_a_fault_is_quoted() -> None:
+def test_fault_is_quoted() -> None:
     fault = "<faultstring>Method not\x07 implemented</faultstring>"
     with pytest.raises(errors.Failed, match=r"logon with 'Method not\\x07 implemented'"):
         log_on(machine_that_answers(
             {"logon": answer("logon", fault, status="500 Internal Server Error")}))
 
 
-def test_answers_in_chunks() -> None:
+def test_chunked_responses_are_read() -> None:
     log_on(machine_that_answers({call: answer(call, text, chunked=True)
                                  for call, text in HEALTHY.items()}))
 
 
-def test_an_interim_answer_is_passed_over() -> None:
+def test_interim_response_is_skipped() -> None:
     data = b"HTTP/1.1 100 Continue\r\n\r\n" + answer("logon", LOGON)
     log_on(machine_that_answers({"logon": data}))
 
 
-def test_an_answer_without_length_ends_with_the_connection() -> None:
+def test_response_without_length_ends_with_the_connection() -> None:
     machine = machine_that_answers({"logon": b"HTTP/1.0 200 OK\r\n\r\n" + LOGON.encode()})
     script = next(iter(machine.processes.table.values())).program.listens[PIPE]
     script.mood = "closes"
@@ -186,19 +189,19 @@ def test_an_answer_without_length_ends_with_the_connection() -> None:
     (b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200, "too long or malformed"),
     (b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "unrecognised response")],
     ids=lambda value: repr(value[-30:]))
-def test_whoever_answers_otherwise_is_not_kopano(data: bytes, part: str) -> None:
+def test_invalid_response_is_refused(data: bytes, part: str) -> None:
     with pytest.raises(errors.Failed, match=part):
         log_on(machine_that_answers({"logon": data}))
 
 
-def test_an_answer_that_is_cut() -> None:
+def test_truncated_response_is_refused() -> None:
     machine = machine_that_answers({"logon": answer("logon", LOGON)[:-20]})
     next(iter(machine.processes.table.values())).program.listens[PIPE].mood = "closes"
     with pytest.raises(errors.Failed, match="failed at logon"):
         log_on(machine)
 
 
-def test_an_xml_bomb_is_only_text() -> None:
+def test_xml_entities_are_not_expanded() -> None:
     bomb = b'<!DOCTYPE x [<!ENTITY a "aaaa"><!ENTITY b "&a;&a;">]><er>&b;</er>'
     assert soap.element(bomb, "er") == "&b;"
 
@@ -212,7 +215,7 @@ def test_values_are_found(body: bytes, text: str) -> None:
 
 
 @given(st.binary())
-def test_any_answer_ends_in_a_result_or_a_reason(data: bytes) -> None:
+def test_any_response_gives_a_one_line_error(data: bytes) -> None:
     machine = machine_that_answers({"logon": b"HTTP/1.1 200 OK\r\n\r\n" + data})
     next(iter(machine.processes.table.values())).program.listens[PIPE].mood = "closes"
     with pytest.raises(errors.MailhaError) as caught:

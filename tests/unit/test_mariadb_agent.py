@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:mariadb, called as Pacemaker calls it, on a node with a unit of MariaDB."""
+"""ocf:mailha:mariadb, called as by Pacemaker, on a node with a MariaDB unit."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
-from kopano_node import mysql_greeting, mysql_refusal
+from kopano_node import mysql_banner, mysql_refusal
 
 from mailha.agent import run
 from mailha.products.mariadb import agent as mariadb
@@ -20,18 +20,18 @@ TIMEOUTS = {"start": 900, "stop": 300, "monitor": 100}
 
 
 def error(number, text):
-    """Return the packet with which MariaDB refuses a connection in place of its greeting."""
+    """Return the error packet that MariaDB sends instead of its banner."""
     content = b"\xff" + number.to_bytes(2, "little") + text
     return len(content).to_bytes(3, "little") + b"\0" + content
 
 
 class Node:
-    """A node; server: the program of its MariaDB."""
+    """A node. server: its MariaDB program."""
 
     def __init__(self, capfd):
         self._capfd = capfd
         self.machine = FakeMachine()
-        self.script = Script(greeting=mysql_greeting(), answers={b"root\0": mysql_refusal()})
+        self.script = Script(greeting=mysql_banner(), answers={b"root\0": mysql_refusal()})
         self.server = Program("/usr/sbin/mariadbd", listens={SOCKET: self.script})
         self.unit = self.machine.systemd.add("mariadb.service", FakeUnit(program=self.server))
         self.parameters = {}
@@ -47,16 +47,16 @@ class Node:
         begin = self.machine.clock.monotonic()
         self._capfd.readouterr()
         code = run.perform(mariadb.AGENT, ["mariadb", action], environment)
-        said = self._capfd.readouterr().err
-        assert "internal error in" not in said, said
+        log = self._capfd.readouterr().err
+        assert "internal error in" not in log, log
         assert self.machine.clock.monotonic() - begin < TIMEOUTS[action], "Pacemaker killed it"
-        return code, said.partition("ocf-exit-reason:")[2].strip()
+        return code, log.partition("ocf-exit-reason:")[2].strip()
 
     def monitor(self):
         return self.call("monitor", interval=20)
 
     def watch(self, seconds):
-        """Call the recurring monitor for so long; return its exit codes, each once, in order."""
+        """Call the recurring monitor for this long; return the distinct exit codes in order."""
         codes = []
         end = self.machine.clock.monotonic() + seconds
         while self.machine.clock.monotonic() < end:
@@ -65,16 +65,17 @@ class Node:
         return list(dict.fromkeys(codes))
 
     def alive(self):
-        return [each.pid for each in self.machine.processes.table.values() if each.state != "Z"]
+        return [process.pid
+                for process in self.machine.processes.table.values() if process.state != "Z"]
 
 
 @pytest.fixture
 def node(capfd, monkeypatch):
-    made = Node(capfd)
-    monkeypatch.setattr(run, "Machine", lambda: made.machine)
-    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=made.machine.clock.monotonic))
+    node = Node(capfd)
+    monkeypatch.setattr(run, "Machine", lambda: node.machine)
+    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=node.machine.clock.monotonic))
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    return made
+    return node
 
 
 @pytest.fixture
@@ -83,7 +84,7 @@ def started(node):
     return node
 
 
-def test_it_starts_serves_and_stops(node):
+def test_start_monitor_and_stop(node):
     node.unit.notify_after = 40.0
     assert node.call("monitor")[0] == 7
     assert node.call("start") == (0, "")
@@ -95,7 +96,7 @@ def test_it_starts_serves_and_stops(node):
     assert node.call("monitor")[0] == 7
 
 
-def test_a_recovery_of_innodb_that_outlasts_the_start_is_not_cut_short(node):
+def test_innodb_recovery_may_outlast_the_start_timeout(node):
     node.unit.notify_after = 3000.0
     assert node.call("start")[0] == 0
     [recovering] = node.alive()
@@ -105,8 +106,8 @@ def test_a_recovery_of_innodb_that_outlasts_the_start_is_not_cut_short(node):
     assert node.alive() == [recovering]
 
 
-def test_a_server_that_cannot_start_on_a_full_disk_starts_when_there_is_room(node, monkeypatch):
-    """Both nodes gave up, and mail stayed away for ten minutes after somebody had made room."""
+def test_server_on_a_full_disk_starts_when_space_is_free(node, monkeypatch):
+    """Both nodes used to give up, and mail stayed down for ten minutes after space was freed."""
     full = {"/srv/mysql": "0 MiB left"}
     monkeypatch.setattr(data, "_why_full", lambda directory: full.get(directory, ""))
     node.machine.children.answer(["my_print_defaults"], stdout=b"--datadir=/srv/mysql\n")
@@ -122,24 +123,24 @@ def test_a_server_that_cannot_start_on_a_full_disk_starts_when_there_is_room(nod
     assert 200 <= node.machine.clock.monotonic() - begin < 220
 
 
-@pytest.mark.parametrize("habits", [{"ignores_term": False}, {"ignores_term": True}])
-def test_a_server_that_hangs_is_degraded_for_five_minutes_and_then_restarted(started, habits):
+@pytest.mark.parametrize("behaviour", [{"ignores_term": False}, {"ignores_term": True}])
+def test_hanging_server_is_restarted_after_five_minutes(started, behaviour):
     [pid] = started.alive()
-    started.server.ignores_term = habits["ignores_term"]
+    started.server.ignores_term = behaviour["ignores_term"]
     started.machine.processes.table[pid].state = "T"
     code, reason = started.monitor()
     assert code == 190 and f"has sent no banner at {SOCKET}" in reason[:128]
     assert started.watch(240) == [190]
-    assert started.call("monitor")[0] == 0, "a probe of a server that lives"
+    assert started.call("monitor")[0] == 0, "a probe of a running server"
     assert started.watch(90) == [190, 1]
     assert "it hangs and is restarted" in started.monitor()[1]
     assert started.call("stop") == (0, "") and started.alive() == []
     assert started.call("start") == started.monitor() == (0, "")
     started.script.mood = "mute"
-    assert started.monitor()[0] == 190, "the five minutes begin anew"
+    assert started.monitor()[0] == 190, "the five minutes begin again"
 
 
-def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green(started):
+def test_hanging_disk_under_a_responsive_server_fails(started):
     started.server.directory = "/var/lib/mysql"
     assert started.monitor() == (0, "")
     started.machine.children.hanging.add("check_all")
@@ -147,7 +148,7 @@ def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green(started):
     assert started.watch(200) == [190, 1]
 
 
-def test_a_silence_that_ends_is_forgotten(started):
+def test_reply_resets_the_hang_timer(started):
     for _ in range(5):
         started.script.mood = "mute"
         assert started.watch(200) == [190]
@@ -157,18 +158,18 @@ def test_a_silence_that_ends_is_forgotten(started):
 
 @pytest.mark.parametrize("answer", [
     error(1040, b"#08004Too many connections"), error(1129, b"Host 'localhost' is blocked")])
-def test_any_answer_means_that_it_lives(started, answer):
+def test_any_reply_counts_as_healthy(started, answer):
     started.script.greeting = answer
     assert started.watch(900) == [0]
 
 
 @pytest.mark.parametrize("mood", ["refuses", "closes", "resets"])
-def test_what_is_not_silence_is_never_a_reason_to_restart(started, mood):
+def test_connection_errors_never_cause_a_restart(started, mood):
     started.script.greeting, started.script.mood = b"", mood
     assert started.watch(900) == [190]
 
 
-def test_a_server_with_another_socket_is_left_alone_until_the_parameter_names_it(node):
+def test_server_on_another_socket_degrades_until_it_is_configured(node):
     node.server.listens = {"/srv/db.sock": node.script}
     assert node.call("start") == (0, "")
     assert node.watch(900) == [190]
@@ -177,7 +178,7 @@ def test_a_server_with_another_socket_is_left_alone_until_the_parameter_names_it
     assert node.monitor() == (0, "")
 
 
-def test_a_dead_server_is_not_running(started):
+def test_dead_server_is_not_running(started):
     [pid] = started.alive()
     started.machine.processes.table[pid].die()
     code, reason = started.monitor()
@@ -185,23 +186,23 @@ def test_a_dead_server_is_not_running(started):
     assert started.call("start") == started.monitor() == (0, "")
 
 
-def test_a_server_that_mailha_update_has_stopped_is_left_alone_for_a_while(started):
+def test_server_stopped_by_mailha_update_has_a_grace_period(started):
     machine = started.machine
     machine.files.put(updating.ANNOUNCEMENT, b"")
     machine.files.times[updating.ANNOUNCEMENT] += 100
     machine.systemd.stop("mariadb.service")
-    assert started.call("monitor")[0] == 7, "a probe tells the truth"
+    assert started.call("monitor")[0] == 7, "a probe reports the real state"
     assert started.watch(200) == [0, 7]
 
 
-def test_a_systemd_that_does_not_answer_says_nothing_about_mariadb(started):
+def test_unresponsive_systemd_does_not_fail_mariadb(started):
     started.machine.systemd.unavailable = True
     assert started.monitor() == (0, "")
     assert started.call("stop") == (0, "") and started.alive() == []
     assert started.call("monitor")[0] == 7
 
 
-def test_a_server_that_hangs_does_not_delay_its_own_restart_by_five_minutes(started):
+def test_hanging_server_is_killed_within_70_s(started):
     started.script.mood = "mute"
     started.server.ignores_term = True
     assert started.watch(400) == [190, 1]
@@ -210,13 +211,13 @@ def test_a_server_that_hangs_does_not_delay_its_own_restart_by_five_minutes(star
     assert started.machine.clock.monotonic() - begin < 70.0
 
 
-def test_a_hand_that_stops_and_starts_it_is_not_disturbed(started):
+def test_manual_restart_is_not_disturbed(started):
     started.server.term_takes = 400.0
     started.machine.systemd.stop("mariadb.service")
     assert started.watch(390) == [190]
 
 
-def test_a_node_without_mariadb_is_passive_and_refuses_the_start(node):
+def test_node_without_mariadb_is_stopped_and_refuses_the_start(node):
     for load in ("not-found", "masked"):
         node.unit.load = load
         assert node.call("monitor")[0] == 7
@@ -225,7 +226,7 @@ def test_a_node_without_mariadb_is_passive_and_refuses_the_start(node):
         assert node.call("stop") == (0, "")
 
 
-def test_the_reason_of_a_start_that_fails_is_that_of_mariadb(node):
+def test_failed_start_quotes_mariadbs_error(node):
     node.server.exit_after, node.server.exit_code = 1.0, 1
     node.machine.children.answer(["journalctl"], stdout=(
         b"[ERROR] Aborting\n[ERROR] Can't start server: Bind on TCP/IP port\n[Note] Starting\n"))
@@ -237,7 +238,7 @@ def test_the_reason_of_a_start_that_fails_is_that_of_mariadb(node):
     assert code == 1 and "an assertion of mariadb.service failed" in reason
 
 
-def test_another_name_of_the_unit_will_do(node):
+def test_unit_may_be_named_by_an_alias(node):
     node.machine.systemd.add("mariadb.service", FakeUnit(program=node.server,
                                                          aliases=["mysql.service"]))
     node.parameters["unit"] = "mysql"
@@ -246,7 +247,7 @@ def test_another_name_of_the_unit_will_do(node):
     assert node.call("stop") == (0, "") and node.alive() == []
 
 
-def test_a_read_only_run_is_no_reason_to_restart(started):
+def test_read_only_run_causes_no_restart(started):
     started.script.mood = "mute"
     started.machine.files.failing["/run"] = errno.EROFS
     assert started.watch(600) == [190]
@@ -255,12 +256,12 @@ def test_a_read_only_run_is_no_reason_to_restart(started):
 
 
 def answer_settings(node, **settings):
-    """Let the server say that it has these settings."""
+    """Make the server report these settings."""
     text = "".join(f"{name}\t{value}\n" for name, value in settings.items())
     node.machine.children.answer(["mysql"], stdout=text.encode())
 
 
-def test_settings_that_lose_mail_are_reported_and_left_as_they_are(started):
+def test_settings_that_lose_mail_are_reported_but_not_changed(started):
     path = "/etc/mysql/my.cnf"
     started.machine.files.put(path, b"[mysqld]\ninnodb_flush_log_at_trx_commit = 2\n")
     answer_settings(started, innodb_flush_log_at_trx_commit=2, log_bin="OFF", log_bin_basename="")
@@ -270,13 +271,13 @@ def test_settings_that_lose_mail_are_reported_and_left_as_they_are(started):
     assert f"innodb_flush_log_at_trx_commit = 2 ({path}:2): a power cut loses" in reason[:128]
     answer_settings(started, innodb_flush_log_at_trx_commit=1, log_bin="OFF", log_bin_basename="")
     assert started.watch(mariadb.SETTINGS_INTERVAL + 60) == [190, 0]
-    asked = [each for each in started.machine.children.ran if each.argv[0] == "mysql"]
-    assert len(asked) == 2, "it does not ask at each monitor"
+    queries = [ran for ran in started.machine.children.ran if ran.argv[0] == "mysql"]
+    assert len(queries) == 2, "not every monitor queries the settings"
     assert started.call("stop") == started.call("start") == started.monitor() == (0, "")
 
 
 @pytest.mark.parametrize("directory, code", [("/var/log", 190), ("/srv/mail", 0)])
-def test_a_binary_log_may_be_on_any_disk_of_the_cluster(node, directory, code):
+def test_binary_log_may_be_on_any_disk_of_the_cluster(node, directory, code):
     answer_settings(node, datadir="/var/lib/mysql/", log_bin="ON", sync_binlog=1,
                     log_bin_basename=f"{directory}/mysql-bin")
     node.machine.children.answer(["/usr/sbin/cibadmin"], stdout=b"""<configuration>

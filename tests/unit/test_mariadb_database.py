@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether MySQL can be reached, and how the probe takes leave of it."""
+"""The probe of MySQL: whether it is reachable, and how the connection is closed."""
 
 from __future__ import annotations
 
@@ -25,54 +25,54 @@ def packet(content: bytes, sequence: int = 0) -> bytes:
     return struct.pack("<I", len(content))[:3] + bytes([sequence]) + content
 
 
-def greeting(plugin: bytes = b"mysql_native_password\0") -> bytes:
-    """Return MariaDB's greeting as it was on the wire."""
+def banner(plugin: bytes = b"mysql_native_password\0") -> bytes:
+    """Return MariaDB's banner as captured on the wire."""
     capabilities = 0x81bff7fe
     return packet(b"\x0a5.5.5-10.11.6-MariaDB\0" + struct.pack("<I", 7) + b"saltsalt\0"
                   + struct.pack("<HBHHB", capabilities & 0xffff, 45, 2, capabilities >> 16, 21)
                   + bytes(10) + b"twelve more.\0" + plugin)
 
 
-def machine_with(greets: bytes, answers: Dict[bytes, Any] | None = None, *,
+def machine_with(first_packet: bytes, answers: Dict[bytes, Any] | None = None, *,
                  endpoint: Any = ("192.0.2.2", 3306), mood: str = "answers") -> Any:
     machine = FakeMachine()
     machine.sockets.addresses.add("192.0.2.2")
     machine.processes.run(Program("/usr/sbin/mariadbd", listens={
-        endpoint: Script(greets, answers or {}, mood)}))
+        endpoint: Script(first_packet, answers or {}, mood)}))
     return machine
 
 
 def sent(machine: Any) -> list[bytes]:
-    """Return what was said in one of the two connections; in both of them it is the same."""
-    said = [data for _, data in machine.sockets.sent]
-    assert said[:len(said) // 2] == said[len(said) // 2:]
-    return said[:len(said) // 2]
+    """Return the data sent in one of the two connections; both must be the same."""
+    packets = [data for _, data in machine.sockets.sent]
+    assert packets[:len(packets) // 2] == packets[len(packets) // 2:]
+    return packets[:len(packets) // 2]
 
 
-def reason(machine: Any, where: DatabaseAddress = TCP) -> str:
+def reason(machine: Any, address: DatabaseAddress = TCP) -> str:
     """Return why the database cannot be reached."""
     with pytest.raises(database.DatabaseUnreachable) as caught:
-        database.probe(machine, where, 10.0)
+        database.probe(machine, address, 10.0)
     text = str(caught.value)
     assert text.startswith("database 'kopano' at ") and text.isprintable()
     assert caught.value.code == 1
     return text
 
 
-def test_the_probe_goes_on_to_be_refused_because_breaking_off_bans_the_node() -> None:
+def test_probe_completes_the_login_because_aborting_blocks_the_host() -> None:
     """Measured on MariaDB 10.11; tests/lab/test_kopano_probes.py repeats it."""
-    machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)})
+    machine = machine_with(banner(), {b"mailha-probe": packet(DENIED, 2)})
     database.probe(machine, TCP, 10.0)
-    introduction, = sent(machine)
-    assert introduction[3] == 1
-    capabilities, _, character_set = struct.unpack_from("<IIB", introduction, 4)
+    login, = sent(machine)
+    assert login[3] == 1
+    capabilities, _, character_set = struct.unpack_from("<IIB", login, 4)
     assert capabilities == 0x88201 and character_set == 33
-    assert introduction[36:] == b"mailha-probe\0\0mysql_native_password\0"
+    assert login[36:] == b"mailha-probe\0\0mysql_native_password\0"
 
 
-def test_another_plugin_is_asked_for_and_refused_too() -> None:
-    """MySQL 8 pretends that an unknown user has a plugin of its own."""
-    machine = machine_with(greeting(b"caching_sha2_password\0"), {
+def test_probe_follows_an_authentication_switch() -> None:
+    """MySQL 8 pretends that an unknown user has a specific plugin."""
+    machine = machine_with(banner(b"caching_sha2_password\0"), {
         b"mailha-probe": packet(b"\xfesha256_password\0salt", 2),
         packet(b"", 3): packet(b"\x01\x04", 4), packet(b"", 5): packet(DENIED, 6)})
     database.probe(machine, TCP, 10.0)
@@ -80,22 +80,22 @@ def test_another_plugin_is_asked_for_and_refused_too() -> None:
     assert sent(machine)[1:] == [packet(b"", 3), packet(b"", 5)]
 
 
-def test_whoever_is_let_in_says_goodbye() -> None:
-    machine = machine_with(greeting(), {b"mailha-probe": packet(b"\0\0\0\2\0\0\0", 2)})
+def test_accepted_probe_sends_quit() -> None:
+    machine = machine_with(banner(), {b"mailha-probe": packet(b"\0\0\0\2\0\0\0", 2)})
     database.probe(machine, TCP, 10.0)
     assert sent(machine)[-1] == packet(b"\x01", 0)
 
 
-def test_a_server_that_never_comes_to_an_end_is_left_after_some_rounds() -> None:
-    machine = machine_with(greeting(), {b"mailha-probe": packet(b"\xfex\0", 2),
-                                        b"\0\0\0": packet(b"\xfex\0", 4)})
+def test_endless_authentication_is_abandoned() -> None:
+    machine = machine_with(banner(), {b"mailha-probe": packet(b"\xfex\0", 2),
+                                      b"\0\0\0": packet(b"\xfex\0", 4)})
     database.probe(machine, TCP, 10.0)
     assert len(sent(machine)) < 10
 
 
-def test_all_places_are_taken_but_the_administrators() -> None:
-    """Measured on MariaDB 10.11: a first connection is greeted, and a second one refused."""
-    machine = machine_with(greeting())
+def test_only_the_administrators_connection_is_free() -> None:
+    """Measured on MariaDB 10.11: the first connection gets a banner, and the second an error."""
+    machine = machine_with(banner())
     full = machine_with(packet(b"\xff\x10\x04Too many connections"))
     connect = machine.sockets.connect
     machine.sockets.connect = lambda *arguments: (
@@ -103,8 +103,8 @@ def test_all_places_are_taken_but_the_administrators() -> None:
     assert "Too many connections" in reason(machine)
 
 
-def test_silence_after_the_greeting_is_no_fault_of_the_database() -> None:
-    machine = machine_with(greeting())
+def test_silence_after_the_banner_is_not_a_fault() -> None:
+    machine = machine_with(banner())
     database.probe(machine, TCP, 10.0)
     assert machine.clock.slept <= 10.5
 
@@ -119,38 +119,37 @@ def test_silence_after_the_greeting_is_no_fault_of_the_database() -> None:
      "is not allowed to connect", "grant"),
     (b"\xff", "it replies ''", ""),
     (b"\xff\xff\xff\x1b[2J\xff", "it replies '\\x1b[2J\ufffd'", "")])
-def test_what_the_server_says_instead_of_a_greeting(content: bytes, text: str,
-                                                    remedy: str) -> None:
-    found = reason(machine_with(packet(content)))
-    assert text in found and remedy in found
+def test_error_instead_of_a_banner_is_quoted(content: bytes, text: str, remedy: str) -> None:
+    message = reason(machine_with(packet(content)))
+    assert text in message and remedy in message
 
 
-def test_nobody_listens() -> None:
+def test_refused_connection_is_reported() -> None:
     machine: Any = FakeMachine()
     assert "192.0.2.2:3306 cannot be reached: " in reason(machine)
     assert "Connection refused" in reason(machine)
 
 
 @pytest.mark.parametrize("mood", ["mute", "hangs"])
-def test_a_database_that_hangs_does_not_hold_us_up(mood: str) -> None:
-    machine = machine_with(greeting(), mood=mood)
+def test_hanging_database_times_out(mood: str) -> None:
+    machine = machine_with(banner(), mood=mood)
     assert "timed out" in reason(machine)
     assert machine.clock.slept <= 10.5
 
 
 @pytest.mark.parametrize("mood, text", [("closes", "without a banner"), ("resets", "reset by")])
-def test_a_database_that_closes_at_once(mood: str, text: str) -> None:
+def test_immediate_close_is_reported(mood: str, text: str) -> None:
     assert text in reason(machine_with(b"", mood=mood))
 
 
 @pytest.mark.parametrize("data", [b"SSH-2.0-OpenSSH_9.2p1\r\n", b"220 mail.example.com ESMTP\r\n",
                                   packet(b"\x09old"), packet(b"")])
-def test_something_else_answers(data: bytes) -> None:
+def test_other_protocol_is_reported(data: bytes) -> None:
     assert "is not MySQL" in reason(machine_with(data))
 
 
 @given(st.binary(min_size=1))
-def test_no_greeting_makes_the_probe_fall(data: bytes) -> None:
+def test_probe_survives_any_banner(data: bytes) -> None:
     machine = machine_with(data, mood="closes")
     try:
         database.probe(machine, TCP, 10.0)
@@ -160,23 +159,23 @@ def test_no_greeting_makes_the_probe_fall(data: bytes) -> None:
 
 # Where the database is
 
-def test_localhost_is_the_unix_socket_to_mysqls_library() -> None:
-    machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)}, endpoint=SOCKET)
+def test_localhost_means_the_unix_socket() -> None:
+    machine = machine_with(banner(), {b"mailha-probe": packet(DENIED, 2)}, endpoint=SOCKET)
     database.probe(machine, LOCAL, 10.0)
     assert set(machine.sockets.connected) == {SOCKET}
     other: Any = FakeMachine()
     assert "no MySQL socket" in reason(other, LOCAL)
 
 
-def test_the_configured_socket_counts_for_localhost_only() -> None:
-    machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)}, endpoint="/run/my.s")
+def test_configured_socket_counts_for_localhost_only() -> None:
+    machine = machine_with(banner(), {b"mailha-probe": packet(DENIED, 2)}, endpoint="/run/my.s")
     database.probe(machine, LOCAL._replace(socket="/run/my.s"), 10.0)
     assert "192.0.2.2:3306 cannot" in reason(machine, TCP._replace(socket="/run/my.s"))
     assert "at /run/gone cannot be reached" in reason(machine, LOCAL._replace(socket="/run/gone"))
 
 
-def test_a_name_is_resolved_in_a_child() -> None:
-    machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)})
+def test_name_is_resolved_in_a_child() -> None:
+    machine = machine_with(banner(), {b"mailha-probe": packet(DENIED, 2)})
     machine.children.answer(["getent", "ahosts", "--", "db"], stdout=(
         b"2001:db8::2     STREAM db\n2001:db8::2     DGRAM\n192.0.2.2 STREAM\n"))
     database.probe(machine, TCP._replace(host="db"), 10.0)
@@ -184,8 +183,8 @@ def test_a_name_is_resolved_in_a_child() -> None:
                                                               ("192.0.2.2", 3306)]
 
 
-def test_a_silent_first_address_leaves_time_for_the_second() -> None:
-    machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)})
+def test_unresponsive_first_address_leaves_time_for_the_second() -> None:
+    machine = machine_with(banner(), {b"mailha-probe": packet(DENIED, 2)})
     machine.sockets.addresses.add("192.0.2.3")
     machine.processes.run(Program("/usr/bin/mute", listens={
         ("192.0.2.3", 3306): Script(mood="mute")}))
@@ -194,20 +193,20 @@ def test_a_silent_first_address_leaves_time_for_the_second() -> None:
     assert machine.clock.slept <= 6
 
 
-def test_names_that_cannot_be_resolved() -> None:
-    where = TCP._replace(host="db")
+def test_unresolvable_names_are_reported() -> None:
+    address = TCP._replace(host="db")
     machine: Any = FakeMachine()
     machine.children.answer(["getent"], function=lambda ran: ChildResult(2))
-    assert "unknown host name" in reason(machine, where)
-    assert "set mysql_host in server.cfg" in reason(machine, where)
+    assert "unknown host name" in reason(machine, address)
+    assert "set mysql_host in server.cfg" in reason(machine, address)
     machine.children.answer(["getent"], stdout=b"\n")
-    assert "has no address" in reason(machine, where)
+    assert "has no address" in reason(machine, address)
     machine.children.answer(["getent"], takes=1000)
-    assert "timed out after" in reason(machine, where)
+    assert "timed out after" in reason(machine, address)
     assert machine.clock.slept <= 10
 
 
-def test_how_a_database_is_named() -> None:
+def test_database_name_in_messages() -> None:
     assert database.name_of(TCP) == "database 'kopano' at 192.0.2.2:3306"
     assert database.name_of(TCP._replace(host="2001:db8::1")).endswith("at [2001:db8::1]:3306")
     assert database.name_of(LOCAL).endswith("at localhost")

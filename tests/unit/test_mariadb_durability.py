@@ -15,22 +15,23 @@ CONF = "/etc/mysql/mariadb.conf.d"
 
 def node(settings, **files):
     """Return a machine with Debian's files, and these settings in the last one."""
-    made = FakeMachine()
-    made.files.put("/usr/bin/mariadb", b"")
-    made.files.put("/etc/mysql/my.cnf", f"[client-server]\n!includedir {CONF}/\n".encode())
-    made.files.put(f"{CONF}/50-server.cnf", b"[mysqld]\ninnodb_flush_log_at_trx_commit = 1\n")
-    made.files.put(f"{CONF}/zz-tuning.cnf", f"[mysqld]\n{settings}\n".encode())
-    made.files.put(f"{CONF}/zz.cnf.old", b"innodb_flush_log_at_trx_commit = 7\n")
+    machine = FakeMachine()
+    machine.files.put("/usr/bin/mariadb", b"")
+    machine.files.put("/etc/mysql/my.cnf", f"[client-server]\n!includedir {CONF}/\n".encode())
+    machine.files.put(f"{CONF}/50-server.cnf", b"[mysqld]\ninnodb_flush_log_at_trx_commit = 1\n")
+    machine.files.put(f"{CONF}/zz-tuning.cnf", f"[mysqld]\n{settings}\n".encode())
+    machine.files.put(f"{CONF}/zz.cnf.old", b"innodb_flush_log_at_trx_commit = 7\n")
     printed = "".join(f"--{line}\n" for line in settings.splitlines())
-    made.children.answer(["my_print_defaults", "--mysqld"],
-                         stdout=f"--innodb_flush_log_at_trx_commit=1\n{printed}".encode())
-    made.children.answer(["stat"], stdout=b"root /var/log\nmysql /var/log/mysql\nmysql /ssd/redo\n")
-    return made
+    machine.children.answer(["my_print_defaults", "--mysqld"],
+                            stdout=f"--innodb_flush_log_at_trx_commit=1\n{printed}".encode())
+    machine.children.answer(["stat"],
+                            stdout=b"root /var/log\nmysql /var/log/mysql\nmysql /ssd/redo\n")
+    return machine
 
 
-def found(machine, shared=()):
-    return [each.setting for each in durability.find_dangers(machine, durability.configured(machine),
-                                                           shared)]
+def dangers(machine, shared=()):
+    settings = durability.configured(machine)
+    return [danger.setting for danger in durability.find_dangers(machine, settings, shared)]
 
 
 @pytest.mark.parametrize("settings, expected", [
@@ -50,22 +51,22 @@ def found(machine, shared=()):
     ("innodb_log_group_home_dir=/ssd/redo", ["innodb_log_group_home_dir = /ssd/redo"]),
     ("innodb_undo_directory=./", []),
     ("innodb_data_home_dir=", [])])
-def test_a_dangerous_setting_is_named_with_file_and_line(settings, expected):
-    assert found(node(settings), ["/srv/mail"]) == [f"{each} ({CONF}/zz-tuning.cnf:2)"
-                                                    for each in expected]
+def test_dangerous_setting_is_named_with_file_and_line(settings, expected):
+    assert dangers(node(settings), ["/srv/mail"]) == [f"{setting} ({CONF}/zz-tuning.cnf:2)"
+                                                      for setting in expected]
 
 
-def test_mariadb_does_not_sync_a_binary_log_unless_it_is_told_to():
+def test_binary_log_is_not_synced_by_default():
     machine = node("log_bin")
-    assert found(machine) == ["sync_binlog = 0"], "in no file"
+    assert dangers(machine) == ["sync_binlog = 0"], "the default, set in no file"
     machine.files.remove("/usr/bin/mariadb")
-    assert found(machine) == [], "MySQL does"
+    assert dangers(machine) == [], "MySQL syncs it by default"
 
 
 def test_zfs_needs_no_doublewrite():
     machine = node("innodb_doublewrite=0")
     machine.files.directories.add("/sys/module/zfs")
-    assert found(machine) == []
+    assert dangers(machine) == []
 
 
 def test_setup_moves_the_logs_that_belong_to_the_database():
@@ -89,5 +90,5 @@ def test_setup_refuses_what_it_cannot_repair(settings, reason, remedy):
     assert remedy in refused.value.remedy
 
 
-def test_a_machine_without_a_database_has_no_such_settings():
+def test_machine_without_a_database_has_no_such_settings():
     assert PRODUCT.dangers(FakeMachine(), None) == []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:postfix: which letters of a node's own queue go along when the mail comes."""
+"""ocf:mailha:postfix: which messages move from a node's local queue to the shared queue."""
 
 from __future__ import annotations
 
@@ -16,72 +16,72 @@ from mailha.products.postfix import listeners, ownership, queue
 from mailha.products.postfix.agent import INSTANCE, PLAIN, unit_name
 from mailha.services.service import Listening
 
-LETTER = b"Subject: disk 3 is failing\n"
+MESSAGE = b"Subject: disk 3 is failing\n"
 
 
 @pytest.fixture
-def letter(tmp_path):
-    """A letter of this node's own programs, and its place in the queue on the shared disk."""
+def message(tmp_path):
+    """A message from a local program, and its path in the queue on the shared disk."""
     for name in ("own", "shared"):
         (tmp_path / name).mkdir()
     old = tmp_path / "own/5A3F1"
-    old.write_bytes(LETTER)
+    old.write_bytes(MESSAGE)
     old.chmod(0o700)
     return old, tmp_path / "shared/5A3F1"
 
 
-def test_a_letter_of_the_node_goes_along_with_the_mail_service(letter):
-    old, new = letter
+def test_local_message_moves_to_the_shared_queue(message):
+    old, new = message
     queue._move_message(str(old), str(new))
-    assert new.read_bytes() == LETTER and new.stat().st_mode & 0o777 == 0o700
+    assert new.read_bytes() == MESSAGE and new.stat().st_mode & 0o777 == 0o700
     assert not old.exists()
 
 
-def test_a_letter_that_is_still_written_stays(letter):
-    old, new = letter
+def test_message_that_is_being_written_stays(message):
+    old, new = message
     old.chmod(0o600)
     queue._move_message(str(old), str(new))
     assert old.exists() and not new.exists()
 
 
-def test_two_letters_with_one_number_are_both_kept(letter):
-    old, new = letter
+def test_two_messages_with_one_queue_id_are_both_kept(message):
+    old, new = message
     new.write_bytes(b"another one")
     queue._move_message(str(old), str(new))
-    assert old.read_bytes() == LETTER and new.read_bytes() == b"another one"
+    assert old.read_bytes() == MESSAGE and new.read_bytes() == b"another one"
 
 
-def test_a_letter_stays_whole_where_the_shared_disk_is_full(letter, monkeypatch):
+def test_message_stays_intact_if_the_shared_disk_is_full(message, monkeypatch):
     def full(source, target):
         target.write(source.read(5))
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(shutil, "copyfileobj", full)
-    old, new = letter
+    old, new = message
     queue._move_message(str(old), str(new))
-    assert old.read_bytes() == LETTER and not new.exists()
+    assert old.read_bytes() == MESSAGE and not new.exists()
 
 
-def test_a_filter_finds_its_directory_in_the_queue_of_the_mail_service(tmp_path):
-    own, shared = tmp_path / "own", tmp_path / "shared"
-    (own / "var/opendkim").mkdir(parents=True)
-    (own / "var/opendkim").chmod(0o2750)
+def test_filter_directory_is_copied_to_the_shared_queue(tmp_path):
+    local, shared = tmp_path / "own", tmp_path / "shared"
+    (local / "var/opendkim").mkdir(parents=True)
+    (local / "var/opendkim").chmod(0o2750)
     shared.mkdir()
     for _ in range(2):
-        queue._copy_directory(str(own), str(shared), "var/opendkim")
+        queue._copy_directory(str(local), str(shared), "var/opendkim")
         assert (shared / "var/opendkim").stat().st_mode & 0o7777 == 0o2750
-        # On the other node its user may have another number.
+        # Its user may have another uid on the other node.
         (shared / "var/opendkim").chmod(0o700)
     assert os.listdir(shared) == ["var"]
 
 
 @pytest.fixture
 def queues(tmp_path):
-    """The node's own queue with a letter that somebody holds, and the directory on the disk."""
+    """The local queue with a message on hold, and the queue directory on the shared disk."""
     (tmp_path / "own/hold").mkdir(parents=True)
     (tmp_path / "own/maildrop").mkdir()
     (tmp_path / "own/active").mkdir()
-    (tmp_path / "own/hold/5A3F1").write_bytes(LETTER)
+    (tmp_path / "own/hold/5A3F1").write_bytes(MESSAGE)
     (tmp_path / "own/hold/5A3F1").chmod(0o700)
     machine = FakeMachine()
     for command in ("postsuper", "mount"):
@@ -89,39 +89,39 @@ def queues(tmp_path):
     return machine, tmp_path / "own", tmp_path / "shared"
 
 
-def test_a_letter_that_somebody_holds_is_held_after_a_failover_too(queues):
-    """Below the mount nobody would ever see it again."""
-    machine, own, shared = queues
-    queue.mount(machine, str(shared), str(own), 10)
-    assert (shared / "hold/5A3F1").read_bytes() == LETTER and not os.listdir(own / "hold")
+def test_held_message_is_still_held_after_a_failover(queues):
+    """The mount would hide it for good."""
+    machine, local, shared = queues
+    queue.mount(machine, str(shared), str(local), 10)
+    assert (shared / "hold/5A3F1").read_bytes() == MESSAGE and not os.listdir(local / "hold")
 
 
-def test_postfix_starts_on_a_node_that_has_no_log_of_it_yet(queues):
-    """With a maillog_file, postsuper numbers the letters, and then ends over the missing file."""
-    machine, own, shared = queues
+def test_postfix_starts_without_an_existing_log_file(queues):
+    """With maillog_file, postsuper renumbers the messages and then fails on the missing file."""
+    machine, local, shared = queues
     machine.children.answer(["postsuper"], code=1, stderr=b"postsuper: fatal: open logfile "
                             b"'/var/log/mail.log': cannot create file exclusively")
-    queue.mount(machine, str(shared), str(own), 10)
+    queue.mount(machine, str(shared), str(local), 10)
     assert (shared / "hold/5A3F1").exists()
 
 
-def test_a_queue_that_is_a_disk_of_the_node_does_not_count_as_moved(queues):
-    machine, own, shared = queues
-    machine.mount(str(own))
+def test_queue_on_a_separate_local_disk_is_refused(queues):
+    machine, local, shared = queues
+    machine.mount(str(local))
     with pytest.raises(errors.Failed, match="is a separate disk"):
-        queue.mount(machine, str(shared), str(own), 10)
+        queue.mount(machine, str(shared), str(local), 10)
 
 
-def test_the_stop_after_that_refusal_leaves_the_disk_mounted(queues):
-    machine, own, shared = queues
-    machine.mount(str(own))
-    queue.unmount(machine, str(shared), str(own), 10)
+def test_stop_leaves_a_separate_local_disk_mounted(queues):
+    machine, local, shared = queues
+    machine.mount(str(local))
+    queue.unmount(machine, str(shared), str(local), 10)
     assert not machine.children.ran
 
 
 @pytest.mark.parametrize("command, runs", [(("/bin/true",), INSTANCE),
                                            (("/usr/sbin/postfix", "start"), PLAIN)])
-def test_the_unit_is_the_one_that_runs_postfix_itself(command, runs):
+def test_unit_is_the_one_that_runs_postfix_itself(command, runs):
     seen = {INSTANCE: Unit(INSTANCE, "loaded", "active", "running"),
             PLAIN: Unit(PLAIN, "loaded", "active", "exited", commands=(command,))}
     assert unit_name(seen) == runs
@@ -137,12 +137,12 @@ def walks(tmp_path, monkeypatch):
     return searched
 
 
-def test_an_ordinary_start_does_not_search_the_queue(tmp_path, walks):
+def test_ordinary_start_does_not_search_the_queue(tmp_path, walks):
     ownership.adopt(str(tmp_path), os.getuid())
     assert not walks
 
 
-def test_a_queue_of_an_earlier_release_is_searched_once(tmp_path, walks):
+def test_queue_of_an_earlier_release_is_searched_once(tmp_path, walks):
     """Its top directories may have the new uid, and those below them the old one."""
     (tmp_path / ownership.MARK).unlink()
     for _ in range(2):
@@ -150,7 +150,7 @@ def test_a_queue_of_an_earlier_release_is_searched_once(tmp_path, walks):
     assert walks == [f"{tmp_path}/active"]
 
 
-def test_a_queue_that_an_earlier_release_has_given_to_the_other_node_is_searched(tmp_path, walks):
+def test_queue_chowned_by_an_earlier_release_is_searched(tmp_path, walks):
     (tmp_path / ownership.MARK).write_text(f"{os.getuid() + 1}\n")
     ownership.adopt(str(tmp_path), os.getuid() + 1)
     assert walks
@@ -171,6 +171,5 @@ SMTPD = "{} inet n - y - - smtpd\n"
     (SMTPD.format("smtps"), "known_tcp_ports = smtp=25, smtps=submissions=465\n"
      "smtps/inet/smtpd_tls_wrappermode = yes", "tcp", 465),
     (SMTPD.format(25) + SMTPD.format(2525), "master_service_disable = 25.inet", "smtp", 2525)])
-def test_no_port_or_banner_is_expected_that_the_configuration_rules_out(
-        master, settings, protocol, port):
+def test_expected_listeners_follow_the_configuration(master, settings, protocol, port):
     assert listeners.choose(master, settings) == [Listening(protocol, ANY_ADDRESS, port)]

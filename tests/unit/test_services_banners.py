@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Each protocol is asked for what only a working service says."""
+"""The banner check of each protocol accepts only the reply of a working service."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ LMTP = b"220 2.1.5 LMTP server is ready\r\n"
 
 
 def machine(script: Script, host: str = "127.0.0.1", port: int = 24) -> FakeMachine:
-    """Return a machine where one program plays the script."""
-    where = FakeMachine()
-    where.processes.run(Program("/usr/sbin/x", listens={(host, port): script}))
-    return where
+    """Return a machine with one program that replies according to the script."""
+    node = FakeMachine()
+    node.processes.run(Program("/usr/sbin/x", listens={(host, port): script}))
+    return node
 
 
-def check(where: FakeMachine, protocol: str, host: str = "127.0.0.1", port: int = 24,
+def check(node: FakeMachine, protocol: str, host: str = "127.0.0.1", port: int = 24,
           timeout: float = 5.0) -> None:
     service = Service("it", unit="it.service", listens=[Listening(protocol, host, port)])
-    where.call(banners.check, service, timeout)
+    node.call(banners.check, service, timeout)
 
 
 @pytest.mark.parametrize("protocol, script", [
@@ -34,78 +34,78 @@ def check(where: FakeMachine, protocol: str, host: str = "127.0.0.1", port: int 
     ("http", Script(answers={b"HEAD": b"HTTP/1.1 405 Method Not Allowed\r\n"})),
     ("caldav", Script(answers={b"OPTIONS": b"HTTP/1.1 200 OK\r\n"})),
 ])
-def test_a_working_service_is_recognised(protocol: str, script: Script) -> None:
+def test_working_service_is_recognised(protocol: str, script: Script) -> None:
     check(machine(script), protocol)
 
 
-@pytest.mark.parametrize("protocol, greeting", [
+@pytest.mark.parametrize("protocol, banner", [
     ("lmtp", b"421 internal error: GetSession failed\r\n"),
     ("imap", b"* BYE too many connections\r\n"),
     ("pop3", b"-ERR not now\r\n"),
     ("imap", LMTP), ("lmtp", IMAP),
 ])
-def test_what_another_greeting_says_is_in_the_reason(protocol: str, greeting: bytes) -> None:
+def test_wrong_banner_is_quoted_in_the_reason(protocol: str, banner: bytes) -> None:
     with pytest.raises(banners.BadBanner) as caught:
-        check(machine(Script(greeting=greeting)), protocol)
-    assert f"it at 127.0.0.1:24 replies '{greeting.decode().strip()}'" in caught.value.reason
+        check(machine(Script(greeting=banner)), protocol)
+    assert f"it at 127.0.0.1:24 replies '{banner.decode().strip()}'" in caught.value.reason
     assert caught.value.cause == "answer"
 
 
 @pytest.mark.parametrize("mood, cause", [("mute", "timeout"), ("refuses", "refused"),
                                          ("resets", "reset"), ("closes", "closed"),
                                          ("hangs", "timeout")])
-def test_a_service_that_does_not_answer_is_told_apart(mood: str, cause: str) -> None:
-    where = machine(Script(mood=mood))
-    begin = where.clock.monotonic()
+def test_connection_failures_are_distinguished(mood: str, cause: str) -> None:
+    node = machine(Script(mood=mood))
+    begin = node.clock.monotonic()
     with pytest.raises(banners.BadBanner) as caught:
-        check(where, "lmtp", timeout=3.0)
+        check(node, "lmtp", timeout=3.0)
     assert caught.value.cause == cause
-    assert where.clock.monotonic() - begin <= 3.5
+    assert node.clock.monotonic() - begin <= 3.5
 
 
 @pytest.mark.parametrize("host, reached", [("*", "127.0.0.1"), ("0.0.0.0", "127.0.0.1"),
                                            ("::", "::1")])
-def test_a_wildcard_is_reached_through_the_loopback(host: str, reached: str) -> None:
-    where = machine(Script(greeting=LMTP), host=host)
-    check(where, "lmtp", host=host)
-    assert where.sockets.connected == [(reached, 24)]
+def test_wildcard_is_reached_through_the_loopback(host: str, reached: str) -> None:
+    node = machine(Script(greeting=LMTP), host=host)
+    check(node, "lmtp", host=host)
+    assert node.sockets.connected == [(reached, 24)]
 
 
-def test_the_same_port_is_asked_once() -> None:
-    where = machine(Script(greeting=LMTP), host="*")
+def test_same_port_is_probed_once() -> None:
+    node = machine(Script(greeting=LMTP), host="*")
     service = Service("it", unit="it.service", listens=[
         Listening("lmtp", "*", 24), Listening("lmtp", "127.0.0.1", 24)])
-    where.call(banners.check, service, 5.0)
-    assert where.sockets.connected == [("127.0.0.1", 24)]
+    node.call(banners.check, service, 5.0)
+    assert node.sockets.connected == [("127.0.0.1", 24)]
 
 
 @pytest.mark.parametrize("protocol", ["imaps", "pop3s", "https", "stats"])
-def test_no_handshake_is_broken_off_where_tls_is_spoken(protocol: str) -> None:
-    where = machine(Script(mood="mute"))
-    check(where, protocol)
-    assert where.sockets.connected == []
+def test_tls_ports_are_not_probed(protocol: str) -> None:
+    node = machine(Script(mood="mute"))
+    check(node, protocol)
+    assert node.sockets.connected == []
 
 
 @pytest.mark.parametrize("protocol, script, farewell", [
     ("lmtp", Script(greeting=LMTP), b"QUIT\r\n"),
     ("imap", Script(greeting=IMAP), b"a LOGOUT\r\n")])
-def test_the_service_is_left_politely(protocol: str, script: Script, farewell: bytes) -> None:
-    where = machine(script)
-    check(where, protocol)
-    assert where.sockets.sent == [(("127.0.0.1", 24), farewell)]
+def test_probe_logs_out(protocol: str, script: Script, farewell: bytes) -> None:
+    node = machine(script)
+    check(node, protocol)
+    assert node.sockets.sent == [(("127.0.0.1", 24), farewell)]
 
 
-def test_what_a_broken_service_sends_is_made_fit_for_one_line() -> None:
+def test_garbage_is_reduced_to_one_printable_line() -> None:
     with pytest.raises(banners.BadBanner) as caught:
         check(machine(Script(greeting=b"\x00\x1b[2Jocf-exit-reason:\xff" * 40 + b"\r\n")), "imap")
     assert caught.value.reason.isprintable() and len(caught.value.reason) <= 250
 
 
-def test_a_web_server_is_no_mail_filter() -> None:
+def test_web_server_is_not_a_milter() -> None:
     with pytest.raises(banners.BadBanner, match="not reply in the milter protocol"):
         check(machine(Script(answers={b"O": b"HTTP/1.1 400 Bad Request\r\n"})), "milter")
 
 
-def test_a_flood_without_an_end_is_cut() -> None:
+def test_endless_reply_is_cut_off() -> None:
     with pytest.raises(banners.BadBanner):
         check(machine(Script(greeting=b"x" * 200_000, mood="closes")), "imap")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The drop-in that keeps a unit from running outside the cluster, and the proof that it does."""
+"""The drop-in that keeps a unit from running outside the cluster, and the check of its effect."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ SERVER = "kopano-server.service"
 PATH = "/etc/systemd/system/kopano-server.service.d/zz-mailha.conf"
 
 
-def prepare(where: Any) -> None:
-    guards.prepare(where, list(group(["server"]).services), RESOURCE, timeout=10.0)
+def prepare(node: Any) -> None:
+    guards.prepare(node, list(group(["server"]).services), RESOURCE, timeout=10.0)
 
 
-def test_a_guarded_unit_runs_only_where_the_group_is_active() -> None:
-    where = machine()
-    prepare(where)
-    where.systemd.start(SERVER)
-    assert unit(where, "server").active == "inactive"
-    where.call(records.write, group(["server"]))
-    where.systemd.start(SERVER)
-    assert unit(where, "server").active == "active"
+def test_guarded_unit_runs_only_where_the_group_is_active() -> None:
+    node = machine()
+    prepare(node)
+    node.systemd.start(SERVER)
+    assert unit(node, "server").active == "inactive"
+    node.call(records.write, group(["server"]))
+    node.systemd.start(SERVER)
+    assert unit(node, "server").active == "active"
 
 
-def test_the_drop_in_says_all_that_it_must() -> None:
+def test_drop_in_has_all_required_lines() -> None:
     lines = guards.text("kopano:1", service("server")).splitlines()
     for line in ("ConditionPathExists=/run/mailha/active/kopano:1",
                  "Before=pacemaker.service pacemaker_remote.service", "Restart=no",
@@ -38,103 +38,103 @@ def test_the_drop_in_says_all_that_it_must() -> None:
         assert line in lines
 
 
-def test_a_percent_sign_is_no_specifier() -> None:
-    said = guards.text("a%b", service("server")).splitlines()
-    assert "ConditionPathExists=/run/mailha/active/a%%b" in said
+def test_percent_sign_is_escaped() -> None:
+    lines = guards.text("a%b", service("server")).splitlines()
+    assert "ConditionPathExists=/run/mailha/active/a%%b" in lines
 
 
 def test_systemd_is_reloaded_only_when_something_changed() -> None:
-    where = machine()
-    prepare(where)
-    prepare(where)
-    assert where.systemd.reloads == 1
+    node = machine()
+    prepare(node)
+    prepare(node)
+    assert node.systemd.reloads == 1
 
 
-def test_a_drop_in_that_systemd_has_not_read_yet_is_read() -> None:
-    where = machine()
-    where.files.put(PATH, guards.text(RESOURCE, service("server")).encode())
-    prepare(where)
-    assert where.systemd.reloads == 1
-    assert unit(where, "server").conditions == ["/run/mailha/active/kopano_services"]
+def test_unloaded_drop_in_causes_a_reload() -> None:
+    node = machine()
+    node.files.put(PATH, guards.text(RESOURCE, service("server")).encode())
+    prepare(node)
+    assert node.systemd.reloads == 1
+    assert unit(node, "server").conditions == ["/run/mailha/active/kopano_services"]
 
 
-@pytest.mark.parametrize("change, what", [
+@pytest.mark.parametrize("change, words", [
     ({"restart": "always"}, "Restart=always"), ({"stop_timeout": "1min 30s"}, "TimeoutStopSec"),
     ({"files": []}, "has not read"), ({"outdated": True}, "older version")])
-def test_a_guard_that_is_not_in_force_is_said(change: Dict[str, Any], what: str) -> None:
-    where = machine()
-    unit(where, "server").properties = change
-    with pytest.raises(guards.GuardNotInEffect, match=f"{what}.*systemctl cat {SERVER}"):
-        prepare(where)
+def test_ineffective_guard_is_reported(change: Dict[str, Any], words: str) -> None:
+    node = machine()
+    unit(node, "server").properties = change
+    with pytest.raises(guards.GuardNotInEffect, match=f"{words}.*systemctl cat {SERVER}"):
+        prepare(node)
 
 
-@pytest.mark.parametrize("text, what", [
+@pytest.mark.parametrize("text, words", [
     ("ConditionPathExists=", "does not see its condition"),
     ("ConditionHost =\nConditionPathExists=/x", "does not see its condition"),
     ("ConditionPathExists=\nConditionPathExists=|{}", "weakened"),
     ("ConditionPathExists=\nConditionPathExists=!{}", "weakened"),
     ("ConditionPathExists=\nConditionPathExists = {}", ""),
     ("ConditionPathExists=|/x\nConditionPathExists=!/y\n[Install]\nAlias=", "")])
-def test_a_later_drop_in_may_take_the_condition_away(text: str, what: str) -> None:
-    where = machine()
-    where.files.put(PATH.replace("zz-mailha", "zzz"),
-                    text.format("/run/mailha/active/kopano_services").encode())
-    if not what:
-        prepare(where)
+def test_later_drop_in_that_removes_the_condition_is_detected(text: str, words: str) -> None:
+    node = machine()
+    node.files.put(PATH.replace("zz-mailha", "zzz"),
+                   text.format("/run/mailha/active/kopano_services").encode())
+    if not words:
+        prepare(node)
         return
-    with pytest.raises(guards.GuardNotInEffect, match=f"{what}.*systemctl cat {SERVER}"):
-        prepare(where)
+    with pytest.raises(guards.GuardNotInEffect, match=f"{words}.*systemctl cat {SERVER}"):
+        prepare(node)
 
 
-def test_the_guard_of_a_resource_that_is_gone_is_replaced() -> None:
-    where = machine()
-    where.files.put(PATH, guards.text("old", service("server")).encode())
-    prepare(where)
-    assert where.call(guards.owner, SERVER) == RESOURCE
+def test_guard_of_a_removed_resource_is_replaced() -> None:
+    node = machine()
+    node.files.put(PATH, guards.text("old", service("server")).encode())
+    prepare(node)
+    assert node.call(guards.owner, SERVER) == RESOURCE
 
 
-def test_a_file_of_that_name_by_somebody_else_is_seen_as_such() -> None:
-    where = machine()
-    assert where.call(guards.owner, SERVER) == ""
-    where.files.put(PATH, b"[Service]\nNice=5\n")
-    assert where.call(guards.owner, SERVER) == "?"
+def test_foreign_file_with_the_guards_name_is_recognised() -> None:
+    node = machine()
+    assert node.call(guards.owner, SERVER) == ""
+    node.files.put(PATH, b"[Service]\nNice=5\n")
+    assert node.call(guards.owner, SERVER) == "?"
 
 
-def test_taking_a_guard_down() -> None:
-    where = machine()
-    prepare(where)
-    assert where.call(guards.uninstall, SERVER)
-    assert not where.call(guards.uninstall, SERVER)
-    assert PATH not in where.files.content
+def test_guard_is_uninstalled() -> None:
+    node = machine()
+    prepare(node)
+    assert node.call(guards.uninstall, SERVER)
+    assert not node.call(guards.uninstall, SERVER)
+    assert PATH not in node.files.content
 
 
-def test_a_read_only_etc_is_a_failure_that_says_so() -> None:
-    where = machine()
-    where.files.failing["/etc/systemd"] = errno.EROFS
+def test_read_only_etc_is_reported() -> None:
+    node = machine()
+    node.files.failing["/etc/systemd"] = errno.EROFS
     with pytest.raises(errors.Failed, match="Read-only file system"):
-        prepare(where)
+        prepare(node)
 
 
-def test_a_full_etc_is_a_failure_that_says_so() -> None:
-    where = machine()
-    where.files.failing["/etc/systemd"] = errno.ENOSPC
+def test_full_etc_is_reported() -> None:
+    node = machine()
+    node.files.failing["/etc/systemd"] = errno.ENOSPC
     with pytest.raises(errors.Failed, match="No space left"):
-        prepare(where)
+        prepare(node)
 
 
 def test_one_start_or_stop_at_a_time() -> None:
-    where = machine()
-    held = where.call(records.lock, RESOURCE, 5.0)
-    begin = where.clock.monotonic()
+    node = machine()
+    held = node.call(records.lock, RESOURCE, 5.0)
+    begin = node.clock.monotonic()
     with pytest.raises(records.Busy, match="lslocks"):
-        where.call(records.lock, RESOURCE, 5.0)
-    assert 5.0 <= where.clock.monotonic() - begin < 6.0
+        node.call(records.lock, RESOURCE, 5.0)
+    assert 5.0 <= node.clock.monotonic() - begin < 6.0
     held.release()
-    where.call(records.lock, RESOURCE, 5.0).release()
+    node.call(records.lock, RESOURCE, 5.0).release()
 
 
-def test_whoever_waits_gets_the_lock_when_it_is_free() -> None:
-    where = machine()
-    held = where.call(records.lock, RESOURCE, 5.0)
-    where.clock.after(2.0, held.release)
-    where.call(records.lock, RESOURCE, 5.0).release()
+def test_waiting_caller_gets_the_released_lock() -> None:
+    node = machine()
+    held = node.call(records.lock, RESOURCE, 5.0)
+    node.clock.after(2.0, held.release)
+    node.call(records.lock, RESOURCE, 5.0).release()

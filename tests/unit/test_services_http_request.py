@@ -53,7 +53,7 @@ def test_status_and_body_are_returned() -> None:
     (b"HTTP/1.1 200 ", b"x"), (OK + b"Server: ", b"x"), (b"", b"HTTP/1.1 100 Continue\r\n\r\n"),
     (OK + b"Content-Length: 100000\r\n\r\n", b"x"), (OK + b"\r\n", b"x"),
     (OK + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n")])
-def test_a_server_that_drips_bytes_times_out(response: bytes, drip: bytes) -> None:
+def test_server_that_drips_bytes_times_out(response: bytes, drip: bytes) -> None:
     with server(response, drip) as address:
         begin = time.monotonic()
         with pytest.raises(ConnectionFailed) as caught:
@@ -64,7 +64,7 @@ def test_a_server_that_drips_bytes_times_out(response: bytes, drip: bytes) -> No
 @pytest.mark.parametrize("response", [
     b"", OK + b"Server: x", OK + b"Content-Length: 5\r\n\r\nab",
     OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nab"])
-def test_a_truncated_response_is_an_error(response: bytes) -> None:
+def test_truncated_response_is_an_error(response: bytes) -> None:
     with server(response) as address, pytest.raises(ConnectionFailed) as caught:
         http_request.send(Machine(), address, "GET /", 30)
     assert caught.value.cause == "closed"

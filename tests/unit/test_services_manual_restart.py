@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Somebody restarts one service: a hook after a new certificate, an administrator, a package.
+"""One service is restarted by a certificate hook, an administrator or a package.
 
-A monitor that comes in between must not have all the others restarted for it.
+A monitor that runs meanwhile must not cause a restart of all the others.
 """
 
 from __future__ import annotations
@@ -12,24 +12,24 @@ from kopano_node import Node
 
 
 def restart(node: Node | BlueMind, unit: str, seconds: float) -> None:
-    """Let systemd restart a unit, whose process takes so long to end."""
+    """Restart a unit whose process takes this long to exit."""
     systemd, clock = node.machine.systemd, node.machine.clock
-    found = systemd._units[unit]
-    assert found.program is not None
-    found.program.term_takes = seconds
+    fake_unit = systemd._units[unit]
+    assert fake_unit.program is not None
+    fake_unit.program.term_takes = seconds
     systemd.stop(unit)
     clock.after(seconds, lambda: systemd.start(unit))
 
 
 @pytest.mark.parametrize("name, seconds", [("gateway", 10.0), ("server", 3.0), ("dagent", 0.5)])
-def test_a_restart_of_one_service_of_kopano(node: Node, name: str, seconds: float) -> None:
+def test_restart_of_one_kopano_service_is_waited_for(node: Node, name: str, seconds: float) -> None:
     node.started()
     restart(node, f"kopano-{name}.service", seconds)
     answer = node.monitor()
     assert answer.code == 0 and answer.seconds < seconds + 2.0
 
 
-def test_a_restart_of_the_core_of_bluemind_takes_a_minute(mailnode: BlueMind) -> None:
+def test_slow_restart_of_bluemind_core_only_degrades(mailnode: BlueMind) -> None:
     mailnode.started()
     mailnode.unit("core").notify_after = 60.0
     restart(mailnode, "bm-core.service", 5.0)
@@ -39,7 +39,7 @@ def test_a_restart_of_the_core_of_bluemind_takes_a_minute(mailnode: BlueMind) ->
     assert mailnode.monitor().code == 0
 
 
-def test_a_service_that_does_not_end_is_recovered(node: Node) -> None:
+def test_service_that_does_not_exit_fails(node: Node) -> None:
     node.started()
     node.main("gateway").program.ignores_term = True
     node.machine.systemd.stop("kopano-gateway.service")
@@ -47,7 +47,7 @@ def test_a_service_that_does_not_end_is_recovered(node: Node) -> None:
     assert answer.code == 1 and answer.seconds < 20.0
 
 
-def test_an_optional_service_that_never_comes_up_is_not_waited_for_each_time(node: Node) -> None:
+def test_dead_optional_service_is_waited_for_only_once(node: Node) -> None:
     node.started()
     node.main("ical").program.listen_after = 1e6
     node.main("ical").open.clear()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is seen of a group, and what a monitor and a probe make of it."""
+"""The states of a group's services, and how the monitor and the probe judge them."""
 
 from __future__ import annotations
 
@@ -20,102 +20,103 @@ from mailha.services.service import DIRECT, Group, Listening, Service
 
 
 def running(manager: str = "systemd", names: Any = NAMES) -> FakeMachine:
-    """Return a machine on which the whole group serves."""
-    where = machine()
-    what = group(names, manager=manager)
-    its: Any = where.call(manager_of, what, dict)
-    its.prepare(10.0)
-    Launcher(where, what, its, deadline=where.clock.monotonic() + 540.0,  # type: ignore[arg-type]
+    """Return a machine on which the whole group is running."""
+    node = machine()
+    services = group(names, manager=manager)
+    service_manager: Any = node.call(manager_of, services, dict)
+    service_manager.prepare(10.0)
+    Launcher(node, services, service_manager, deadline=node.clock.monotonic()
+             + 540.0,  # type: ignore[arg-type]
              log=Log(), explain=lambda service: "").run()
-    where.sockets.connected.clear()
-    return where
+    node.sockets.connected.clear()
+    return node
 
 
-def judge(where: FakeMachine, what: Optional[Group] = None) -> None:
-    """Be a recurring monitor."""
-    what = what or group()
-    record = records.read(where, RESOURCE)  # type: ignore[arg-type]
+def judge(node: FakeMachine, services: Optional[Group] = None) -> None:
+    """Run the checks of a recurring monitor."""
+    services = services or group()
+    record = records.read(node, RESOURCE)  # type: ignore[arg-type]
     if record is not None:
-        what = what._replace(processes=record.processes)
-    seen = where.call(health.read_states, what, timeout=5.0)
-    where.call(monitor.check_services, what, seen)
+        services = services._replace(processes=record.processes)
+    states = node.call(health.read_states, services, timeout=5.0)
+    node.call(monitor.check_services, services, states)
 
 
-def main(where: FakeMachine, name: str) -> Any:
-    return unit(where, name).main
+def main(node: FakeMachine, name: str) -> Any:
+    return unit(node, name).main
 
 
-def test_a_dead_service_beside_a_dead_optional_one_is_still_a_failure() -> None:
-    where = running()
-    main(where, "ical").die(-9)
-    main(where, "dagent").die(-9)
+def test_dead_required_service_fails_despite_a_dead_optional_one() -> None:
+    node = running()
+    main(node, "ical").die(-9)
+    main(node, "dagent").die(-9)
     with pytest.raises(errors.Failed, match="dagent"):
-        judge(where, group(optional=["ical"]))
+        judge(node, group(optional=["ical"]))
 
 
-def test_systemd_says_inactive_and_a_process_lives_on() -> None:
-    where = running()
-    unit(where, "spooler").active = "inactive"
+def test_inactive_unit_with_a_process_fails() -> None:
+    node = running()
+    unit(node, "spooler").active = "inactive"
     with pytest.raises(errors.Failed, match="still has processes"):
-        judge(where)
+        judge(node)
 
 
-def test_a_unit_that_is_being_stopped_is_no_clean_stop() -> None:
-    where = running()
+def test_stopping_unit_is_not_a_clean_stop() -> None:
+    node = running()
     for name in NAMES:
-        main(where, name).program.ignores_term = True
-        where.systemd.stop(f"kopano-{name}.service")
+        main(node, name).program.ignores_term = True
+        node.systemd.stop(f"kopano-{name}.service")
     with pytest.raises(errors.Failed, match="being stopped"):
-        judge(where)
+        judge(node)
 
 
-def test_a_crash_loop_is_no_clean_stop() -> None:
-    where = running(names=["ical"])
-    unit(where, "ical").crash_loop = True
-    main(where, "ical").die(-11)
+def test_crash_loop_is_not_a_clean_stop() -> None:
+    node = running(names=["ical"])
+    unit(node, "ical").crash_loop = True
+    main(node, "ical").die(-11)
     with pytest.raises(errors.Degraded, match="auto-restart"):
-        judge(where, group(["ical"]))
+        judge(node, group(["ical"]))
 
 
-def test_a_process_stopped_by_a_signal_has_failed() -> None:
-    where = running()
-    main(where, "server").state = "T"
+def test_process_stopped_by_a_signal_has_failed() -> None:
+    node = running()
+    main(node, "server").state = "T"
     with pytest.raises(errors.Failed, match="server: process .*state T"):
-        judge(where)
+        judge(node)
 
 
-def test_a_process_that_a_debugger_holds_is_left_alone() -> None:
-    where = running()
-    main(where, "server").state = "t"
-    judge(where)
+def test_process_that_a_debugger_holds_is_left_alone() -> None:
+    node = running()
+    main(node, "server").state = "t"
+    judge(node)
 
 
-def test_a_zombie_is_dead() -> None:
-    where = running(DIRECT)
-    for process in where.processes.find("/usr/sbin/kopano-server"):
-        where.processes.table[process.pid].state = "Z"
-        where.processes.table[process.pid].open = {}
+def test_zombie_is_dead() -> None:
+    node = running(DIRECT)
+    for process in node.processes.find("/usr/sbin/kopano-server"):
+        node.processes.table[process.pid].state = "Z"
+        node.processes.table[process.pid].open = {}
     with pytest.raises(errors.Failed, match="server"):
-        judge(where, group(manager=DIRECT))
+        judge(node, group(manager=DIRECT))
 
 
-def test_with_a_process_outside_its_unit_the_group_is_not_cleanly_stopped() -> None:
-    where = machine()
+def test_process_outside_its_unit_is_not_a_clean_stop() -> None:
+    node = machine()
     outside = program("spooler")
-    where.processes.run(outside)
+    node.processes.run(outside)
     with pytest.raises(errors.Failed):
-        judge(where)
+        judge(node)
 
 
-def test_a_record_says_again_what_was_written() -> None:
-    where = machine()
+def test_record_is_read_back() -> None:
+    node = machine()
     server, *others = group().services
     first = group()._replace(processes={"server": (12, 3456)}, services=[server._replace(listens=[
         *server.listens, Listening("http", "::1", 236), Listening("http", "*", 237)]), *others])
-    where.call(records.write, first)
-    found = where.call(records.read, RESOURCE)
-    assert found.manager == "systemd" and found.processes == {"server": (12, 3456)}
-    for before, after in zip(first.services, found.services):
+    node.call(records.write, first)
+    record = node.call(records.read, RESOURCE)
+    assert record.manager == "systemd" and record.processes == {"server": (12, 3456)}
+    for before, after in zip(first.services, record.services):
         for name in ("name", "unit", "program", "configuration", "default_configuration",
                      "pid_file", "touches_data"):
             assert getattr(before, name) == getattr(after, name)
@@ -128,14 +129,14 @@ def test_a_record_says_again_what_was_written() -> None:
     b"format 1\nmanager systemd\nservice x\nlisten lmtp 1.2.3.4 port\nend\n",
     b"format 1\nmanager systemd\nlisten lmtp 1.2.3.4 24\nend\n",
     b"format 1\nmanager systemd\nservice x\nunit x.service\n"])
-def test_a_damaged_record_is_said_and_not_believed(damage: bytes) -> None:
-    where = machine()
-    where.files.put(f"/run/mailha/active/{RESOURCE}", damage)
+def test_damaged_record_is_rejected(damage: bytes) -> None:
+    node = machine()
+    node.files.put(f"/run/mailha/active/{RESOURCE}", damage)
     with pytest.raises(records.RecordUnreadable):
-        where.call(records.read, RESOURCE)
+        node.call(records.read, RESOURCE)
 
 
-def test_waves_of_services_that_need_each_other_are_a_defect() -> None:
+def test_dependency_cycle_raises_an_error() -> None:
     first = Service("a", unit="a.service", needs=["b"])
     second = Service("b", unit="b.service", needs=["a"])
     with pytest.raises(ValueError):
@@ -143,53 +144,52 @@ def test_waves_of_services_that_need_each_other_are_a_defect() -> None:
 
 
 def test_pipes_under_var_run_are_found_under_run() -> None:
-    where = running()
-    its = main(where, "server")
-    its.open["/run/kopano/server.sock"] = its.open.pop("/var/run/kopano/server.sock")
-    judge(where)
+    node = running()
+    server = main(node, "server")
+    server.open["/run/kopano/server.sock"] = server.open.pop("/var/run/kopano/server.sock")
+    judge(node)
 
 
-def test_a_listener_that_was_made_in_the_unit_s_control_group_is_the_unit_s(
-        monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody has to look through the open files of its processes then: Java has hundreds."""
-    where = running()
-    plain = where.sockets.listeners
-    of = {each.inode: number for number, name in enumerate(NAMES, 1)
-          for running in where.processes.table.values() if f"kopano-{name}" in running.cgroup
-          for each in plain() if each.inode in running.open.values()}
+def test_listener_is_attributed_by_its_cgroup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This avoids a search of the open files of the unit's processes; Java has hundreds."""
+    node = running()
+    plain = node.sockets.listeners
+    cgroup_ids = {listener.inode: number for number, name in enumerate(NAMES, 1)
+                  for running in node.processes.table.values() if f"kopano-{name}" in running.cgroup
+                  for listener in plain() if listener.inode in running.open.values()}
 
     def listeners() -> list[TcpListener]:
-        return [each._replace(group=of[each.inode]) for each in plain()]
+        return [listener._replace(group=cgroup_ids[listener.inode]) for listener in plain()]
 
-    def number(path: str) -> int:
+    def cgroup_id(path: str) -> int:
         return next((index for index, name in enumerate(NAMES, 1)
                      if path.endswith(f"kopano-{name}.service")), 0)
 
-    asked: list[int] = []
-    monkeypatch.setattr(where.sockets, "listeners", listeners)
-    monkeypatch.setattr(where.cgroups, "cgroup_id", number)
-    owned = where.sockets.owned_inodes
-    monkeypatch.setattr(where.sockets, "owned_inodes", lambda pid, wanted: (
-        asked.append(pid), owned(pid, wanted))[1])
-    assert health.all_ready(where.call(health.read_states, group(), timeout=5.0))
-    server = unit(where, "server").main
-    assert server is not None and set(asked) <= {server.pid}, "only for its unix socket"
-    of = {inode: 99 for inode in of}
-    del asked[:]
-    assert health.all_ready(where.call(health.read_states, group(), timeout=5.0))
-    assert asked, "made elsewhere, as by socket activation: then its processes are asked"
+    searched: list[int] = []
+    monkeypatch.setattr(node.sockets, "listeners", listeners)
+    monkeypatch.setattr(node.cgroups, "cgroup_id", cgroup_id)
+    owned = node.sockets.owned_inodes
+    monkeypatch.setattr(node.sockets, "owned_inodes", lambda pid, wanted: (
+        searched.append(pid), owned(pid, wanted))[1])
+    assert health.all_ready(node.call(health.read_states, group(), timeout=5.0))
+    server = unit(node, "server").main
+    assert server is not None and set(searched) <= {server.pid}, "only for its unix socket"
+    cgroup_ids = {inode: 99 for inode in cgroup_ids}
+    del searched[:]
+    assert health.all_ready(node.call(health.read_states, group(), timeout=5.0))
+    assert searched, "with socket activation the cgroup differs, so open files are searched"
 
 
-def test_a_product_without_words_of_its_own_has_its_greetings_read() -> None:
-    where = running()
+def test_default_mail_server_checks_the_banners() -> None:
+    node = running()
     call = SimpleNamespace(time_left=lambda: 60.0)
-    server = MailServer(call, where)  # type: ignore[arg-type]
-    what = group(optional=["ical"])
-    seen = where.call(health.read_states, what, timeout=5.0)
-    server.check_responses(what, seen)
-    main(where, "ical").state = "T"
+    server = MailServer(call, node)  # type: ignore[arg-type]
+    services = group(optional=["ical"])
+    states = node.call(health.read_states, services, timeout=5.0)
+    server.check_responses(services, states)
+    main(node, "ical").state = "T"
     with pytest.raises(errors.Degraded, match="optional services do not respond: ical"):
-        server.check_responses(what, seen)
-    main(where, "dagent").state = "T"
+        server.check_responses(services, states)
+    main(node, "dagent").state = "T"
     with pytest.raises(errors.Failed, match="dagent"):
-        server.check_responses(what, seen)
+        server.check_responses(services, states)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One dead service costs only itself: systemd restarts it, and Pacemaker nothing."""
+"""systemd restarts a single dead service, and Pacemaker restarts nothing."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kopano_node import LMTP, Node
 from mailha.products.bluemind.profile import SERVICES
 from mailha.services import guards
 
-LEAVES = [name for name in NAMES if name != "server"]
+FRONTENDS = [name for name in NAMES if name != "server"]
 IMAP = (ADDRESS, 143)
 Make = Callable[..., BlueMind]
 
@@ -23,16 +23,16 @@ def pids(node: Node) -> Dict[str, int]:
     return {name: node.main(name).pid for name in NAMES}
 
 
-@pytest.mark.parametrize("name", LEAVES)
-def test_a_dead_service_of_kopano_costs_only_itself(node: Node, name: str) -> None:
+@pytest.mark.parametrize("name", FRONTENDS)
+def test_dead_kopano_service_is_restarted_alone(node: Node, name: str) -> None:
     before = pids(node.started())
     node.main(name).die()
     answer = node.monitor(optional_services="ical")
     assert answer.code == 0 and answer.seconds < 2.0
-    assert {each for each, pid in pids(node).items() if pid != before[each]} == {name}
+    assert {service for service, pid in pids(node).items() if pid != before[service]} == {name}
 
 
-def test_a_dead_server_is_recovered_at_once_with_all_that_need_it(node: Node) -> None:
+def test_dead_server_fails_the_monitor_at_once(node: Node) -> None:
     node.started()
     for name in NAMES:
         node.main(name).die()
@@ -40,7 +40,7 @@ def test_a_dead_server_is_recovered_at_once_with_all_that_need_it(node: Node) ->
     assert answer.code == 1 and answer.seconds == 0.0
 
 
-def test_a_service_that_comes_back_slowly_is_degraded(node: Node) -> None:
+def test_service_that_comes_back_slowly_is_degraded(node: Node) -> None:
     node.started()
     node.machine.systemd._units["kopano-ical.service"].notify_after = 60.0
     node.main("ical").die()
@@ -61,7 +61,7 @@ def test_pacemaker_takes_over_when_systemd_has_given_up(node: Node) -> None:
     assert node.started().monitor().code == 0
 
 
-def test_an_optional_service_that_systemd_has_given_up_is_tried_again(node: Node) -> None:
+def test_optional_service_past_its_start_limit_is_retried(node: Node) -> None:
     node.started(optional_services="ical")
     node.lose("ical")
     assert node.monitor(optional_services="ical").code == 190
@@ -71,40 +71,39 @@ def test_an_optional_service_that_systemd_has_given_up_is_tried_again(node: Node
 
 
 @pytest.mark.parametrize("level", [0, 10])
-def test_a_service_that_hangs_is_killed_alone_and_only_once(node: Node, level: int) -> None:
+def test_service_that_hangs_is_killed_alone_and_only_once(node: Node, level: int) -> None:
     before = pids(node.started())
 
     def hang() -> None:
         if level:
-            node.main("gateway").born += 1e6      # it is not that far yet
+            node.main("gateway").born += 1e6      # it is not ready yet
         else:
             node.main("gateway").state = "T"
 
     hang()
     answer = node.monitor(level)
     assert answer.code == 0 and "gateway hangs; killing it" in answer.log
-    assert {each for each, pid in pids(node).items() if pid != before[each]} == {"gateway"}
+    assert {service for service, pid in pids(node).items() if pid != before[service]} == {"gateway"}
     hang()
     assert node.monitor(level).code == 1
     node.machine.clock.sleep(600.0)
     assert node.monitor(level).code == 0
 
 
-def test_no_service_is_killed_for_the_silence_of_the_server(node: Node) -> None:
+def test_no_service_is_killed_for_an_unresponsive_server(node: Node) -> None:
     before = pids(node.started())
     for name in ("server", "dagent"):
         node.main(name).born += 1e6
     assert node.monitor(10).code == 1 and pids(node) == before
 
 
-def test_a_wrong_answer_is_no_reason_to_kill_a_service_alone(node: Node) -> None:
+def test_wrong_banner_does_not_kill_a_single_service(node: Node) -> None:
     before = pids(node.started())
     node.script("dagent", LMTP).greeting = b"500 what\r\n"
     assert node.monitor(10).code == 1 and pids(node) == before
 
 
-def test_a_dead_service_of_bluemind_restarts_no_other_but_core_and_database(
-        mailnode: BlueMind) -> None:
+def test_bluemind_services_restart_alone_except_core_and_database(mailnode: BlueMind) -> None:
     mailnode.started()
     files = mailnode.machine.files
     alone = {name for name in mailnode.profile.services
@@ -117,8 +116,8 @@ def test_a_dead_service_of_bluemind_restarts_no_other_but_core_and_database(
         assert mailnode.monitor().code == 0 and mailnode.main("core") is core
 
 
-def test_systemd_restarts_nothing_over_a_disk_that_is_gone(mailnode: BlueMind) -> None:
-    """An agent looks after the disks before it starts a service, and systemd does not."""
+def test_systemd_restarts_nothing_on_an_unmounted_disk(mailnode: BlueMind) -> None:
+    """The agent checks the disks before it starts a service, but systemd does not."""
     mailnode.started()
     guard = mailnode.machine.files.read(guards.path_of(mailnode.unit("cyrus").name)).decode()
     assert "\nConditionPathIsMountPoint=/var/spool/cyrus\n" in guard
@@ -126,8 +125,8 @@ def test_systemd_restarts_nothing_over_a_disk_that_is_gone(mailnode: BlueMind) -
     assert "IsMountPoint" not in guard
 
 
-def test_a_unit_that_only_calls_something_is_not_restarted_for_ever(node: Node) -> None:
-    """systemd refuses to load one of Type=oneshot with Restart=always."""
+def test_oneshot_unit_is_not_restarted(node: Node) -> None:
+    """systemd refuses to load a unit with Type=oneshot and Restart=always."""
     unit = node.machine.systemd._units["kopano-ical.service"]
     unit.properties["kind"] = "oneshot"
     node.started()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A service that hangs costs a stop seconds, and what writes data has the time that it needs.
+"""A hanging service delays a stop by seconds, and a service that writes data gets its time.
 
-Mail is away for as long as a stop lasts: a changeover begins with one.
+Mail is down for as long as a stop lasts, because every switchover begins with a stop.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ def cyrus(tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest
     return node.started()
 
 
-def killed(where: Node | bluemind_node.Node | cyrus_instance.Node) -> list[int | str]:
-    """Return the numbers of the processes, and the units, that were killed."""
-    by_systemd = [call[1] for call in where.machine.systemd.calls if call[0] == "kill"]
-    return [pid for pid, number in where.machine.processes.signals if number == KILL] + by_systemd
+def killed(node: Node | bluemind_node.Node | cyrus_instance.Node) -> list[int | str]:
+    """Return the pids and the units that were killed."""
+    by_systemd = [call[1] for call in node.machine.systemd.calls if call[0] == "kill"]
+    return [pid for pid, number in node.machine.processes.signals if number == KILL] + by_systemd
 
 
-def test_a_frozen_server_is_woken_before_those_that_wait_for_it_are_told(node: Node) -> None:
-    """kopano-spooler and kopano-monitor do not end while kopano-server hangs: 262 s."""
+def test_frozen_server_is_resumed_before_its_clients_are_stopped(node: Node) -> None:
+    """kopano-spooler and kopano-monitor do not exit while kopano-server hangs; this took 262 s."""
     node.started()
     node.main("server").state = "T"
     for name in ("spooler", "monitor"):
@@ -46,7 +46,7 @@ def test_a_frozen_server_is_woken_before_those_that_wait_for_it_are_told(node: N
 
 @pytest.mark.parametrize("name, least, most", [
     ("gateway", 2.0, 5.0), ("dagent", 4.0, 8.0), ("spooler", 60.0, 80.0)])
-def test_a_service_of_kopano_that_hangs_is_killed_after_its_own_time(
+def test_hanging_kopano_service_is_killed_after_its_timeout(
         node: Node, name: str, least: float, most: float) -> None:
     node.started()
     node.main(name).program.ignores_term = True
@@ -56,7 +56,7 @@ def test_a_service_of_kopano_that_hangs_is_killed_after_its_own_time(
     assert f"{name} did not stop in time; sending SIGKILL" in answer.log
 
 
-def test_a_server_that_upgrades_its_database_has_all_the_time(node: Node) -> None:
+def test_upgrading_server_gets_the_whole_timeout(node: Node) -> None:
     node.started()
     node.main("gateway").program.ignores_term = True
     server = node.main("server")
@@ -67,27 +67,26 @@ def test_a_server_that_upgrades_its_database_has_all_the_time(node: Node) -> Non
     assert "kopano-server.service" not in killed(node)
 
 
-def test_what_upgrades_or_recovers_the_data_of_bluemind_has_all_the_time(
-        mailnode: bluemind_node.Node) -> None:
+def test_bluemind_core_and_database_get_the_whole_timeout(mailnode: bluemind_node.Node) -> None:
     mailnode.started()
     mailnode.main("eas").program.ignores_term = True
     for name in ("core", "postgresql"):
         mailnode.main(name).program.term_takes = 100.0
     answer = mailnode.stop()
     assert answer.code == 0 and 200.0 < answer.seconds < 240.0
-    units = {each for each in killed(mailnode) if isinstance(each, str)}
+    units = {target for target in killed(mailnode) if isinstance(target, str)}
     assert units == {"bm-eas.service"}
 
 
 def worker(cyrus: cyrus_instance.Node, program: str = "imapd") -> Running:
     """Return a process of the first instance."""
-    return next(each for each in cyrus.machine.processes.table.values()
-                if each.cgroup == default_path(cyrus.one.unit)
-                and each.program.executable.endswith("/" + program))
+    return next(process for process in cyrus.machine.processes.table.values()
+                if process.cgroup == default_path(cyrus.one.unit)
+                and process.program.executable.endswith("/" + program))
 
 
-def test_a_master_of_cyrus_that_stays_without_children(cyrus: cyrus_instance.Node) -> None:
-    """It burns a core for ever, cyrusimap/cyrus-imapd issue 5309: 255 s."""
+def test_cyrus_master_without_children_is_killed_quickly(cyrus: cyrus_instance.Node) -> None:
+    """The master spins for ever (cyrusimap/cyrus-imapd issue 5309); this took 255 s."""
     worker(cyrus, "master").program.ignores_term = True
     begin = cyrus.machine.clock.monotonic()
     assert cyrus.stop().code == 0
@@ -95,7 +94,7 @@ def test_a_master_of_cyrus_that_stays_without_children(cyrus: cyrus_instance.Nod
     assert cyrus.alive(cyrus.one) == []
 
 
-def test_a_frozen_worker_of_cyrus_is_woken(cyrus: cyrus_instance.Node) -> None:
+def test_frozen_cyrus_worker_is_resumed(cyrus: cyrus_instance.Node) -> None:
     worker(cyrus).state = "T"
     begin = cyrus.machine.clock.monotonic()
     assert cyrus.stop().code == 0
@@ -103,8 +102,7 @@ def test_a_frozen_worker_of_cyrus_is_woken(cyrus: cyrus_instance.Node) -> None:
     assert killed(cyrus) == []
 
 
-def test_a_worker_of_cyrus_that_still_writes_is_not_killed_nor_is_its_master(
-        cyrus: cyrus_instance.Node) -> None:
+def test_writing_cyrus_worker_and_its_master_are_not_killed(cyrus: cyrus_instance.Node) -> None:
     worker(cyrus).program.term_takes = 60.0
     worker(cyrus, "master").program.term_takes = 60.5
     assert cyrus.stop().code == 0
@@ -112,11 +110,11 @@ def test_a_worker_of_cyrus_that_still_writes_is_not_killed_nor_is_its_master(
 
 
 def wait_for_disk(node: Node, name: str, turns: int = 7) -> None:
-    """Let a thread of a service wait in the kernel, after it has run so many times."""
-    its = node.main(name)
-    its.state, its.program.unkillable, its.program.ignores_term = "D", True, True
+    """Put a thread of a service into state D. turns: its context switches so far."""
+    process = node.main(name)
+    process.state, process.program.unkillable, process.program.ignores_term = "D", True, True
     node.machine.files.put(
-        f"/proc/{its.pid}/task/{its.pid + 1000}/status",
+        f"/proc/{process.pid}/task/{process.pid + 1000}/status",
         b"Name:\tx\nState:\tD (disk sleep)\nvoluntary_ctxt_switches:\t%d\n" % turns)
 
 
@@ -125,7 +123,7 @@ def wait_for_disk(node: Node, name: str, turns: int = 7) -> None:
     ({"/sys/class/iscsi_session/session1/recovery_tmo": b"15\n"}, 120.0, 135.0),
     ({"/sys/class/iscsi_session/session1/recovery_tmo": b"200\n"}, 200.0, 215.0),
     ({"/sys/block/dm-0/dm/uuid": b"mpath-3600a0b8\n"}, 500.0, 600.0)])
-def test_a_hanging_disk_delays_the_fencing_no_longer_than_the_storage_may_take(
+def test_hanging_disk_delays_fencing_only_by_the_storage_timeout(
         node: Node, storage: dict[str, bytes], least: float, most: float) -> None:
     node.started()
     for path, content in storage.items():
@@ -137,7 +135,7 @@ def test_a_hanging_disk_delays_the_fencing_no_longer_than_the_storage_may_take(
     assert least < answer.seconds < most
 
 
-def test_a_stop_does_not_wait_again_for_a_disk_that_the_monitor_has_given_up(node: Node) -> None:
+def test_stop_does_not_wait_again_for_a_failed_disk(node: Node) -> None:
     node.started()
     node.machine.children.hanging.add("check_all")
     while node.monitor(level=10).code == 190:
@@ -147,8 +145,8 @@ def test_a_stop_does_not_wait_again_for_a_disk_that_the_monitor_has_given_up(nod
     assert answer.code == 1 and "state D" in answer.reason and answer.seconds < 25.0
 
 
-def test_what_waits_for_a_server_on_a_dead_disk_does_not_get_all_its_time(node: Node) -> None:
-    """The spooler sleeps until its database answers, and held the failover up for 75 s."""
+def test_client_of_a_server_on_a_dead_disk_is_killed_early(node: Node) -> None:
+    """The spooler sleeps until its database replies; this delayed the failover by 75 s."""
     node.started()
     node.machine.children.hanging.add("check_all")
     while node.monitor(level=10).code == 190:
@@ -158,7 +156,7 @@ def test_what_waits_for_a_server_on_a_dead_disk_does_not_get_all_its_time(node: 
     assert answer.code == 0 and answer.seconds < 15.0
 
 
-def test_an_upgrade_on_a_slow_disk_is_not_taken_for_one_that_hangs(node: Node) -> None:
+def test_upgrade_on_a_slow_disk_is_not_treated_as_hanging(node: Node) -> None:
     node.started()
     server = node.main("server")
     node.machine.files.put(f"/proc/{server.pid}/root/tmp/kopano-upgrade-lock", b"")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The probe file: what it finds, and that it leaves nothing."""
+"""The probe file detects disk faults and leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 from mailha.services import data
 
 
-def try_out(directory, mount_point="/", timeout=60):
+def probe_write(directory, mount_point="/", timeout=60):
     return data.probe_write(Machine(), str(directory), mount_point=str(mount_point),
                             timeout=timeout)
 
@@ -26,36 +26,36 @@ def fail_fsync(monkeypatch, number):
     monkeypatch.setattr(os, "fsync", fail)
 
 
-def test_a_good_disk_passes_and_stays_as_it_was(tmp_path):
+def test_good_disk_passes_and_is_unchanged(tmp_path):
     (tmp_path / "mailboxes.db").write_text("mail")
     (tmp_path / f"{data.PROBE_PREFIX}{os.uname().nodename}").symlink_to("mailboxes.db")
-    # A database is tried in its directory, one that Cyrus has yet to make above it.
+    # A file is probed in its directory, and a missing directory in its nearest parent.
     for path in (tmp_path, tmp_path / "mailboxes.db", tmp_path / "data" / "p1"):
-        assert try_out(path, tmp_path) == ""
+        assert probe_write(path, tmp_path) == ""
     assert os.listdir(tmp_path) == ["mailboxes.db"]
     assert (tmp_path / "mailboxes.db").read_text() == "mail"
 
 
-def test_a_disk_with_errors_is_refused_and_a_full_one_is_not(tmp_path, monkeypatch):
+def test_disk_with_errors_is_refused_but_a_full_one_is_not(tmp_path, monkeypatch):
     fail_fsync(monkeypatch, errno.EIO)
     with pytest.raises(data.DiskFailed, match=f"'{tmp_path}': Input/output error"):
-        try_out(tmp_path)
+        probe_write(tmp_path)
     fail_fsync(monkeypatch, errno.ENOSPC)
-    assert "is full" in try_out(tmp_path)
+    assert "is full" in probe_write(tmp_path)
 
 
-def test_what_the_machine_lacks_is_no_fault_of_the_disk(tmp_path, monkeypatch):
-    """A start would ban the node for it."""
+def test_lack_of_file_descriptors_is_not_a_disk_fault(tmp_path, monkeypatch):
+    """A disk fault at the start would ban the node."""
     fail_fsync(monkeypatch, errno.EMFILE)
     with pytest.raises(errors.Failed, match="Too many open files") as caught:
-        try_out(tmp_path)
+        probe_write(tmp_path)
     assert not isinstance(caught.value, data.DiskFailed)
 
 
-def test_a_disk_that_hangs_is_given_up_in_time(tmp_path, monkeypatch):
+def test_hanging_disk_times_out(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _: signal.pause())
     with pytest.raises(paths.DiskTimedOut, match=str(tmp_path)):
-        try_out(tmp_path, timeout=0.1)
+        probe_write(tmp_path, timeout=0.1)
 
 
 def test_file_system_without_o_tmpfile_is_probed_with_a_named_file(tmp_path, monkeypatch):
@@ -67,8 +67,8 @@ def test_file_system_without_o_tmpfile_is_probed_with_a_named_file(tmp_path, mon
         return real_open(path, flags, *arguments, **options)
 
     monkeypatch.setattr(os, "open", open_as_gfs2)
-    assert try_out(tmp_path) == "" and os.listdir(tmp_path) == []
+    assert probe_write(tmp_path) == "" and os.listdir(tmp_path) == []
     fail_fsync(monkeypatch, errno.EROFS)
     with pytest.raises(data.DiskFailed, match="Read-only file system"):
-        try_out(tmp_path)
+        probe_write(tmp_path)
     assert os.listdir(tmp_path) == []
