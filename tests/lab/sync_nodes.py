@@ -73,7 +73,7 @@ class Node:
     def call(self, *argv: str) -> "subprocess.CompletedProcess[str]":
         """Call the administrator's tool there."""
         done = self.sandbox.run(["mailha", "sync", *argv], timeout=LIMIT)
-        assert "Traceback" not in done.stderr and "defect" not in done.stderr, done.stderr
+        assert "Traceback" not in done.stderr and "internal error" not in done.stderr, done.stderr
         return done
 
     # the sender

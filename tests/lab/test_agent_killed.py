@@ -115,7 +115,7 @@ def test_a_killed_client_of_systemctl_leaves_a_unit_that_is_still_being_stopped(
     answer = node.monitor(services="server")
     assert answer.code == 7 and "kopano-server.service is inactive" in answer.reason
     answer = node.stopped(services="server")
-    assert "is killed" not in answer.stderr
+    assert "SIGKILL" not in answer.stderr
     assert "Server shutdown complete" in node.log("server")
 
 

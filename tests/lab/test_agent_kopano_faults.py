@@ -86,7 +86,7 @@ def test_an_upgrade_is_told_once_to_end_and_never_cut(node: Node, manager: str) 
     node.sh("pkill -f '[L]OCK TABLES'")
     reader.answer()
     answer = last.answer()
-    assert answer.code == 0 and "is killed" not in answer.stderr, str(answer)
+    assert answer.code == 0 and "SIGKILL" not in answer.stderr, str(answer)
     node.stopped(manager=manager, services="server")
     log = node.log("server")
     assert "Done: Database upgrade" in log and "Server shutdown complete" in log
@@ -111,7 +111,7 @@ def test_what_needs_its_time_to_end_is_not_killed(node: Node, manager: str) -> N
     node.started(manager=manager, services=services)
     wait_for("the sending child", lambda: len(node.pids("spooler")) == 3)
     answer = node.stopped(manager=manager, services=services)
-    assert "is killed" not in answer.stderr and answer.seconds > 1.5
+    assert "SIGKILL" not in answer.stderr and answer.seconds > 1.5
     assert "Server shutdown complete" in node.log("server")
 
 
@@ -123,7 +123,7 @@ def test_what_does_not_end_is_killed_inside_the_budget(node: Node, manager: str)
     answer = node.stopped(manager=manager, services=services, timeout=6)
     assert answer.seconds < 6
     for service in services.split():
-        assert f"{service} has not ended in time and is killed" in answer.stderr
+        assert f"{service} did not stop in time; sending SIGKILL" in answer.stderr
     assert node.monitor(manager=manager, services=services).code == 7
 
 
@@ -146,7 +146,7 @@ def test_a_child_that_outlives_its_parent_is_no_clean_stop(
     code = node.monitor(manager=manager, services=services).code
     assert code in unclear or code == 7 and node.living() == {}, "it waits for what is stopping"
     answer = stop.answer()
-    assert answer.code == 0 and answer.seconds < 15 and "is killed" in answer.stderr
+    assert answer.code == 0 and answer.seconds < 15 and "SIGKILL" in answer.stderr
     node.stopped(manager=manager, services=services)
 
 
@@ -157,7 +157,7 @@ def test_exit_code_0_proves_nothing(node: Node, manager: str) -> None:
         services = "server" if service == "server" else f"server {service}"
         answer = node.start(manager=manager, services=services)
         assert answer.code == 1 and answer.seconds < 20
-        assert f"{service} ended right after its start" in answer.reason
+        assert f"{service} exited right after its start" in answer.reason
     node.stopped(manager=manager)
 
 
@@ -175,7 +175,7 @@ def test_a_port_that_is_taken_ends_with_the_reason_and_not_the_agent(
     squatter.answer()
     assert answer.code == 1 and answer.seconds < 20
     # Whichever is seen first: who has the port, or that the service is dead.
-    assert f"{service} is broken: {KOPANO_IP}:{port} is listened on by another" in answer.reason \
+    assert f"{service} is broken: another process listens on {KOPANO_IP}:{port}" in answer.reason \
         or f"Unable to bind to {KOPANO_IP}:{port}: Address already in use" in answer.reason
     node.started(manager=manager, services=services)
     node.stopped(manager=manager, services=services)
@@ -188,7 +188,7 @@ def test_a_server_that_hangs_is_waited_for_to_the_end_and_found_by_stop(
     node.vices("server: hang_on_start")
     answer = node.start(manager=manager, services="server", timeout=15)
     assert answer.code == 1 and 3 < answer.seconds < 15
-    assert "server" in answer.reason and "says nothing" in answer.reason
+    assert "server" in answer.reason and "sends no banner" in answer.reason
     assert node.sh("ls /run/kopano/server.pid 2>&1 || :").endswith("No such file or directory\n")
     assert len(node.pids("server")) == 1
     node.stopped(manager=manager, services="server")

@@ -95,7 +95,7 @@ def test_nothing_starts_over_data_that_is_not_mounted(node: Node) -> None:
     with node.undone(f"umount {DATA}", MOUNT):
         node.sh(f"rm -rf {DATA}/attachments")
         answer = node.start()
-        assert answer.code == 1 and f"'{DATA}' is no mount point" in answer.reason
+        assert answer.code == 1 and f"'{DATA}' is not a mount point" in answer.reason
         assert node.living() == {} and node.marks() == ""
         assert node.sh(f"ls -A {DATA}") == "", "something was made on the disk below"
 

@@ -81,11 +81,11 @@ def test_start_does_not_wait_for_a_queued_job_for_ever_and_takes_it_back(node: N
         node.sh("touch /run/block-start; systemctl start --no-block blocker")
         answer = node.start(services="server ical", timeout=7)
         assert answer.code == 1 and 4 < answer.seconds < 7
-        assert "ical: systemd has queued its start and not begun it" in answer.reason
+        assert "ical: its start job is still queued in systemd" in answer.reason
         assert node.jobs() == "" and node.pids("ical") == []
         # Optional services are not waited for as long.
         answer = node.start(services="server ical", optional_services="ical", timeout=8)
-        assert answer.code == 0 and "systemd has queued its start" in answer.stderr
+        assert answer.code == 0 and "its start job is still queued" in answer.stderr
         node.stopped(services="server ical")
         node.sh("rm /run/block-start")
         wait_for("the blocker", lambda: node.sh("systemctl is-active blocker || :") == "active\n")
@@ -122,7 +122,7 @@ def test_stop_does_not_wait_for_a_queue_that_waits_for_it(node: Node) -> None:
         node.sh("touch /run/block-stop; systemctl start blocker; systemctl stop --no-block blocker")
         answer = node.stop(services=FEW, timeout=30)
         assert answer.code == 0 and answer.seconds < 15, str(answer)
-        assert node.living() == {} and "is killed" not in answer.stderr
+        assert node.living() == {} and "SIGKILL" not in answer.stderr
         assert "Server shutdown complete" in node.log("server")
         assert node.monitor(services=FEW).code in (1, 7)
         node.sh("rm /run/block-stop")
@@ -155,7 +155,7 @@ def test_who_gets_no_answer_of_systemd_looks_for_himself(node: Node) -> None:
         answer = node.start(services=services, timeout=5)
         assert answer.code == 1 and answer.seconds < 5 and "systemd" in answer.reason
         answer = node.stop(services=services, timeout=12)
-        assert answer.code == 0 and answer.seconds < 11 and "is killed" not in answer.stderr
+        assert answer.code == 0 and answer.seconds < 11 and "SIGKILL" not in answer.stderr
         assert node.living() == {}
     assert node.monitor(services=services).code == 7
     node.started(services=services)
@@ -168,7 +168,7 @@ def test_who_does_not_reach_systemd_at_all_looks_for_himself(node: Node) -> None
     with systemd_gone(node, "away"):
         assert node.monitor(services=services, timeout=5).code == 0
         answer = node.stop(services=services, timeout=12)
-        assert answer.code == 0 and answer.seconds < 11 and "is killed" not in answer.stderr
+        assert answer.code == 0 and answer.seconds < 11 and "SIGKILL" not in answer.stderr
         assert node.living() == {} and "Server shutdown complete" in node.log("server")
         assert node.monitor(services=services, timeout=5).code == 7
         answer = node.start(services=services, timeout=5)

@@ -58,7 +58,7 @@ def test_a_masked_unit_is_not_installed_and_what_runs_of_it_is_degraded(node: No
         node.stopped(services=FEW)
         # An optional one is left out.
         answer = node.started(services=FEW, optional_services="ical")
-        assert "optional service ical is left out" in answer.stderr
+        assert "optional service ical is skipped" in answer.stderr
         assert node.monitor(services=FEW, optional_services="ical").code == 190
         node.stopped(services=FEW)
     node.started(services=FEW)
@@ -103,7 +103,7 @@ def test_restart_of_an_administrators_drop_in_is_not_in_force(node: Node) -> Non
         assert node.monitor(services="server").code == 7 and not node.pids("server")
         node.started(services="server")
         answer = node.stopped(services="server")
-        assert answer.seconds > 2.5 and "is killed" not in answer.stderr
+        assert answer.seconds > 2.5 and "SIGKILL" not in answer.stderr
         assert state(node, "server") == "inactive/dead"
 
 
@@ -142,10 +142,10 @@ def test_systemd_lies_about_a_unit_that_has_exited(node: Node) -> None:
                               "ExecStart=/bin/true"):
         answer = node.start(services=FEW)
         assert answer.code == 1 and answer.seconds < 20
-        assert "ical" in answer.reason and "not one process of it lives" in answer.reason
+        assert "ical" in answer.reason and "but it has no process" in answer.reason
         assert state(node, "ical") == "active/exited"
         answer = node.monitor(services=FEW)
-        assert answer.code == 1 and "not one process of it lives" in answer.reason
+        assert answer.code == 1 and "but it has no process" in answer.reason
         node.started(services="server")
         node.stopped(services=FEW)
         wait_for("its end", lambda: state(node, "ical") == "inactive/dead")
@@ -157,14 +157,14 @@ def test_what_killmode_process_leaves_behind_is_found_and_ended(node: Node) -> N
             node.vices(f"ical: {vice}")
             node.started(services=FEW)
             answer = node.stopped(services=FEW, timeout=patience)
-            assert ("is killed" in answer.stderr) == (vice == "ignore_term_child")
+            assert ("SIGKILL" in answer.stderr) == (vice == "ignore_term_child")
         node.vices("ical: ignore_term_child")
         node.started(services=FEW)
         wait_for("the child", lambda: len(node.pids("ical")) == 2)
         node.sh("systemctl stop kopano-ical")
         assert len(node.pids("ical")) == 1 and state(node, "ical") == "inactive/dead"
         answer = node.monitor(services=FEW)
-        assert answer.code == 1 and "processes of it live on" in answer.reason
+        assert answer.code == 1 and "but it still has processes" in answer.reason
         assert node.start(services=FEW, timeout=6).code == 1
         node.stopped(services=FEW, timeout=6)
 
@@ -186,7 +186,7 @@ def test_a_copy_that_was_started_beside_its_unit_is_refused_and_ended(node: Node
     answer = node.probe(services="server")
     assert answer.code == 1 and "outside of its unit" in answer.reason
     answer = node.start(services="server")
-    assert answer.code == 1 and "runs already, outside of the cluster's hands" in answer.reason
+    assert answer.code == 1 and "is already running outside the cluster" in answer.reason
     node.stopped(services="server")
     assert "Server shutdown complete" in node.log("server")
     node.started(services="server")

@@ -89,7 +89,7 @@ def test_it_starts_in_order_serves_stops_and_is_started_by_nobody_else(mail: Blu
                 else f"{by_hand} || :", timeout=120)
         assert mail.running() == [], by_hand
     show = mail.sh("mailha guards show")
-    assert CORE in show and "skips every other start" in " ".join(show.split())
+    assert CORE in show and "skips any other start" in " ".join(show.split())
 
 
 @pytest.mark.parametrize("serving, services", [

@@ -47,7 +47,7 @@ class Node:
     def mailha(self, *argv: str) -> Completed[str]:
         """Call the tool, which never says anything but what it has to."""
         said = self.run("mailha", *argv, check=False)
-        assert "Traceback" not in said.stderr and "defect" not in said.stderr, said.stderr
+        assert "Traceback" not in said.stderr and "internal error" not in said.stderr, said.stderr
         return said
 
     def active(self, unit: str) -> bool:
@@ -122,7 +122,7 @@ def test_an_ordinary_user_may_look(node: Node) -> None:
     assert [line.split()[1:4] for line in said.stdout.splitlines()
             if line.startswith(SERVER)] == [["mail", "in", "force"]]
     said = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "off", "mail", check=False)
-    assert said.returncode == 1 and "only root" in said.stderr
+    assert said.returncode == 1 and "needs root" in said.stderr
 
 
 WHOLE = """\

@@ -31,11 +31,11 @@ def test_a_database_that_hangs_is_restarted_and_one_without_free_connections_is_
     assert cluster.fail_count("mysqld", node) == 0
 
     cluster.run("kill", "-STOP", pid, node=node)
-    cluster.await_failure("mysqld", "monitor", node=node, code=190, reason="sends no greeting")
+    cluster.await_failure("mysqld", "monitor", node=node, code=190, reason="has sent no banner")
     assert cluster.pids(node, "mariadbd") == [pid]
     # Five minutes have passed.
     cluster.run("sh", "-c", f"echo -300 >{SILENCE}", node=node)
-    cluster.await_failure("mysqld", "monitor", node=node, code=1, reason="sends no greeting")
+    cluster.await_failure("mysqld", "monitor", node=node, code=1, reason="has sent no banner")
     cluster.all_run()
     cluster.mail_is_accepted()
     assert cluster.place_of("mysqld") == node and cluster.pids(node, "mariadbd") != [pid]

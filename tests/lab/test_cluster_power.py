@@ -59,8 +59,8 @@ def test_letters_of_the_last_seconds_are_whole_after_a_power_loss(cluster: Servi
 
     # In the morning it is known what happened.
     said = " ".join(cluster.run("mailha", "why", node=cluster.active, check=False).split())
-    assert "Mail was away for at least" in said and f"because {node} " in said, said
-    assert f"{cluster.active} switched {node} off" in said, said
+    assert "Mail was down for at least" in said and f"because {node} " in said, said
+    assert f"{cluster.active} fenced {node}" in said, said
 
 
 @pytest.mark.matrix

@@ -42,7 +42,7 @@ def test_a_move_waited_for_the_gateway_when_a_client_was_connected(cluster: Serv
     node = cluster.active
     faults.changeover(cluster.cluster, [cluster.postman],
                       Move("kopano", "kopano_services", cluster.other(node)), print)
-    assert "gateway has not ended in time and is killed" in cluster.journal(node)
+    assert "gateway did not stop in time; sending SIGKILL" in cluster.journal(node)
 
 
 @pytest.mark.matrix

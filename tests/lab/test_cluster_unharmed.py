@@ -83,7 +83,7 @@ def test_a_left_over_spooler_on_the_passive_node_neither_restarts_kopano_nor_kee
     assert cluster.processes(node) == before
     assert cluster.refused() == []
     assert cluster.pids(passive, "kopano-spooler")
-    cluster.wait_until("it is told", lambda: "spooler runs on this node although"
+    cluster.wait_until("it is told", lambda: "spooler runs on this node, but"
                        in cluster.journal(passive, "pacemaker"))
 
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", passive)

@@ -186,7 +186,7 @@ def test_ocf_tester_has_nothing_against_it(lab: Lab) -> None:
 
 def test_what_is_changed_on_the_passive_node_is_reported_and_put_right(lab: Lab) -> None:
     sh(lab, "bob", "echo tampered >/etc/app/common")
-    wait_for("the finding", lambda: any("/etc/app/common" in each or "changed there" in each
+    wait_for("the finding", lambda: any("/etc/app/common" in each or "locally changed" in each
                                         for each in findings(lab)))
     wait_for("the repair", lambda: "equal" in sh(lab, "bob", "cat /etc/app/common"))
     sh(lab, "bob", "mailha sync kept --all-seen")

@@ -36,9 +36,9 @@ def test_a_closed_mailbox_is_opened_with_its_flags(cyrus):
     said = cyrus.mailboxes()
     assert said.returncode == 1 and set(said.stdout.split()) == {"user/anna",
                                                                  "user/ben.b@example.com"}
-    said = cyrus.mailboxes("--mend")
+    said = cyrus.mailboxes("--repair")
     assert said.returncode == 0, said
-    assert "user/anna was closed by a power cut, and is open again" in said.stdout
+    assert "user/anna was damaged by a power cut, and is repaired" in said.stdout
     assert cyrus.read("anna") == before and len(cyrus.read("ben.b@example.com")[1]) == 3
     assert not cyrus.deliver("anna", 1)
     assert cyrus.mailboxes().returncode == 0
@@ -49,10 +49,10 @@ def test_no_letter_is_forgotten_while_the_disk_with_old_ones_is_away(cyrus):
     before = cyrus.read("carl")
     cyrus.tear("user/carl")
     cyrus.sh("mount -t tmpfs none /mail/archive")
-    said = cyrus.mailboxes("--mend")
+    said = cyrus.mailboxes("--repair")
     cyrus.sh("umount /mail/archive")
-    assert said.returncode == 1 and "2 of its 2 letters have no file" in said.stdout
-    assert cyrus.mailboxes("--mend").returncode == 0 and cyrus.read("carl") == before
+    assert said.returncode == 1 and "2 of its 2 messages have no file" in said.stdout
+    assert cyrus.mailboxes("--repair").returncode == 0 and cyrus.read("carl") == before
 
 
 # Delivers until it is killed, and prints the number of each letter that Cyrus has acknowledged.
@@ -101,9 +101,9 @@ def test_every_mailbox_opens_after_each_power_cut(image, mail_layer, tmp_path):
             time.sleep(3 + 2 * random.random())         # until the kernel writes some of it
             cyrus.cut()
             cyrus.start()
-            said = cyrus.mailboxes("--mend")
+            said = cyrus.mailboxes("--repair")
             assert said.returncode == 0, said
-            mended += said.stdout.count("was closed by a power cut")
+            mended += said.stdout.count("was damaged by a power cut")
             cyrus.python(SUBJECTS, *users).check_returncode()
             print(f"cut {number + 1}: {mended} mailboxes mended so far", flush=True)
         for each in senders:

@@ -38,12 +38,12 @@ import sys
 sys.path.insert(0, "/usr/lib/ocf/lib")
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.cyrus import reading, upgrade
-upgrade.MOST_NAMES = 100
+from mailha.products.cyrus import config_reader, upgrade
+upgrade.MAX_NAMES = 100
 machine = Machine()
 try:
-    upgrade.examine(machine, reading.read_imapd(machine, "/etc/imapd.conf", 60),
-                    ["{BIN}/cyr_dbtool"], "cyrus", 60)
+    upgrade.check_upgrade(machine, config_reader.read_imapd(machine, "/etc/imapd.conf", 60),
+                          ["{BIN}/cyr_dbtool"], "cyrus", 60)
 except errors.NotAllowedHere as error:
     print(error.reason.partition("mailbox ")[2].partition(":")[0])
 """
@@ -88,12 +88,12 @@ def test_a_dropped_mailbox_is_reported_until_it_is_back_or_given_up(cyrus):
     cyrus.sh("rm /mail/spool/user/ben/cyrus.header /mail/spool/user/carl/cyrus.header; "
              "umount /mail")
     cyrus.start()
-    assert cyrus.mailboxes("--mend").stdout.count("the upgrade has dropped it") == 2
+    assert cyrus.mailboxes("--repair").stdout.count("the upgrade has dropped it") == 2
     cyrus.cut()
     cyrus.sh("rm -r /run/mailha/closed")
     cyrus.start()
     assert cyrus.mailboxes().stdout.count("the upgrade has dropped it") == 2
-    assert cyrus.mailboxes("--mend").returncode == 1
+    assert cyrus.mailboxes("--repair").returncode == 1
     cyrus.add("ben")
     said = cyrus.run(["sh", "-euc", runbooks.script("update.dropped", "mailha-cyrus", **{
         "cyrus_imapd": RESOURCE, "var/spool/cyrus/mail/b": "mail/spool", "user.ben": "user/ben"})],
@@ -102,4 +102,4 @@ def test_a_dropped_mailbox_is_reported_until_it_is_back_or_given_up(cyrus):
     assert len(cyrus.read("ben")[1]) == 2
     said = cyrus.mailboxes()
     assert said.returncode == 1 and "user/carl" in said.stdout and "ben" not in said.stdout
-    assert cyrus.mailboxes("--forget").returncode == cyrus.mailboxes("--mend").returncode == 0
+    assert cyrus.mailboxes("--forget").returncode == cyrus.mailboxes("--repair").returncode == 0

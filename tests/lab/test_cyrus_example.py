@@ -154,7 +154,7 @@ def test_a_typo_is_found_before_the_restart(lab):
     done = lab.execute("bob", ["sh", "-c", runbooks.script("maintenance.validate", "mailha-cyrus")],
                        timeout=60, check=False)
     lab.execute("bob", ["mv", "/etc/cyrus.conf.sound", "/etc/cyrus.conf"], timeout=60)
-    assert done.returncode and "opens no section: 'SERVICES'" in done.stdout
+    assert done.returncode and "does not open a section: 'SERVICES'" in done.stdout
 
 
 def test_letters_and_logins_reach_the_other_node(lab):

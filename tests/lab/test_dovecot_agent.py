@@ -44,7 +44,7 @@ def test_letters_wait_until_dovecot_finds_its_users(node):
     node.configure("protocol lmtp {\n  auth_username_format = %s\n}" % (
         "%Ln" if "mail_location" in node.sh("doveconf -n") else "%{user | username | lower}"))
     refused = node.call("start")
-    assert refused.code == 5 and "refuses letters for anna@example.com and boris" in refused.reason
+    assert refused.code == 5 and "rejects mail for anna@example.com and boris" in refused.reason
     node.sh("cp /root/dovecot/local.conf /etc/dovecot/local.conf; postqueue -f")
     assert "status=bounced" not in node.sh("cat /var/log/mail.log")
     started = node.call("start")
@@ -68,7 +68,7 @@ def test_a_start_looks_at_what_dovecot_does_not(node):
     node.sh(f"cp /root/dovecot/local.conf /etc/dovecot/; umount {DIRECTORY}")
     refused = node.call("start")
     node.sh(f"mount /dev/san-mail {DIRECTORY}")
-    assert refused.code == 1 and f"mail lies in {DIRECTORY}, on a disk of this node" \
+    assert refused.code == 1 and f"mail is stored in {DIRECTORY}, on a system disk" \
         in refused.reason, refused
     node.sh(f"sed 's/^version .*/version 2.2.36/' -i {DIRECTORY}/.mailha-last-run")
     refused = node.call("start")
@@ -150,14 +150,14 @@ def test_a_dead_database_of_users_is_no_failure_of_dovecot(node):
     degraded = node.call("monitor", level=10)
     node.send("late")
     node.sh("systemctl kill --signal=CONT mariadb")
-    assert degraded.code == 190 and "user database gives no answer" in degraded.reason, degraded
+    assert degraded.code == 190 and "user database does not answer" in degraded.reason, degraded
     wait_for("the user database", lambda: node.call("monitor", level=10).code == 0)
     node.sh("postqueue -f")
     node.await_letter("late")
     # Whom Postfix knows, gets his letters later.
     node.sh(programs.DOVECOT.configure + "postfix reload; mariadb -e 'DELETE FROM mail.users'")
     degraded = node.call("monitor", level=10)
-    assert degraded.code == 190 and "does not find anna@example.com any more" in degraded.reason
+    assert degraded.code == 190 and "no longer finds anna@example.com" in degraded.reason
     node.send("later")
     log = wait_for("an answer", lambda: re.findall(
         "status=[a-z]+ .*User doesn't exist", node.sh("cat /var/log/mail.log")))

@@ -265,7 +265,7 @@ def test_a_device_under_the_wrong_list_kills_nobody(empty: Lab) -> None:
             if each.completed >= begin - 1] == ["failed"]
     journal = crm(empty, "journalctl", "--no-pager", "-o", "cat", f"--since=@{int(begin)}",
                   node="bob")
-    assert re.search(r"asked for node alice, but the controller at \S+ is that of node bob",
+    assert re.search(r"requested for node alice, but the BMC at \S+ belongs to node bob",
                      journal)
     assert "timed out" not in journal
     for node in empty.plan.nodes:

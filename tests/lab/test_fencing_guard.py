@@ -84,7 +84,7 @@ def test_manual_changeover_from_the_first_refusal_to_the_other_node(lab: Lab) ->
         assert "ot installed: STONITH is off" in refusal
     # Pacemaker keeps 128 characters of a reason; what to do stands in the log.
     wait_for("the remedy in the log", lambda: logged(
-        lab, "STONITH is off.*name the one node that may run it in manual_node"))
+        lab, "STONITH is off.*set manual_node to the one node that may run the resource"))
 
     # A name, and a cleanup as the meta-data tell: it starts there and nowhere else.
     set_manual_node(lab, "alice")
@@ -96,7 +96,7 @@ def test_manual_changeover_from_the_first_refusal_to_the_other_node(lab: Lab) ->
     written = ["stat", "--format=%y", MARK]
     before = crm(lab, *written)
     set_manual_node(lab, "bob")
-    wait_for("the reload", lambda: logged(lab, "the next start will allow for manual_node=bob"))
+    wait_for("the reload", lambda: logged(lab, "the next start will use manual_node=bob"))
     assert crm(lab, *written) == before
     wait_for("the monitor's report", lambda: any(
         "degraded" in failure.lower() and "only 'bob' may run this" in failure
@@ -107,7 +107,7 @@ def test_manual_changeover_from_the_first_refusal_to_the_other_node(lab: Lab) ->
     # It does not go elsewhere by itself, not even when its node cannot have it.
     crm(lab, "crm_standby", "--node", "alice", "--update", "on")
     wait_for("bob's refusal", lambda: any(
-        refusal.startswith("bob") and "failover is by hand" in refusal
+        refusal.startswith("bob") and "failover is manual" in refusal
         for refusal in refusals(lab)))
     assert places(lab) == []
     assert lab.execute("alice", ["test", "-e", MARK], timeout=90, check=False).returncode == 1

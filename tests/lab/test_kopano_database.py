@@ -34,7 +34,7 @@ version = installed.installed_version(machine, 10)
 
 def reach(timeout=30.0):
     server = configuration.load(machine, "server", "/etc/kopano", version)
-    database.reach(machine, server.database, timeout)
+    database.probe(machine, server.database, timeout)
 
 def tell(found):
     print(json.dumps(found))
@@ -78,7 +78,7 @@ def test_the_database_answers_or_says_why_not(node: Machine) -> None:
     assert ask(node, "tell(outcome(reach))")[:2] == ["", "None"]
     node.run("pkill -STOP -x mariadbd")
     kind, text, seconds = ask(node, "tell(outcome(reach, 1.0))")
-    assert kind == "DatabaseUnreachable" and "no answer in time" in text and seconds < 30
+    assert kind == "DatabaseUnreachable" and "timed out (" in text and seconds < 30
     node.run("pkill -CONT -x mariadbd")
     node.kill_database()
     kind, text, _ = ask(node, "tell(outcome(reach))")
@@ -98,7 +98,7 @@ def test_too_many_connections_are_the_databases_own_words(node: Machine) -> None
             tell(outcome(reach))
             """)
         assert kind == "DatabaseUnreachable"
-        assert "it says 'Too many connections'; raise max_connections" in text
+        assert "it replies 'Too many connections'; raise max_connections" in text
     finally:
         wait_for("the connections' end",
                  lambda: node.answer("mariadb", "-e",
@@ -126,7 +126,7 @@ def test_all_was_green_after_the_database_had_refused_some_threads(node: Machine
 def test_the_database_says_which_of_its_settings_lose_mail(node: Machine) -> None:
     settings = """
         settings = durability.running(machine, "/run/mysqld/mysqld.sock", 30.0)
-        tell([each.found for each in durability.examine(machine, settings, [])])
+        tell([danger.setting for danger in durability.find_dangers(machine, settings, [])])
         """
     assert ask(node, settings) == []
     node.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2")

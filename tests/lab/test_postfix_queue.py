@@ -32,7 +32,7 @@ mount --make-rshared /
 IMPORTS = f"""
 from mailha.node.machine import Machine
 from mailha.products.postfix import listeners, queue
-from mailha.services import greetings
+from mailha.services import banners
 from mailha.services.service import Service
 machine, places = Machine(), ("{SHARED}", "{OWN}", 60)
 """
@@ -248,4 +248,4 @@ listens = listeners.read(machine, 60)
 for listening in listens:
     assert listening.port in [listener.port for listener in machine.sockets.listeners()]
     print(listening.protocol, listening.port)
-greetings.check(machine, Service("postfix", "", listens=listens), 60)""") == checked
+banners.check(machine, Service("postfix", "", listens=listens), 60)""") == checked

@@ -207,5 +207,5 @@ def test_a_check_names_the_fault_after_which_something_stays_down(lab: Lab) -> N
     document = json.loads(run(lab, "mailha check --json || true"))
     played = [(each["level"], each["found"]) for each in document["findings"]
               if each["check"] in ("fault", "faults-not-played")]
-    assert played == [("note", "after this failure something stays down: alice loses power, and "
-                       "its BMC with it (if the BMCs have no power of their own)")]
+    assert played == [("note", "after this failure a service stays down: alice and its BMC lose "
+                       "power (if the BMCs have no separate power supply)")]

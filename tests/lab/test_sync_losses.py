@@ -114,7 +114,7 @@ def test_an_owner_gets_the_number_that_he_has_there(nodes: SyncNodes) -> None:
             struct.pack("<HHi", *each) for each in entries))
         # A file that is sent between its creation and chown has another problem for a moment.
         wait_for("the other one to be told", lambda: any(
-            each["path"] == f"{APP}/other" and "there is no user 'only-here' here" in each["reason"]
+            each["path"] == f"{APP}/other" and "user 'only-here' does not exist" in each["reason"]
             for each in nodes.alice.peer_state()["problems"]))
         there = nodes.bob.path(f"{APP}/file")
         wait_for("the file", lambda: nodes.bob.read(f"{APP}/file") == "1\n" and (4711).to_bytes(
@@ -294,7 +294,7 @@ def test_a_key_that_is_rejected_is_told_with_what_to_do(nodes: SyncNodes) -> Non
     nodes.bob.peer.stop_ssh()
     nodes.bob.peer.start_ssh()
     nodes.alice.write(f"{APP}/file", "1\n")
-    said = wait_for("the rejection", lambda: "does not let root in" in
+    said = wait_for("the rejection", lambda: "refuses the login of root" in
                     nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
     assert "mailha sync pair bob" in said["remedy"]
     assert nodes.alice.call("pair", "bob").returncode == 0
@@ -307,7 +307,7 @@ def test_a_host_key_that_has_changed_is_told_and_never_trusted(nodes: SyncNodes)
                  "ssh-keygen -q -t ed25519 -N '' -f ssh_host_ed25519_key")
     nodes.bob.peer.start_ssh()
     nodes.alice.write(f"{APP}/file", "1\n")
-    said = wait_for("the refusal", lambda: "another host key" in
+    said = wait_for("the refusal", lambda: "has changed since the pairing" in
                     nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
     assert "mailha sync pair bob" in said["remedy"]
     assert nodes.bob.read(f"{APP}/file") is None

@@ -101,7 +101,7 @@ def test_configuration_follows_in_both_directions_between_releases(image: Path) 
         assert nodes.differences() == [] and bob.call("diff").returncode == 0
         alice.write(f"{APP}/shared", "changed on the standby\n")
         assert "alice keeps copies" in bob.ask("push")["reason"]
-        assert "changed on the standby node" in bob.call("kept", "--on", "alice").stdout
+        assert "changed on the standby" in bob.call("kept", "--on", "alice").stdout
 
         own = f"{sandboxes.peers[1].address} OK\n"
         for name in ("main.cf", "nodes.cidr"):
@@ -110,7 +110,7 @@ def test_configuration_follows_in_both_directions_between_releases(image: Path) 
         alice.start(3)
         alice.wait_state("behind")
         said = " ".join(alice.call("push").stdout.split())
-        assert "main.cf: the file there has" in said and "nodes.cidr: only that node has" in said
+        assert "main.cf: the peer's file" in said and "nodes.cidr: only the peer has" in said
         assert bob.read(f"{APP}/main.cf") == bob.read(f"{APP}/nodes.cidr") == own
         nodes.end()
 
@@ -171,7 +171,7 @@ class ServingPair:
         """Call the tool. Whatever it finds, it must not report a defect."""
         done = self.lab.execute(node, ["mailha", *argv], timeout=120, check=False)
         said = done.stdout + done.stderr
-        assert "Traceback" not in said and "defect" not in said, said
+        assert "Traceback" not in said and "internal error" not in said, said
         return done
 
     def reports(self, node: str, text: str) -> None:
@@ -244,13 +244,13 @@ def test_update_of_a_serving_pair_with_a_failover_between_the_releases(pair: Ser
     pair.sh("bob", "crm_resource -r cyrus --move --node alice")
     pair.serves("alice")
     if old.modern:
-        pair.reports("alice", f"{OWN}: only that node has it")
+        pair.reports("alice", f"{OWN}: only the peer has the file")
 
     # The old sender runs on, and the new tool talks to it.
     pair.update("alice")
     pair.reports("alice", "crm_resource --restart -r config")
     pair.sh("alice", "crm_resource --restart -r config")
-    pair.reports("alice", f"{OWN}: only that node has it")
+    pair.reports("alice", f"{OWN}: only the peer has the file")
     assert pair.sh("bob", f"cat {OWN}") == own
     pair.sh("bob", f"rm {OWN}")
     pair.replicates("alice", "bob")

@@ -98,7 +98,7 @@ def test_control_groups_and_commands(ask: Callable[[str], Any]) -> None:
         tell([[steady.control_group, steady.commands, steady.files, steady.outdated,
                steady.enabled], sliced.control_group,
               machine.cgroups.processes(sliced.control_group),
-              machine.cgroups.populated(cgroups.usual("sliced.service"))])
+              machine.cgroups.populated(cgroups.default_path("sliced.service"))])
     """)
     assert steady == ["/system.slice/steady.service", [["/bin/sleep", "infinity"]],
                       ["/etc/systemd/system/steady.service"], False, "enabled"]
@@ -158,7 +158,7 @@ def test_systemd_lies_where_the_control_group_does_not(ask: Callable[[str], Any]
         until(lambda: len(machine.cgroups.processes(group)) == 2)
         settled(manager.stop("leaving.service"))
         told = [see("lying.service")[2:4],
-                machine.cgroups.populated(cgroups.usual("lying.service")),
+                machine.cgroups.populated(cgroups.default_path("lying.service")),
                 see("leaving.service")[2:4], machine.cgroups.populated(group)]
         for pid in machine.cgroups.processes(group):
             machine.processes.signal(machine.processes.read(pid), 9)
