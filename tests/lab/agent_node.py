@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One node with real systemd, a real MariaDB and the Kopano stand-in, on which the agent is called.
+"""A node with real systemd, a real MariaDB and the Kopano stand-in, for calls of the agent.
 
-There is no Pacemaker here: the tests are the caller, as Pacemaker would be. Addresses and disks are
-brought up by hand, as other members of the group would have done before.
+Pacemaker does not run here: the tests call the agent in its place. They also set up the addresses
+and disks, which the earlier members of the group would provide.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ VERSION = "8.7.25"
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                 "LC_ALL": "C.UTF-8", "HOME": "/root"}
 
-# /etc/kopano is kept, so that every test begins with the same.
+# /etc/kopano is saved, so that every test begins with the same configuration.
 _PREPARE = f"""
 systemctl stop pacemaker corosync
 ip addr add {KOPANO_IP}/24 dev eth0
@@ -39,8 +39,8 @@ systemctl start mariadb
 cp -a /etc/kopano /root/kopano.kept
 """
 
-# The processes of Kopano that serve: with -V one only tells its version. A zombie has no command
-# line.
+# Kopano's daemons. This excludes "-V", which only prints the version, and zombies, which have no
+# command line.
 _LIVING = "pgrep -f '^/usr/bin/python3 /usr/sbin/[k]opano-%s -[Fl]' || :"
 
 _RESET = """
@@ -62,17 +62,17 @@ class Node:
     """A node of a lab."""
 
     def __init__(self, lab: Lab, name: str = "alice") -> None:
-        """Make a fresh node out of one that is online in the cluster."""
+        """Take over a node that is online in the cluster."""
         self.lab = lab
         self._door = lab.door(name)
         self._executors = calling.Executors(self._door)
 
     def prepare(self) -> None:
-        """Bring up what the group of the agent stands on. To be called once."""
+        """Set up the addresses, the disks and MariaDB. Call this once."""
         self.sh(_PREPARE, timeout=120)
 
     def close(self) -> None:
-        """Give back what was opened."""
+        """Close the connections to the node."""
         self._executors.close()
         self._door.close()
 
@@ -105,32 +105,32 @@ class Node:
         return self.call("stop", **options)
 
     def probe(self, **options: Any) -> Answer:
-        """Ask whether the resource runs, as Pacemaker does at first."""
+        """Run a probe, which is Pacemaker's first monitor operation."""
         return self.call("monitor", **options)
 
     def monitor(self, level: int = 0, **options: Any) -> Answer:
-        """Ask whether the resource runs, as Pacemaker does again and again."""
+        """Run a recurring monitor operation."""
         return self.call("monitor", level=level, interval=10, **options)
 
     def started(self, **options: Any) -> Answer:
-        """Start the resource, which has to succeed."""
+        """Start the resource, and assert success."""
         answer = self.start(**options)
         assert answer.code == 0, str(answer)
         return answer
 
     def stopped(self, **options: Any) -> Answer:
-        """Stop the resource, which has to succeed and to leave nothing."""
+        """Stop the resource, and assert that no process and no job is left."""
         answer = self.stop(**options)
         assert answer.code == 0, str(answer)
         left = self.living()
         assert not set(left) & set(options.get("services", ALL).split()), f"{answer}{left}"
-        assert self.jobs() == "", f"orders are left in systemd's queue: {self.jobs()}"
+        assert self.jobs() == "", f"jobs are left in systemd's queue: {self.jobs()}"
         return answer
 
     # -- the node -----------------------------------------------------------------------------
 
     def sh(self, script: str, *, check: bool = True, timeout: float = 60) -> str:
-        """Run a shell script to its end and return what it printed."""
+        """Run a shell script and return its output."""
         answer = self.begin_sh(script, timeout=timeout).answer()
         assert not check or answer.code == 0, f"{script}\n{answer}"
         return answer.stdout
@@ -141,7 +141,7 @@ class Node:
                                      umask=0o022)
 
     def reset(self) -> None:
-        """Kill every daemon and forget what a test did; guards of units stay, as in real life."""
+        """Kill every daemon and undo a test's changes. The guards stay, as in production."""
         self.sh(_RESET, timeout=120)
         self.set_version(VERSION)
 
@@ -150,20 +150,20 @@ class Node:
         return [int(word) for word in self.sh(_LIVING % service).split()]
 
     def parent(self, service: str) -> int:
-        """Return the process of a service that is no child of another one of it."""
+        """Return the main process of a service."""
         pids = self.pids(service)
         rows = self.sh(f"ps -o pid=,ppid= -p {','.join(map(str, pids))}").splitlines()
         return next(int(pid) for pid, parent in map(str.split, rows) if int(parent) not in pids)
 
     def living(self) -> Dict[str, List[int]]:
-        """Return the processes of all services that have any."""
+        """Return the pids of each running service."""
         if not self.sh(_LIVING % "[a-z]*"):
             return {}
-        found = {service: self.pids(service) for service in SERVICES}
-        return {service: pids for service, pids in found.items() if pids}
+        by_service = {service: self.pids(service) for service in SERVICES}
+        return {service: pids for service, pids in by_service.items() if pids}
 
     def jobs(self) -> str:
-        """Return systemd's queued orders for Kopano's units."""
+        """Return systemd's queued jobs for Kopano's units."""
         return self.sh("systemctl list-jobs --no-legend --plain | grep kopano- || :")
 
     def marks(self) -> str:
@@ -171,7 +171,7 @@ class Node:
         return self.sh("ls /run/mailha/active 2>/dev/null || :")
 
     def kill(self, *pids: int, signal: str = "KILL") -> None:
-        """Send processes a signal; one that has ended is no error."""
+        """Send a signal to processes; ignore those that have exited."""
         self.sh(f"kill -{signal} {' '.join(map(str, pids))} || :", check=False)
 
     def log(self, service: str) -> str:
@@ -183,11 +183,11 @@ class Node:
         wait_for(f"{text!r} in the log of {service}", lambda: text in self.log(service))
 
     def write(self, path: str, text: str) -> None:
-        """Make a file have this content."""
+        """Write a file on the node."""
         self.sh(f"mkdir -p $(dirname {path}); cat >{path} <<'END_OF_TEXT'\n{text}\nEND_OF_TEXT")
 
     def vices(self, *lines: str) -> None:
-        """Switch on exactly these vices."""
+        """Enable exactly these faults of the stand-in."""
         self.write("/etc/kopano/standin.vices", "\n".join(lines))
 
     def configure(self, service: str, **values: str) -> None:
@@ -200,7 +200,7 @@ class Node:
         self.sh(f"echo {version} >/usr/lib/kopano-standin/version")
 
     def database(self, version: str) -> None:
-        """Make Kopano's database anew, as of a release."""
+        """Recreate Kopano's database with the schema of a release."""
         statements = schema.statements(Release(version), provision.USERS)
         self.sh("mariadb <<'END_OF_STATEMENTS'\nDROP DATABASE IF EXISTS kopano;"
                 " CREATE DATABASE kopano CHARACTER SET utf8mb4; USE kopano;\n"
@@ -208,7 +208,7 @@ class Node:
 
     @contextlib.contextmanager
     def unit(self, name: str, text: str) -> Iterator[None]:
-        """Have another unit for a while; it is stopped and removed after."""
+        """Install a unit for the block; stop and remove it afterwards."""
         path = f"/etc/systemd/system/{name}.service"
         self.write(path, text)
         self.sh("systemctl daemon-reload")
@@ -221,7 +221,7 @@ class Node:
     @contextlib.contextmanager
     def drop_in(self, service: str, text: str, *, name: str = "override",
                 where: str = "/etc/systemd/system") -> Iterator[None]:
-        """Give a unit an administrator's drop-in for a while."""
+        """Install an administrator's drop-in for the block."""
         path = f"{where}/kopano-{service}.service.d/{name}.conf"
         self.write(path, text)
         self.sh("systemctl daemon-reload")
@@ -232,7 +232,7 @@ class Node:
 
     @contextlib.contextmanager
     def undone(self, do: str, undo: str) -> Iterator[None]:
-        """Run a script, and another one after the block, however that ends."""
+        """Run one script before the block and one after it, even if the block fails."""
         self.sh(do)
         try:
             yield
@@ -241,7 +241,7 @@ class Node:
 
 
 def prepared(lab: Lab) -> Node:
-    """Return alice, prepared; the other node of the lab is not needed and is switched off."""
+    """Return alice, prepared. The other node is not needed and is powered off."""
     provision.prepare_shared(lab.execute, "alice")
     lab.poweroff("bob")
     node = Node(lab)

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes with a BlueMind, each of another release, on which tests call what they like.
+"""Nodes with different releases of BlueMind.
 
-There is no Pacemaker here: disks and addresses are brought up by hand, as other members of the
-group would have done before. All nodes are of one laboratory, so that there is one boot for all
-releases.
+Pacemaker does not run here: the tests set up the disks and addresses. All nodes belong to one lab,
+so one boot serves all releases.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from mailserver.recipe import MAIL
 from twonode.lab import Lab
 
 RELEASES = {"three": "3.5.19", "four": "4.1.6", "target": "4.9.2", "five": "5.1.0"}
-"""Name of a node -> what it has."""
+"""The BlueMind release of each node."""
 
 _MOUNT = f"""
 mountpoint -q {PLACE} || mount {DEVICE} {PLACE}
@@ -37,19 +36,16 @@ done
 
 
 class Node:
-    """One node: a release of BlueMind, and a disk of its own that stands for the shared one.
-
-    lab, name: where it is. release: what it has.
-    """
+    """A node with a release of BlueMind, and a local disk in place of the shared one."""
 
     def __init__(self, lab: Lab, name: str, release: Release) -> None:
-        """Take a node of a laboratory that is up."""
+        """Take over a node of a running lab."""
         self.lab = lab
         self.name = name
         self.release = release
 
     def sh(self, script: str, *, timeout: float = 120.0, check: bool = True) -> str:
-        """Run a shell script, which has to succeed unless check is False; return its output."""
+        """Run a shell script and return its output. It must succeed unless check is False."""
         return self.lab.execute(self.name, ["/bin/sh", "-ec" if check else "-c", script],
                                 timeout=timeout, check=check).stdout
 
@@ -62,19 +58,19 @@ class Node:
         self.sh(_UNMOUNT)
 
     def command(self, unit: str, **settings: object) -> None:
-        """Tell a unit's stand-in what to do (see bluemind.standin.settings); nothing: as usual."""
+        """Set the behaviour of a stand-in (see bluemind.standin.settings), or the default."""
         self.lab.copy_in(self.name, f"/etc/bluemind-standin/{unit}", "".join(
             f"{key} = {value}\n" for key, value in settings.items()).encode())
 
     def state(self) -> str:
-        """Return what bm-core says of itself, as CORE_STATE_RUNNING; "" if nobody answers."""
+        """Return the state of bm-core, such as CORE_STATE_RUNNING; "" if it does not respond."""
         return self.sh("curl -s --max-time 5 http://127.0.0.1:8090/api/system/installation/state",
                        check=False).strip('"\n')
 
     def reset(self) -> None:
-        """Stop everything, with violence where it must be, and tell every stand-in nothing."""
-        # The instances too, which really run PostgreSQL and Postfix; the stop of the others returns
-        # before theirs.
+        """Kill all services, and restore the default behaviour of the stand-ins."""
+        # Include the instances that run PostgreSQL and Postfix: the stop of their wrapper units
+        # does not wait for them.
         units = "'bm-*' 'postfix*' 'postgresql*'"
         self.sh(f"""
             rm -f /etc/systemd/system/*.d/zz-mailha.conf
@@ -89,27 +85,28 @@ class Node:
 
 
 def lab(name: str, suite: str, wanted: Sequence[str]) -> Lab:
-    """Describe the laboratory; `up`, then prepared() make it.
+    """Describe the lab. Call `up` and then prepared() to create it.
 
-    wanted: the names of its nodes, of those of RELEASES.
+    wanted: the names of its nodes, which are keys of RELEASES.
     """
-    made = {node: Provision(RELEASES[node]) for node in wanted}
+    provisions = {node: Provision(RELEASES[node]) for node in wanted}
 
     def provision(node: str, disk: Path) -> None:
-        made[node].node(disk, Path(found.plan.image), [Path(each) for each in found.plan.layers])
+        provisions[node].node(disk, Path(described.plan.image),
+                              [Path(layer) for layer in described.plan.layers])
 
-    found = Lab(name, suite=suite, nodes=tuple(wanted), layers=[MAIL],
-                disks={f"bm-{node}": 256 for node in wanted}, provision=[provision])
-    return found
+    described = Lab(name, suite=suite, nodes=tuple(wanted), layers=[MAIL],
+                    disks={f"bm-{node}": 256 for node in wanted}, provision=[provision])
+    return described
 
 
 def prepared(lab: Lab) -> Dict[str, Node]:
-    """Return the nodes of the laboratory by name, with Pacemaker stopped and their disks filled."""
+    """Return the lab's nodes by name, with Pacemaker stopped and their disks filled."""
     nodes = {}
     for name in lab.plan.nodes:
-        made = Provision(RELEASES[name])
-        node = nodes[name] = Node(lab, name, made.release)
+        provision = Provision(RELEASES[name])
+        node = nodes[name] = Node(lab, name, provision.release)
         node.sh(f"systemctl stop pacemaker corosync; ln -s san-bm-{name} {DEVICE}; "
                 f"ip address add {ADDRESS}/32 dev lo")
-        made.fill(functools.partial(lab.execute), name)
+        provision.fill(functools.partial(lab.execute), name)
     return nodes

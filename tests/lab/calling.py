@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Calling an agent on a node exactly as Pacemaker's executor does, and judging its answer.
+"""Call an agent on a node exactly as Pacemaker's executor does, and check its answer.
 
-What a caller sees was measured on Pacemaker 2.1.5: the directory, the umask, the environment, a
-process group of its own, /dev/null as standard input, pipes as output. At the timeout the whole
-group gets SIGKILL at once, no signal before, and what was printed is lost.
+The conditions were measured on Pacemaker 2.1.5: the directory, the umask, the environment, a
+separate process group, /dev/null as standard input, and pipes as output. At the timeout the whole
+group gets SIGKILL without an earlier signal, and its output is lost.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ from twonode.enter import Door
 
 MARK = "ocf-exit-reason:"
 
-# Runs on the node and lives as long as its standard input. A request and its answer are a line of
-# JSON each; bytes that are no UTF-8 travel as lone surrogates. An empty line is the order to kill.
+# Runs on the node until its standard input is closed. Each request and answer is a line of JSON;
+# bytes that are not UTF-8 are sent as lone surrogates. An empty line is the command to kill.
 _EXECUTOR = r"""
 import json, os, select, signal, time
 
-said_to_us = b""
+pending = b""
 
-def hear():
-    global said_to_us
-    while b"\n" not in said_to_us:
+def read_line():
+    global pending
+    while b"\n" not in pending:
         piece = os.read(0, 65536)
         if not piece:
             os._exit(0)
-        said_to_us += piece
-    line, _, said_to_us = said_to_us.partition(b"\n")
+        pending += piece
+    line, _, pending = pending.partition(b"\n")
     return line
 
 def execute(argv, environment, timeout, umask):
@@ -57,28 +57,28 @@ def execute(argv, environment, timeout, umask):
     try:
         os.setpgid(pid, pid)
     except PermissionError:
-        pass  # it has done so itself and executes the program already
+        pass  # the child has already done this, and executes the program
     os.close(out[1])
     os.close(err[1])
     handle = os.pidfd_open(pid)
-    said = {out[0]: b"", err[0]: b""}
-    open_ends = set(said)
+    output = {out[0]: b"", err[0]: b""}
+    open_ends = set(output)
     deadline, killed, status = begin + timeout, False, None
     while open_ends or status is None:
         watched = [*open_ends, *([handle, 0] if status is None else [])]
         ready = select.select(watched, [], [], max(0.0, deadline - time.monotonic()))[0]
         for end in ready:
             if end == 0:
-                hear()
+                read_line()
                 deadline = time.monotonic()
             elif end == handle:
                 status = os.waitpid(pid, 0)[1]
                 seconds = time.monotonic() - begin
-                # From here on only those can write who have inherited the pipe.
+                # From here on, only children that inherited the pipe can write.
                 deadline = time.monotonic() + 5
             else:
                 piece = os.read(end, 65536)
-                said[end] += piece
+                output[end] += piece
                 if not piece:
                     open_ends.discard(end)
         if ready in ([], [0]) and time.monotonic() >= deadline:
@@ -90,21 +90,24 @@ def execute(argv, environment, timeout, umask):
     for descriptor in (out[0], err[0], handle):
         os.close(descriptor)
     return {"code": os.waitstatus_to_exitcode(status), "seconds": seconds, "killed": killed,
-            "closed": not open_ends, "stdout": said[out[0]].decode("utf-8", "surrogateescape"),
-            "stderr": said[err[0]].decode("utf-8", "surrogateescape")}
+            "closed": not open_ends, "stdout": output[out[0]].decode("utf-8", "surrogateescape"),
+            "stderr": output[err[0]].decode("utf-8", "surrogateescape")}
 
 while True:
-    request = hear()
-    if request:     # else an order to kill what had ended by itself
+    request = read_line()
+    if request:     # an empty line is a late command to kill a program that has exited
         os.write(1, json.dumps(execute(**json.loads(request))).encode() + b"\n")
 """
 
 
 @dataclass(frozen=True)
 class Answer:
-    """What came of a program. code: below 0 the signal that ended it. killed: whether it had to be
-    ended at the timeout. closed: whether its output came to an end with it, which it does not where
-    a child of its has inherited the pipe."""
+    """The result of a program.
+
+    code: the exit code, or the negative number of the signal that ended it.
+    killed: True if it was killed at the timeout.
+    closed: False if its output stayed open, because a child inherited the pipe.
+    """
 
     code: int
     seconds: float
@@ -120,7 +123,7 @@ class Answer:
 
     @property
     def reason(self) -> str:
-        """The one exit reason, "" where there is none."""
+        """The exit reason, or "" if there is none."""
         return self.reasons[0] if self.reasons else ""
 
     def __str__(self) -> str:
@@ -129,7 +132,7 @@ class Answer:
 
 
 class Running:
-    """A program that was begun and whose answer is still to come."""
+    """A started program whose answer is pending."""
 
     def __init__(self, executors: Executors, process: subprocess.Popen[bytes],
                  check: Tuple[str, bool]) -> None:
@@ -146,7 +149,7 @@ class Running:
         return self.answer()
 
     def answer(self) -> Answer:
-        """Wait for its end and return its answer, which for an agent has been judged."""
+        """Wait for the exit and return the answer. An agent's answer is checked first."""
         if self._answer is None:
             assert self._process.stdout is not None
             line = self._process.stdout.readline()
@@ -154,7 +157,7 @@ class Running:
             self._executors.free.append(self._process)
             self._answer = Answer(**json.loads(line))
             if self._check[0]:
-                judge(self._answer, *self._check)
+                check_answer(self._answer, *self._check)
         return self._answer
 
 
@@ -170,7 +173,7 @@ class Executors:
               check: Tuple[str, bool] = ("", False), umask: int = 0o026) -> Running:
         """Start a program on the node and return at once.
 
-        check: (action, probe) where the answer is an agent's.
+        check: (action, is_probe) if the program is an agent.
         """
         if not self.free:
             process = self._door.popen(["/usr/bin/python3", "-I", "-c", _EXECUTOR],
@@ -186,7 +189,7 @@ class Executors:
         return Running(self, process, check)
 
     def close(self) -> None:
-        """End them."""
+        """Kill all executors."""
         for process in self._all:
             assert process.stdin is not None and process.stdout is not None
             process.stdin.close()
@@ -198,7 +201,7 @@ class Executors:
 def environment(resource: str, action: str, *, timeout: float, interval: float, level: int,
                 parameters: Mapping[str, str]) -> Dict[str, str]:
     """Return what Pacemaker puts into an agent's environment. interval: seconds, 0 for none."""
-    found = {
+    variables = {
         "PATH": "/usr/sbin:/bin:/usr/bin:/sbin", "LC_ALL": "C", "OCF_ROOT": "/usr/lib/ocf",
         "OCF_RA_VERSION_MAJOR": "1", "OCF_RA_VERSION_MINOR": "1",
         "OCF_EXIT_REASON_PREFIX": MARK, "OCF_OUTPUT_FORMAT": "text",
@@ -208,27 +211,27 @@ def environment(resource: str, action: str, *, timeout: float, interval: float, 
         "OCF_RESKEY_CRM_meta_on_node": "alice", "OCF_RESKEY_CRM_meta_on_node_uuid": "1",
         "HA_debug": "0", "PCMK_debug": "0", "HA_logfacility": "daemon", "HA_LOGFACILITY": "daemon"}
     if interval:
-        found["OCF_RESKEY_CRM_meta_interval"] = str(round(interval * 1000))
-        found["OCF_RESKEY_CRM_meta_name"] = action
+        variables["OCF_RESKEY_CRM_meta_interval"] = str(round(interval * 1000))
+        variables["OCF_RESKEY_CRM_meta_name"] = action
     if level:
-        found["OCF_CHECK_LEVEL"] = str(level)
-    found.update({f"OCF_RESKEY_{name}": value for name, value in parameters.items()})
-    return found
+        variables["OCF_CHECK_LEVEL"] = str(level)
+    variables.update({f"OCF_RESKEY_{name}": value for name, value in parameters.items()})
+    return variables
 
 
-def judge(answer: Answer, action: str, probe: bool) -> None:
-    """Raise AssertionError over what no answer of an agent may be, whatever the test is about."""
-    assert answer.closed, f"something that {action} has left holds its output open:\n{answer}"
+def check_answer(answer: Answer, action: str, probe: bool) -> None:
+    """Assert the rules that every answer of an agent must follow."""
+    assert answer.closed, f"a child of the {action} keeps its output open:\n{answer}"
     if answer.killed:
         return
     assert "Traceback" not in answer.stderr + answer.stdout, str(answer)
     assert answer.stdout == "" or action == "meta-data", f"stdout is for meta-data only:\n{answer}"
-    wanted = 0 if answer.code == 0 or answer.code == 7 and probe else 1
-    assert answer.stderr.count(MARK) == len(answer.reasons) == wanted, (
-        f"{wanted} exit reasons are right for the {action}:\n{answer}")
-    if wanted:
+    expected = 0 if answer.code == 0 or answer.code == 7 and probe else 1
+    assert answer.stderr.count(MARK) == len(answer.reasons) == expected, (
+        f"expected {expected} exit reasons for the {action}:\n{answer}")
+    if expected:
         assert answer.stderr.endswith("\n") and answer.reason.strip(), str(answer)
-        assert answer.stderr.splitlines()[-1].startswith(MARK), f"it is not the last:\n{answer}"
+        assert answer.stderr.splitlines()[-1].startswith(MARK), f"the reason is not last:\n{answer}"
     assert answer.code in (0, 1, 3, 4, 5, 6, 7, 190), str(answer)
     assert answer.code != 7 or action == "monitor", str(answer)
     assert answer.code != 6 or action in ("start", "validate-all"), str(answer)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Fixtures of the tests that run in a real cluster.
 
-They need root and a machine that can run a lab; without root they are skipped, and on a machine
-that cannot run a lab they fail, because a skipped cluster test looks like a passed one.
+They need root and a machine that can run a lab. Without root they are skipped. On an unsuitable
+machine they fail, because a skipped cluster test looks like a passed one.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from serving_cluster import ServingCluster  # noqa: E402
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 """The release of the nodes; `tests/run matrix` runs these tests on each."""
 
-_living: List[Lab] = []
+_running_labs: List[Lab] = []
 _serving: List[ServingCluster] = []
 _failed: List[pytest.Item] = []
 
 
 @pytest.fixture(scope="session")
 def image() -> Path:
-    """Return the root image of the release, built now if need be."""
+    """Return the root image of the release, and build it if necessary."""
     if os.geteuid() != 0:
         pytest.skip("only root can make machines")
     findings = preflight.check(SUITE)
@@ -50,7 +50,7 @@ def image() -> Path:
 
 @pytest.fixture(scope="session")
 def mail_layer(image: Path) -> Path:
-    """Return the layer with real mail software, built now if need be."""
+    """Return the layer with real mail software, and build it if necessary."""
     return layer.ensure(SUITE, MAIL, lambda line: print(line, file=sys.stderr))
 
 
@@ -59,40 +59,39 @@ def make_lab(image: Path) -> Generator[Callable[..., Lab], None, None]:
     """Return a function that brings up a lab, with the keywords of Lab; it ends with the module."""
     _end_labs_of_dead_sessions()
     numbers = itertools.count()
-    made: List[Lab] = []
+    labs: List[Lab] = []
 
     def make(**options: Any) -> Lab:
         lab = Lab(f"t{os.getpid()}-{next(numbers)}", **{"suite": SUITE, **options})
-        made.append(lab)
-        _living.append(lab)
+        labs.append(lab)
+        _running_labs.append(lab)
         lab.up()
         return lab
 
     yield make
-    for lab in made:
-        _living.remove(lab)
+    for lab in labs:
+        _running_labs.remove(lab)
         lab.down()
 
 
 @contextlib.contextmanager
 def keep(lab: Lab) -> Iterator[None]:
-    """Have a laboratory looked into when a test fails, and taken down at the end."""
+    """Save evidence from a lab when a test fails, and take the lab down at the end."""
     _end_labs_of_dead_sessions()
-    _living.append(lab)
+    _running_labs.append(lab)
     try:
         yield
     finally:
-        _living.remove(lab)
+        _running_labs.remove(lab)
         lab.down()
 
 
 @pytest.fixture(scope="session")
 def bluemind_machines(image: Path, request: pytest.FixtureRequest
                       ) -> Generator[Dict[str, bluemind_nodes.Node], None, None]:
-    """Return a node for each release of BlueMind that a test of the session names, by name; they
-    end with the session.
+    """Return a node for each BlueMind release that the selected tests need, by name.
 
-    They are of one laboratory, with one boot for the tests of the stand-in and of the agent.
+    The nodes share one lab, so one boot serves the tests of the stand-in and of the agent.
     """
     named = [value for item in request.session.items if hasattr(item, "callspec")
              for value in item.callspec.params.values()]
@@ -105,25 +104,25 @@ def bluemind_machines(image: Path, request: pytest.FixtureRequest
 
 @pytest.fixture(scope="session")
 def agents_node(image: Path) -> Generator[agent_node.Node, None, None]:
-    """Return the one node on which all tests of an agent call it; it ends with the session."""
+    """Return the node that all tests of the Kopano agent share."""
     _end_labs_of_dead_sessions()
     lab = Lab(f"t{os.getpid()}-a", suite=SUITE,
               provision=[functools.partial(provision.provision, image=image)])
-    _living.append(lab)
+    _running_labs.append(lab)
     try:
         lab.up()
         node = agent_node.prepared(lab)
         yield node
         node.close()
     finally:
-        _living.remove(lab)
+        _running_labs.remove(lab)
         lab.down()
 
 
 @pytest.fixture
 def node(agents_node: agent_node.Node, request: pytest.FixtureRequest
          ) -> Generator[agent_node.Node, None, None]:
-    """Return the same as it is before anything was started; a test must stop what it starts."""
+    """Return that node with nothing started. A test must stop all that it starts."""
     yield agents_node
     left = agents_node.living()
     agents_node.reset()
@@ -132,18 +131,18 @@ def node(agents_node: agent_node.Node, request: pytest.FixtureRequest
 
 @pytest.fixture
 def cluster(image: Path) -> Generator[ServingCluster, None, None]:
-    """Return the whole cluster, healthy and with mail running; it is made for the first test only.
+    """Return the shared cluster, healthy and receiving mail. The first test creates it.
 
-    After each test it is made healthy again, and every acknowledged message is looked for.
+    After each test the cluster is restored, and every acknowledged message is verified.
     """
     if _serving and _serving[0].spoilt:
         _end_serving()
     if not _serving:
         _end_labs_of_dead_sessions()
-        made = ServingCluster(f"t{os.getpid()}-9", SUITE)
-        _serving.append(made)
-        _living.append(made.lab)
-        made.up(lambda line: print(line, file=sys.stderr))
+        new_cluster = ServingCluster(f"t{os.getpid()}-9", SUITE)
+        _serving.append(new_cluster)
+        _running_labs.append(new_cluster.lab)
+        new_cluster.up(lambda line: print(line, file=sys.stderr))
     serving = _serving[0]
     serving.begin()
     yield serving
@@ -153,14 +152,14 @@ def cluster(image: Path) -> Generator[ServingCluster, None, None]:
 def _end_serving() -> None:
     """Take down the whole cluster."""
     for serving in _serving:
-        _living.remove(serving.lab)
+        _running_labs.remove(serving.lab)
         serving.lab.down()
     _serving.clear()
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_teardown(nextitem: Optional[pytest.Item]) -> Generator[None, None, None]:
-    """Take down the whole cluster as soon as no test follows that wants it: it is not idle."""
+    """Take down the cluster if the next test does not need it, because it uses CPU."""
     yield
     if "cluster" not in getattr(nextitem, "fixturenames", ()):
         _end_serving()
@@ -168,17 +167,17 @@ def pytest_runtest_teardown(nextitem: Optional[pytest.Item]) -> Generator[None, 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Save what the nodes say at the moment in which a test fails."""
+    """Save the logs and state of the nodes when a test fails."""
     outcome = yield
     if outcome.get_result().failed:
         _failed.append(item)
         test = re.sub(r"[^\w.-]+", "_", item.nodeid)
-        for lab in _living:
+        for lab in _running_labs:
             evidence.save(lab, evidence.PLACE / test / lab.name)
 
 
 def _end_labs_of_dead_sessions() -> None:
-    """Take down what an earlier session of these tests left when it was killed."""
+    """Take down the labs that a killed test run has left."""
     for name in plan.existing():
         match = re.fullmatch(r"t(\d+)-\w+", name)
         if match and not Path(f"/proc/{match.group(1)}").exists():

@@ -41,7 +41,7 @@ SERVICES {
 }
 """
 
-# What a start of the resource leaves in /run.
+# The record that a start of the resource writes in /run.
 RECORD = """format 1
 manager systemd
 service cyrus
@@ -52,7 +52,7 @@ data
 end
 """
 
-# Tears an index as a power cut does: the head counts a letter whose record is not in the file.
+# Damages an index as a power cut does: the header counts a message that has no record.
 TEAR = """
 import struct, sys, zlib
 with open(sys.argv[1], "r+b") as index:
@@ -65,8 +65,8 @@ with open(sys.argv[1], "r+b") as index:
     index.write(head)
 """
 
-# In one session: processes of Debian's 3.6.1 that make mailboxes in the same second give them the
-# same identifier, and two users share one directory.
+# Uses one IMAP session. In Debian's 3.6.1, processes that create mailboxes in the same second give
+# them the same identifier, so two users would share one directory.
 CREATE = """
 import imaplib, sys
 client = imaplib.IMAP4("127.0.0.1")
@@ -94,13 +94,13 @@ READ = """
 import imaplib, re, sys
 client = imaplib.IMAP4("127.0.0.1")
 client.login(sys.argv[1], "x")
-said = client.select(sys.argv[2])
-if said[0] != "OK":
-    sys.exit(said[1][0].decode())
+reply = client.select(sys.argv[2])
+if reply[0] != "OK":
+    sys.exit(reply[1][0].decode())
 if sys.argv[3:]:
     client.store(*sys.argv[3:])
-letters = [each.decode() for each in client.fetch("1:*", "(UID FLAGS)")[1] if each]
-print([client.response("UIDVALIDITY")[1], [re.sub(r" ?.Recent", "", each) for each in letters]])
+messages = [item.decode() for item in client.fetch("1:*", "(UID FLAGS)")[1] if item]
+print([client.response("UIDVALIDITY")[1], [re.sub(r" ?.Recent", "", item) for item in messages]])
 """
 
 
@@ -108,7 +108,7 @@ class CyrusDisk(Sandbox):
     """The machine. Enter the context, then start()."""
 
     def make(self, options: str = "noatime") -> None:
-        """Make the disk, and write the configuration."""
+        """Create the disk, and write the configuration."""
         self.path("/etc/imapd.conf").write_text(IMAPD)
         self.path("/etc/cyrus.conf").write_text(SERVICES)
         file = self.scratch / "disk"
@@ -136,11 +136,11 @@ class CyrusDisk(Sandbox):
         place = os.open(self.path("/mail"), os.O_RDONLY | os.O_DIRECTORY)
         linux.shut_down_file_system(place)
         os.close(place)
-        self.sh("for each in /proc/[0-9]*; do case $(readlink $each/exe) in */cyrus/*) "
-                "kill -9 ${each#/proc/};; esac; done; until umount /mail; do sleep 0.1; done")
+        self.sh("for proc in /proc/[0-9]*; do case $(readlink $proc/exe) in */cyrus/*) "
+                "kill -9 ${proc#/proc/};; esac; done; until umount /mail; do sleep 0.1; done")
 
     def sh(self, script: str) -> str:
-        """Run a shell script, which has to succeed, and return what it printed."""
+        """Run a shell script, assert success, and return its output."""
         return self.run(["sh", "-euc", script], timeout=120, check=True).stdout
 
     def python(self, script: str, *arguments: object) -> subprocess.CompletedProcess[str]:
@@ -148,24 +148,24 @@ class CyrusDisk(Sandbox):
         return self.run(["python3", "-", *map(str, arguments)], input=script, timeout=120)
 
     def add(self, *users: str) -> None:
-        """Make the mailboxes of all users."""
+        """Create the mailboxes of these users."""
         self.python(CREATE, *users).check_returncode()
 
-    def deliver(self, user: str, letters: int, lines: int = 1) -> str:
-        """Deliver letters by LMTP, and return the last line of the complaint, if any."""
-        return self.python(DELIVER, user, letters, lines).stderr.strip().rpartition("\n")[2]
+    def deliver(self, user: str, count: int, lines: int = 1) -> str:
+        """Deliver messages by LMTP, and return the last line of the error, if any."""
+        return self.python(DELIVER, user, count, lines).stderr.strip().rpartition("\n")[2]
 
     def read(self, user: str, folder: str = "INBOX", *flags: str) -> object:
-        """Return UIDVALIDITY, and UID and flags of each letter; or what Cyrus says instead."""
-        said = self.python(READ, user, folder, *flags)
-        return ast.literal_eval(said.stdout) if said.stdout else said.stderr.strip()
+        """Return UIDVALIDITY and the UID and flags of each message, or Cyrus's error."""
+        result = self.python(READ, user, folder, *flags)
+        return ast.literal_eval(result.stdout) if result.stdout else result.stderr.strip()
 
     def index(self, mailbox: str) -> str:
         """Return the path of a mailbox's index."""
         return self.sh(f"/usr/lib/cyrus/bin/mbpath -m '{mailbox}'").strip() + f"/{INDEX}"
 
     def tear(self, mailbox: str) -> None:
-        """Close a mailbox as a power cut in the middle of a delivery does."""
+        """Damage a mailbox as a power cut during a delivery does."""
         self.python(TEAR, self.index(mailbox)).check_returncode()
 
     def mailboxes(self, *options: str) -> subprocess.CompletedProcess[str]:

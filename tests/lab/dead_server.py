@@ -4,10 +4,12 @@
 
     dead_server.py SOURCE MOUNT_POINT RECORD
 
-SOURCE: what is shown as the device, such as "nas:/spool". RECORD: a file that gets the number of
-every request, so that a test can prove that nobody asked for anything. It prints "ready" when it is
-mounted, and ends when it is unmounted. Stopped by SIGSTOP it is a dead server: whoever touches the
-mount waits. It speaks the kernel's own protocol (<linux/fuse.h>) and needs nothing but Python.
+SOURCE: the device name to show, such as "nas:/spool".
+RECORD: a file that gets the opcode of every request, so a test can prove that nothing was accessed.
+
+The program prints "ready" after the mount, and exits after the unmount. After SIGSTOP it acts as a
+dead server: every access to the mount hangs. It implements the kernel's protocol (<linux/fuse.h>)
+and needs only Python.
 """
 
 import ctypes
@@ -30,7 +32,7 @@ ANSWERS = {
     STATFS: struct.pack("=QQQQQIIII24x", 1 << 20, 1 << 19, 1 << 19, 1 << 16, 1 << 15, 4096, 255,
                         4096, 0),
     OPENDIR: struct.pack("=QII", 0, 0, 0), READDIR: b"", RELEASEDIR: b"", ACCESS: b"", DESTROY: b""}
-"""To every other request there is no such file."""
+"""All other requests get ENOENT."""
 
 
 def mount(device, source, target):
@@ -61,7 +63,7 @@ def main():
             except OSError as failure:
                 if failure.errno == errno.ENODEV:       # unmounted
                     return
-                if failure.errno not in (errno.EINTR, errno.ENOENT):    # the asker has gone away
+                if failure.errno not in (errno.EINTR, errno.ENOENT):    # the client has exited
                     raise
 
 

@@ -15,7 +15,7 @@ from waiting import wait_for
 RESOURCE = "dovecot_imapd"
 AGENTS = "/usr/lib/ocf/resource.d/mailha"
 
-# The disk and Dovecot are in the cluster's configuration, and the tests start them in its place.
+# The disk and Dovecot are in the CIB, but the tests start them in place of the cluster.
 CIB = f"""
 <group id="dovecot"><meta_attributes id="m"><nvpair id="r" name="target-role" value="Stopped"/>
 </meta_attributes>
@@ -48,7 +48,7 @@ with smtplib.SMTP("127.0.0.1") as client:
                     "Subject: " + sys.argv[2] + "\\r\\n\\r\\nx\\r\\n")
 """
 
-# Logs in so many times, and stays.
+# Opens the given number of IMAP sessions, and keeps them open.
 IDLE = f"""
 import imaplib, sys, time
 clients = [imaplib.IMAP4("127.0.0.1") for _ in range(int(sys.argv[1]))]
@@ -64,7 +64,7 @@ class Node:
     """The node alice of a lab."""
 
     def __init__(self, suite):
-        """Describe it; start() boots it."""
+        """Describe the node; start() boots it."""
         self.lab = Lab(f"t{os.getpid()}-d", suite=suite, disks={"mail": 256}, layers=[DOVECOT],
                        provision=[lambda node, disk: dovecot.provision(
                            disk, self.lab.plan, ["anna", "boris"])])
@@ -78,7 +78,7 @@ class Node:
         self.sh(PREPARE, timeout=120)
 
     def close(self):
-        """Give back what was opened."""
+        """Close the connections to the node."""
         self._executors.close()
         self._door.close()
 
@@ -93,7 +93,7 @@ class Node:
             timeout=timeout, check=(action, False)).answer()
 
     def sh(self, script, timeout=60):
-        """Run a shell script, which has to succeed, and return what it printed."""
+        """Run a shell script, assert success, and return its output."""
         return self.lab.execute("alice", ["sh", "-euc", script], timeout=timeout).stdout
 
     def python(self, script, *arguments):
@@ -102,12 +102,12 @@ class Node:
                                 timeout=60).stdout
 
     def send(self, subject, user="anna"):
-        """Send a letter by Postfix, which acknowledges it."""
+        """Send a message through Postfix."""
         self.python(SEND, user, subject)
 
-    def await_letter(self, subject, user="anna"):
-        """Return when a letter is in the mailbox."""
-        wait_for(f"the letter {subject}", lambda: self.sh(
+    def await_message(self, subject, user="anna"):
+        """Wait until a message is in the mailbox."""
+        wait_for(f"the message {subject}", lambda: self.sh(
             f"grep -rls 'Subject: {subject}$' {DIRECTORY}/{DOMAIN}/{user} || :"))
 
     def configure(self, text):
@@ -115,6 +115,6 @@ class Node:
         self.sh(f"cat >>/etc/dovecot/local.conf <<'END'\n{text}\nEND")
 
     def reset(self):
-        """Let Dovecot be off, with the configuration of the beginning."""
+        """Stop Dovecot, and restore its initial configuration."""
         self.call("stop")
         self.sh("rm -rf /etc/dovecot; cp -a /root/dovecot /etc/dovecot; postsuper -d ALL")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A mail server elsewhere, which takes every letter: what arrives at an address outside."""
+"""An external mail server that accepts and records every message."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ADDRESS = LAN.address(OUTSIDE_NUMBER)
 
 
 class ForeignServer:
-    """It listens at a port of the machine outside. letters: those that have arrived."""
+    """An SMTP server on the lab's outside machine. letters: the received messages."""
 
     def __init__(self, lab, port=25):
         self.letters = []
@@ -27,8 +27,8 @@ class ForeignServer:
         self._socket.close()
 
     def subjects(self):
-        """Return what each letter is about."""
-        return [letter["Subject"] for letter in self.letters]
+        """Return the subject of each message."""
+        return [message["Subject"] for message in self.letters]
 
     def _accept(self):
         with contextlib.suppress(OSError):

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The whole cluster of the example, with mail running, for tests that hurt it.
+"""The example's cluster under mail load, for tests that inject faults.
 
-One cluster serves all tests. Each test begins with everything well and mail being accepted, and
-ends when everything is well again and not one acknowledged message is lost; see begin() and end().
+All tests share one cluster. Each test begins with a healthy cluster that accepts mail. It ends when
+the cluster is healthy again and no acknowledged message is lost; see begin() and end().
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from twonode.lab import LabError
 FIRMWARE_SECONDS = 5.0
 """A node must not be back before the fencing that killed it has returned; that takes about 3 s."""
 
-LETTERS_PER_SECOND = 2.0
-"""Each is written, delivered, stored and read back by processes on the same cores as the rest."""
+MESSAGES_PER_SECOND = 2.0
+"""A low rate, because sending, storing and reading share the cores with the cluster."""
 
 DEEP_INTERVAL = 8
 """Seconds between two monitors of depth 10; tests wait for them."""
@@ -35,20 +35,21 @@ DEEP_INTERVAL = 8
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
 SECTIONS = ("crm_config", "constraints", "resources", "rsc_defaults", "op_defaults")
-"""What a test may change of the configuration, and end() changes back, in this order: a constraint
-must not outlive what a test has added."""
+"""The CIB sections that a test may change. end() restores them in this order, because a constraint
+must be removed before its resource.
+"""
 
 
 class ServingCluster(ClusterView):
-    """The cluster, the mail that runs through it, and what an administrator does to it.
+    """The cluster, its mail load, and the administrator's actions.
 
-    spoilt: it has not been seen well since it was made, or since the last test began.
+    spoilt: True if it was not seen healthy since its creation, or since the last test began.
     """
 
     def __init__(self, name: str, suite: str) -> None:
-        """Describe it; `up` makes it.
+        """Describe the cluster; `up` creates it.
 
-        name, suite: as of twonode.lab.Lab.
+        name, suite: see twonode.lab.Lab.
         """
         cluster = Cluster(Kopano(), name, suite, post_seconds=FIRMWARE_SECONDS)
         cluster.text, changed = re.subn(
@@ -57,7 +58,7 @@ class ServingCluster(ClusterView):
         assert changed, "the example has no monitor of depth 10"
         super().__init__(cluster)
         self.spoilt = True
-        self._whole: Dict[str, str] = {}
+        self._original: Dict[str, str] = {}
         self._postman: Optional[Postman] = None
         self._forgotten = 0.0
 
@@ -66,30 +67,30 @@ class ServingCluster(ClusterView):
     def up(self, say: Callable[[str], None]) -> None:
         """Bring it up, with everything running."""
         self.cluster.up(say)
-        self._whole = self._sections()
+        self._original = self._sections()
         self.spoilt = False
 
     def begin(self) -> None:
-        """Let mail run; return when the first letter is accepted."""
+        """Start the mail load, and wait until the first message is accepted."""
         self.spoilt = True
         self.began = time.time()
         self._forgotten = 0.0
         [postman] = self.cluster.product.postmen(self._connect)
-        postman.per_second = LETTERS_PER_SECOND
+        postman.per_second = MESSAGES_PER_SECOND
         postman.start()
         self._postman = postman
-        self.wait_until("the first letter is accepted", lambda: bool(postman.receipts))
+        self.wait_until("the first message is accepted", lambda: bool(postman.receipts))
 
     def end(self) -> None:
-        """Undo what the test did, wait until all is well, and look for every acknowledged message.
+        """Undo the test's changes, wait for a healthy cluster, and verify all mail.
 
-        Raises failover.cluster.NotInTime, and AssertionError where mail is lost.
+        Raises failover.cluster.NotInTime, and AssertionError if mail is lost.
         """
         self._restore_machines()
         if self._restore_configuration():
-            self.settle()
-        self.wait_until("all is well again", self._all_well)
-        self._look_for_mail()
+            self.wait_until_idle()
+        self.wait_until("the cluster is healthy again", self._is_healthy)
+        self._verify_mail()
         self.spoilt = False
 
     def _restore_machines(self) -> None:
@@ -108,13 +109,13 @@ class ServingCluster(ClusterView):
             self.run("crm_standby", "-N", node, "-D")
 
     def _restore_configuration(self) -> bool:
-        """Undo what the test has changed; return whether there was something."""
+        """Restore the CIB; return True if the test had changed it."""
         now = self._sections()
         changed = [section for section in SECTIONS
-                   if section in self._whole and now.get(section) != self._whole[section]]
+                   if section in self._original and now.get(section) != self._original[section]]
         for section in changed:
             self.run("cibadmin", "--replace", "--scope", section, "--xml-pipe",
-                     input=self._whole[section])
+                     input=self._original[section])
         return bool(changed)
 
     def _sections(self) -> Dict[str, str]:
@@ -126,13 +127,13 @@ class ServingCluster(ClusterView):
                 continue
             for values in section.iter("cluster_property_set"):
                 for pair in list(values):
-                    # Whoever cleans up leaves the time of it there.
+                    # Every cleanup stores its time in this property.
                     if pair.get("name") == "last-lrm-refresh":
                         values.remove(pair)
             texts[section.tag] = ElementTree.tostring(section, encoding="unicode")
         return texts
 
-    def _all_well(self) -> bool:
+    def _is_healthy(self) -> bool:
         state = self.cluster.all_run()
         if state is None or not self.idle():
             return False
@@ -140,10 +141,10 @@ class ServingCluster(ClusterView):
             self.clean_up()
         return state.failures == 0
 
-    def _look_for_mail(self) -> None:
+    def _verify_mail(self) -> None:
         postman = self.postman
         waiting = postman.finish(60)
-        assert waiting == 0, f"{waiting} letters wait; the last answer: {postman.refusals[-1:]}"
+        assert waiting == 0, f"{waiting} messages are unsent; last reply: {postman.refusals[-1:]}"
         acknowledged = {receipt.message_id for receipt in postman.receipts
                         if receipt.when >= self._forgotten}
         node = self.place_of(DATABASE)
@@ -152,23 +153,23 @@ class ServingCluster(ClusterView):
         read = kopano.by_pop3(self._connect)
         unreadable = acknowledged - read
         assert not unreadable, f"{len(unreadable)} acknowledged messages cannot be read"
-        # The next test has enough to read.
+        # The next test need not read these messages again.
         self.run("mariadb", "-e", "DELETE FROM kopano.messages", node=node)
 
     # -- mail ---------------------------------------------------------------------------------
 
     @property
     def postman(self) -> Postman:
-        """Who delivers the mail of this test."""
+        """The client that sends the mail of this test."""
         assert self._postman is not None
         return self._postman
 
     def refused(self, since: float = 0.0) -> List[str]:
-        """Return why letters were not accepted at the first try, since a moment."""
+        """Return why messages were not accepted at the first attempt, since a given time."""
         return [why for when, why in list(self.postman.refusals) if when >= since]
 
     def mail_is_accepted(self) -> None:
-        """Wait until a letter has been accepted from now on."""
+        """Wait until the next message is accepted."""
         now = time.time()
         self.wait_until("mail is accepted", lambda: self.postman.acknowledged_since(now))
 
@@ -176,19 +177,19 @@ class ServingCluster(ClusterView):
         try:
             return self.lab.connect(address, port, timeout)
         except LabError as error:
-            # Only after a test that has failed, when the laboratory goes before the postman.
+            # This happens only after a failed test, when the lab ends before the client.
             raise OSError(str(error)) from error
 
     def forget_mail(self) -> None:
-        """Ask no more for the letters that were accepted so far: a backup does not have them."""
+        """Stop expecting the messages accepted so far, because a backup does not have them."""
         self._forgotten = time.time()
 
     # -- what an administrator does -----------------------------------------------------------
 
-    def play(self, block: str, *, on: str, **words: str) -> str:
-        """Give a node the commands of a runbook and return what they printed.
+    def run_runbook(self, block: str, *, on: str, **words: str) -> str:
+        """Run the commands of a runbook on a node, and return their output.
 
-        block, words: as of runbooks.play.
+        block, words: see runbooks.play.
         """
         return runbooks.play(self.lab, on, block, **words)
 
@@ -211,31 +212,31 @@ class ServingCluster(ClusterView):
                  "--parameter-value", value)
 
     def disable_deep_monitor(self) -> None:
-        """Leave Kopano with the monitor of depth 0 alone.
+        """Disable Kopano's monitor of depth 10.
 
-        A failure that both monitors find before the recovery begins counts twice.
+        A failure counts twice if both monitors detect it before the recovery begins.
         """
         path = f"//op[@name='monitor'][@interval='{DEEP_INTERVAL}s']"
         element = ElementTree.fromstring(self.run("cibadmin", "--query", "--xpath", path))
         self.run("cibadmin", "--modify", "--xml-text",
                  f'<op id="{element.get("id")}" enabled="false"/>')
-        self.settle()
+        self.wait_until_idle()
 
     def clean_up(self) -> None:
-        """Forgive all failures."""
+        """Clear all failures."""
         self.run("crm_resource", "--cleanup")
 
     def load(self, path: str) -> None:
-        """Load a file of the examples over what is there, with the laboratory's addresses and pace.
+        """Load an example file into the CIB, with the lab's addresses and intervals.
 
-        path: below examples/.
+        path: relative to examples/.
         """
         text = configuration.adapt((EXAMPLES / path).read_text(), self.lab.plan,
                                    self.cluster.product.differences)
         self.run("crm", "-F", "configure", "load", "update", "-", input=text, timeout=120)
 
     def bring_to(self, node: str) -> None:
-        """Have both groups on a node, with mail running, for a test that begins there."""
+        """Move both groups to a node, and wait until it accepts mail."""
         state = self.state()
         groups = [group for group, member in (("mysql", DATABASE), ("kopano", KOPANO))
                   if state.only_place(member) != node]
@@ -246,5 +247,5 @@ class ServingCluster(ClusterView):
         self.wait_until(f"everything runs on {node}", lambda: self.cluster.all_run(node))
         for group in groups:
             self.run("crm_resource", "-r", group, "--clear")
-        self.settle()
+        self.wait_until_idle()
         self.mail_is_accepted()

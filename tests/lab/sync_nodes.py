@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two nodes that are paired, with a cable between them, a real OpenSSH, and a sender on either.
+"""Two paired nodes with a network link, a real OpenSSH, and a sender on either node.
 
-No cluster and no systemd: the sender runs in the foreground as its unit runs it, with the settings
-that a start of the resource writes. What the nodes' files look like is read from outside.
+There is no cluster and no systemd. The sender runs in the foreground, as in its unit, with the
+settings that a start of the resource writes. The tests read the nodes' files from outside.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -26,17 +27,17 @@ STATE = f"/var/lib/mailha/sync/{RESOURCE}"
 KEPT = f"{STATE}/kept"
 
 APP = "/etc/app"
-"""The directory that is replicated; small, so that a test can look at all of it."""
+"""The replicated directory. It is small, so a test can compare all of it."""
 
 LIMIT = 120.0
 
 SETTINGS = {"format": 1, "resource": RESOURCE, "profile": "", "exclude": [], "floating": [],
             "peers": [], "apply_sysctl": False, "in_cluster": False}
-"""What a start of the resource hands over to the sender, as every release has it."""
+"""The settings that a start of the resource passes to the sender, in every release."""
 
 
 class Refused(AssertionError):
-    """The sender answered a request with an error; the text is what it said."""
+    """The sender replied with an error."""
 
 
 class Node:
@@ -49,11 +50,11 @@ class Node:
         self._sender: "Optional[subprocess.Popen[bytes]]" = None
 
     def path(self, path: str) -> Path:
-        """Return where the test finds a file of the node."""
+        """Return the path by which the test reaches a file of the node."""
         return self.sandbox.path(path)
 
     def write(self, path: str, content: str, mode: int = 0o644) -> None:
-        """Write a file in place, as an editor of the simple kind does."""
+        """Write a file in place, as a simple editor does."""
         place = self.path(path)
         place.parent.mkdir(parents=True, exist_ok=True)
         place.write_text(content)
@@ -67,31 +68,32 @@ class Node:
             return None
 
     def sh(self, script: str) -> str:
-        """Run a shell script there, which has to succeed, and return what it printed."""
+        """Run a shell script on the node, assert success, and return its output."""
         return self.sandbox.run(["/bin/sh", "-euc", script], timeout=LIMIT, check=True).stdout
 
     def call(self, *argv: str) -> "subprocess.CompletedProcess[str]":
-        """Call the administrator's tool there."""
-        done = self.sandbox.run(["mailha", "sync", *argv], timeout=LIMIT)
-        assert "Traceback" not in done.stderr and "internal error" not in done.stderr, done.stderr
-        return done
+        """Run `mailha sync` on the node."""
+        result = self.sandbox.run(["mailha", "sync", *argv], timeout=LIMIT)
+        # Earlier releases call an internal error a "defect".
+        assert not re.search("Traceback|internal error|defect", result.stderr), result.stderr
+        return result
 
     # the sender
 
     def start(self, generation: int, include: Sequence[str] = (APP,), **settings: Any) -> None:
-        """Start the sender and return when it can be asked."""
+        """Start the sender, and wait until it responds."""
         self.settings(generation, include, **settings)
         self.resume()
 
     def settings(self, generation: int, include: Sequence[str] = (APP,), **settings: Any) -> None:
-        """Write what a sender is told."""
+        """Write the sender's settings."""
         self.path(RUN).mkdir(mode=0o700, parents=True, exist_ok=True)
         self.write(f"{RUN}/settings", json.dumps({
             **SETTINGS, "node": self.name, "generation": generation, "include": list(include),
             **settings}), 0o600)
 
     def resume(self) -> None:
-        """Start the sender as it was, as systemd does when it has died."""
+        """Start the sender with its last settings, as systemd does after a crash."""
         self.sandbox.run(["rm", "-f", f"{RUN}/control"], timeout=LIMIT, check=True)
         with open(self.sandbox.scratch / "sender", "ab") as log:
             self._sender = self.sandbox.door.popen(
@@ -119,24 +121,24 @@ class Node:
             self._sender = None
 
     def _signal(self, number: signal.Signals) -> None:
-        found = self.programs("send")
-        if found:
-            self.sandbox.run(["kill", f"-{number.name[3:]}", *map(str, found)], timeout=LIMIT)
+        pids = self.programs("send")
+        if pids:
+            self.sandbox.run(["kill", f"-{number.name[3:]}", *map(str, pids)], timeout=LIMIT)
 
     def programs(self, verb: str) -> List[int]:
-        """Return the processes there that run `mailha sync VERB`."""
-        found = []
+        """Return the node's processes that run `mailha sync VERB`."""
+        pids = []
         for place in self.path("/proc").iterdir():
             if place.name.isdigit():
                 with contextlib.suppress(OSError):
                     words = (place / "cmdline").read_bytes().split(b"\0")
                     if words[-4:-1] == [b"sync", verb.encode()] + words[-2:-1] \
                             or words[-3:-1] == [b"sync", verb.encode()]:
-                        found.append(int(place.name))
-        return found
+                        pids.append(int(place.name))
+        return pids
 
     def ask(self, what: str, **more: Any) -> Dict[str, Any]:
-        """Ask the sender; raises Refused with what it says if it cannot."""
+        """Send a request to the sender; raise Refused if it replies with an error."""
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(LIMIT)
             connection.connect(str(self.path(f"{RUN}/control")))
@@ -151,22 +153,22 @@ class Node:
         raise AssertionError(f"the sender on {self.name} has ended: {self.log()}")
 
     def peer_state(self) -> Dict[str, Any]:
-        """Return what the sender says of its one peer."""
-        found: Dict[str, Any] = self.ask("status")["peers"][0]
-        return found
+        """Return the sender's status for its only peer."""
+        state: Dict[str, Any] = self.ask("status")["peers"][0]
+        return state
 
     def wait_state(self, state: str) -> Dict[str, Any]:
-        """Wait until the sender says that of its one peer."""
+        """Wait until the sender reports this state for its peer."""
         return wait_for(f"{self.name}'s peer to be {state}",
                         lambda: self.peer_state() if self.peer_state()["state"] == state else None)
 
     def wait_flushed(self) -> None:
-        """Wait until all that was changed is acknowledged, through whatever trouble."""
+        """Wait until all changes are acknowledged; ignore errors until then."""
         def flushed() -> bool:
             try:
                 self.ask("flush", timeout=5)
                 if self.peer_state()["state"] == "behind":
-                    self.ask("push")      # what differed at the last comparison may not now
+                    self.ask("push")      # the last comparison may be outdated
             except (Refused, OSError):
                 return False
             return self.peer_state()["state"] == "in step"
@@ -182,29 +184,29 @@ class Node:
         return place.read_text(errors="replace")[-4000:] if place.exists() else ""
 
     def kept(self, name: str, why: str) -> List[Path]:
-        """Return the copies of a file of APP that are kept there for a reason."""
+        """Return the kept copies of a file in APP that have this reason."""
         place = self.path(KEPT + APP)
         return sorted(place.glob(f"{name}~*~{why}")) if place.exists() else []
 
 
 class SyncNodes:
-    """Both nodes, paired. alice sends unless a test says otherwise."""
+    """Two paired nodes. By default, alice sends."""
 
     def __init__(self, pair: Pair, prepare: Callable[[Node], object] = lambda node: None) -> None:
-        """Pair them. prepare: called with each node before."""
+        """Pair the nodes. prepare: is called with each node first."""
         self.pair = pair
         self.alice, self.bob = map(Node, pair.peers)
         self.generation = 0
         for node in (self.alice, self.bob):
             prepare(node)
         self._let_administrator_in()
-        done = self.alice.call("pair", "bob", "--ssh-option=StrictHostKeyChecking=no")
-        assert done.returncode == 0, done.stderr
+        result = self.alice.call("pair", "bob", "--ssh-option=StrictHostKeyChecking=no")
+        assert result.returncode == 0, result.stderr
 
     def fresh(self, include: Sequence[str] = (APP,), **settings: Any) -> None:
-        """Begin a test: empty directories, nothing remembered, a sender on alice.
+        """Begin a test with empty directories, no stored state, and a sender on alice.
 
-        Where the test before has left a healthy sender, that is emptied in place of a new one.
+        A healthy sender from the previous test is reused.
         """
         if include == (APP,) and not settings and self._emptied():
             return
@@ -214,19 +216,19 @@ class SyncNodes:
         self.start_sender(include, **settings)
 
     def _emptied(self) -> bool:
-        """Empty both directories through the sender; tell whether nothing is left of a test."""
+        """Empty both directories through the sender; return True if nothing is left."""
         try:
             if not self.alice.programs("send") or self.bob.programs("send"):
                 return False
             shutil.rmtree(self.alice.path(APP))
             self.alice.path(APP).mkdir(mode=0o755)
             self.alice.ask("push", force=True)
-            found = self.alice.ask("status")
+            status = self.alice.ask("status")
         except (OSError, AssertionError):
             return False
-        peer = found["peers"][0]
+        peer = status["peers"][0]
         return not (os.listdir(self.bob.path(APP)) or peer["conflicts"] or peer["set_aside"]
-                    or peer["problems"] or peer["differing"] or found["withheld"]
+                    or peer["problems"] or peer["differing"] or status["withheld"]
                     or peer["state"] != "in step")
 
     def start_sender(self, include: Sequence[str] = (APP,), **settings: Any) -> None:
@@ -246,25 +248,25 @@ class SyncNodes:
 
     def differences(self, top: str = APP) -> List[str]:
         """Return what differs below a directory: kind, mode, owner, content, attributes, links."""
-        here, there = (_picture(node.path(top)) for node in (self.alice, self.bob))
+        here, there = (_snapshot(node.path(top)) for node in (self.alice, self.bob))
         return sorted(path for path in here.keys() | there.keys()
                       if here.get(path) != there.get(path))
 
     def acknowledged(self) -> None:
-        """Wait for the acknowledgement of everything, and see that both sides are the same."""
+        """Wait until all changes are acknowledged, and assert that both sides are equal."""
         self.alice.wait_flushed()
         assert self.differences() == []
 
     def _let_administrator_in(self) -> None:
-        """Let root log in from alice to bob, which a pairing starts from."""
+        """Allow root to log in from alice to bob, which the pairing needs."""
         self.alice.sh("ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519")
         public = self.alice.path("/root/.ssh/id_ed25519.pub").read_text()
         self.bob.write("/root/.ssh/authorized_keys", public, 0o600)
 
 
-def _picture(top: Path) -> Dict[str, Any]:
-    """Return what has to be equal, by path below a directory."""
-    found: Dict[str, Any] = {}
+def _snapshot(top: Path) -> Dict[str, Any]:
+    """Return the metadata and content of each path below a directory."""
+    entries: Dict[str, Any] = {}
     for directory, below, names in os.walk(top):
         for name in [*below, *names]:
             path = os.path.join(directory, name)
@@ -275,10 +277,10 @@ def _picture(top: Path) -> Dict[str, Any]:
                     content = os.readlink(path)
                 elif os.path.isfile(path):
                     content = Path(path).read_bytes()
-                attributes = {each: os.getxattr(path, each, follow_symlinks=False)
-                              for each in os.listxattr(path, follow_symlinks=False)}
+                attributes = {key: os.getxattr(path, key, follow_symlinks=False)
+                              for key in os.listxattr(path, follow_symlinks=False)}
             except FileNotFoundError:
                 continue
-            found[os.path.relpath(path, top)] = (facts.st_mode, facts.st_uid, facts.st_gid,
-                                                 content, attributes)
-    return found
+            entries[os.path.relpath(path, top)] = (facts.st_mode, facts.st_uid, facts.st_gid,
+                                                   content, attributes)
+    return entries

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent killed by Pacemaker at any instant, and clients of systemd killed half way.
+"""Pacemaker kills the agent at any instant, or a client of systemd is killed.
 
-At its timeout an operation's whole process group gets SIGKILL. Whatever it was doing then, the stop
-that Pacemaker sends next has to find and end everything, and the start after that has to work.
+At the timeout, the whole process group of an operation gets SIGKILL. The following stop must find
+and end every process, and the next start must work.
 """
 
 from __future__ import annotations
@@ -22,21 +22,20 @@ FEW = "server dagent ical"
 
 
 def instants(answer: Answer, count: int, first: float = 0.0) -> List[float]:
-    """Return instants, in seconds, that are spread over the time that an action took.
+    """Return instants, in seconds, spread over the duration of an action.
 
-    A busy machine takes longer for all of it. first: which part of a step the first one is at.
+    They scale with the machine's load. first: the offset of the first instant, in steps.
     """
     return [answer.seconds * (number + first) / count for number in range(count + 1)]
 
 
 @pytest.mark.parametrize("manager, first", [
     ("systemd", 0.0), pytest.param("direct", 0.5, marks=pytest.mark.matrix)])
-def test_stop_cleans_up_after_a_start_that_was_killed_at_any_instant(
-        node: Node, manager: str, first: float) -> None:
+def test_stop_cleans_up_after_killed_start(node: Node, manager: str, first: float) -> None:
     whole = node.started(manager=manager)
     node.stopped(manager=manager)
     begun = 0
-    # Every 200 ms on a machine at rest; the two managers have theirs in between.
+    # Every 200 ms on an idle machine. The instants of the two managers alternate.
     for number, instant in enumerate(instants(whole, 9, first)):
         killed = node.start(manager=manager, killed_after=instant)
         assert killed.killed or killed.code == 0, str(killed)
@@ -50,7 +49,7 @@ def test_stop_cleans_up_after_a_start_that_was_killed_at_any_instant(
     assert begun > 2, "nearly every start was killed before it began anything"
 
 
-def test_start_completes_what_a_killed_start_has_left(node: Node) -> None:
+def test_start_completes_killed_start(node: Node) -> None:
     whole = node.started(services=FEW)
     node.stopped(services=FEW)
     for instant in instants(whole, 3)[1:]:
@@ -58,16 +57,15 @@ def test_start_completes_what_a_killed_start_has_left(node: Node) -> None:
         before = node.living()
         node.started(services=FEW)
         after = node.living()
-        # The dagent may have been about to fork when it was looked at.
+        # The dagent may have forked after `before` was read.
         assert all(set(pids) <= set(after[service]) for service, pids in before.items()), (
-            "what ran already was disturbed")
+            "the start disturbed a running service")
         assert node.monitor(10, services=FEW).code == 0
         node.stopped(services=FEW)
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_a_stop_that_was_killed_at_any_instant_is_ended_by_the_next(
-        node: Node, manager: str) -> None:
+def test_stop_completes_killed_stop(node: Node, manager: str) -> None:
     left = 0
     node.started(manager=manager, services=FEW)
     whole = node.stopped(manager=manager, services=FEW)
@@ -77,7 +75,7 @@ def test_a_stop_that_was_killed_at_any_instant_is_ended_by_the_next(
         assert killed.killed or killed.code == 0, str(killed)
         left += bool(node.living())
         if number % 2:
-            # "Not running" only where it is true.
+            # The monitor may report "not running" only if no process is left.
             answer = node.monitor(manager=manager, services=FEW)
             assert answer.code != 7 or not node.living(), str(answer)
         node.stopped(manager=manager, services=FEW)
@@ -85,7 +83,7 @@ def test_a_stop_that_was_killed_at_any_instant_is_ended_by_the_next(
     assert left, "nearly every stop was done before it was killed"
 
 
-def test_a_start_after_a_killed_stop_starts_anew(node: Node) -> None:
+def test_start_after_killed_stop_restarts_services(node: Node) -> None:
     node.vices("server: slow_stop=0.5", "ical: slow_stop=0.5")
     for unit in ("kopano-ical", "kopano-server"):
         node.started(services=FEW)
@@ -101,8 +99,7 @@ def test_a_start_after_a_killed_stop_starts_anew(node: Node) -> None:
         node.stopped(services=FEW)
 
 
-def test_a_killed_client_of_systemctl_leaves_a_unit_that_is_still_being_stopped(
-        node: Node) -> None:
+def test_unit_keeps_stopping_after_systemctl_is_killed(node: Node) -> None:
     node.vices("server: slow_stop=4")
     node.started(services="server")
     client = node.begin_sh("exec systemctl stop kopano-server")
@@ -111,7 +108,7 @@ def test_a_killed_client_of_systemctl_leaves_a_unit_that_is_still_being_stopped(
     assert client.kill().killed
     answer = node.probe(services="server")
     assert answer.code == 1 and "deactivating (stop-sigterm)" in answer.reason
-    # Whoever stops a unit may be about to start it again, so the monitor waits for that.
+    # The stop may be part of a restart, so the monitor waits for its end.
     answer = node.monitor(services="server")
     assert answer.code == 7 and "kopano-server.service is inactive" in answer.reason
     answer = node.stopped(services="server")
@@ -119,7 +116,7 @@ def test_a_killed_client_of_systemctl_leaves_a_unit_that_is_still_being_stopped(
     assert "Server shutdown complete" in node.log("server")
 
 
-def test_nothing_is_left_of_a_killed_monitor(node: Node) -> None:
+def test_killed_monitor_leaves_no_files(node: Node) -> None:
     node.started(services=FEW)
     node.vices("*: mute")
     before = node.sh("ls -A /run/mailha/* | sort")

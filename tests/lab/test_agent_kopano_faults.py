@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent against Kopano's bad habits: upgrades, silence, deafness, deaths and lies."""
+"""The agent and Kopano's faults: upgrades, hangs, ignored signals, crashes, wrong exit codes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 MANAGERS = ["systemd", pytest.param("direct", marks=pytest.mark.matrix)]
 
-# Takes a port of the floating address away from a service.
+# Occupies a service's port on the floating address.
 SQUATTER = """python3 -c "
 import socket, sys, time
 taken = socket.socket()
@@ -26,12 +26,12 @@ time.sleep(60)
 " """
 
 
-# Holds up whoever wants to change the table, as a backup of the database does.
+# Blocks changes to the table, as a database backup does.
 READER = """exec mariadb kopano -e "LOCK TABLES settings READ; SELECT SLEEP(600)" """
 
 
 @pytest.mark.matrix
-def test_a_start_behind_a_dead_directory_server_said_nothing(node: Node) -> None:
+def test_start_reports_dead_ldap_server(node: Node) -> None:
     plugin = "/usr/lib/kopano/libkcserver-ldap.so"
     node.write(plugin, "")
     node.configure("server", user_plugin="ldap")
@@ -43,16 +43,16 @@ def test_a_start_behind_a_dead_directory_server_said_nothing(node: Node) -> None
     assert answer.code == 1 and cause in answer.reasons[-1], str(answer)
     assert any("waiting for server: " in line and cause in line
                for line in answer.stderr.splitlines()), str(answer)
-    assert node.pids("dagent") == [], "it would return all mail"
+    assert node.pids("dagent") == [], "the dagent would bounce all mail"
     node.stopped(services="server dagent")
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_start_waits_until_an_upgraded_server_truly_serves(node: Node, manager: str) -> None:
+def test_start_waits_for_database_upgrade(node: Node, manager: str) -> None:
     node.vices("server: slow_upgrade=8")
     start = node.begin("start", manager=manager, services="server dagent")
     node.await_log("server", "Start: Database upgrade")
-    # Open, and mute.
+    # The port is open, but the server does not respond.
     connection = node.lab.connect(KOPANO_IP, 236, 30)
     assert node.pids("dagent") == []
     connection.settimeout(1)
@@ -68,7 +68,7 @@ def test_start_waits_until_an_upgraded_server_truly_serves(node: Node, manager: 
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_an_upgrade_is_told_once_to_end_and_never_cut(node: Node, manager: str) -> None:
+def test_upgrade_gets_one_sigterm_and_is_never_killed(node: Node, manager: str) -> None:
     """The second SIGTERM would kill the server in its upgrade, and its log would end there."""
     node.database("8.4.9")
     reader = node.begin_sh(READER)
@@ -93,7 +93,7 @@ def test_an_upgrade_is_told_once_to_end_and_never_cut(node: Node, manager: str) 
     assert node.sh("ls /tmp/kopano-upgrade-lock 2>&1 || :").endswith("No such file or directory\n")
 
 
-def test_an_upgrade_that_systemctl_was_told_to_stop_is_not_told_again(node: Node) -> None:
+def test_no_second_sigterm_after_systemctl_stop_in_upgrade(node: Node) -> None:
     node.vices("server: slow_upgrade=4")
     start = node.begin("start", services="server", timeout=60)
     node.await_log("server", "Start: Database upgrade")
@@ -105,7 +105,7 @@ def test_an_upgrade_that_systemctl_was_told_to_stop_is_not_told_again(node: Node
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_what_needs_its_time_to_end_is_not_killed(node: Node, manager: str) -> None:
+def test_slow_stop_is_not_killed(node: Node, manager: str) -> None:
     node.vices("server: slow_stop=1.5", "spooler: send_for=5")
     services = "server spooler"
     node.started(manager=manager, services=services)
@@ -116,7 +116,7 @@ def test_what_needs_its_time_to_end_is_not_killed(node: Node, manager: str) -> N
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_what_does_not_end_is_killed_inside_the_budget(node: Node, manager: str) -> None:
+def test_service_that_ignores_sigterm_is_killed_in_time(node: Node, manager: str) -> None:
     node.vices("*: ignore_term", "gateway: ignore_term_child", "server: ignore_term_child")
     services = "server dagent gateway"
     node.started(manager=manager, services=services)
@@ -131,8 +131,7 @@ def test_what_does_not_end_is_killed_inside_the_budget(node: Node, manager: str)
     ("systemd", "spooler"), pytest.param("direct", "server", marks=pytest.mark.matrix),
     pytest.param("systemd", "gateway", marks=pytest.mark.matrix),
     pytest.param("direct", "spooler", marks=pytest.mark.matrix)])
-def test_a_child_that_outlives_its_parent_is_no_clean_stop(
-        node: Node, manager: str, service: str) -> None:
+def test_stop_kills_child_that_outlives_its_parent(node: Node, manager: str, service: str) -> None:
     node.vices(f"{service}: ignore_term_child")
     services = "server" if service == "server" else f"server {service}"
     node.started(manager=manager, services=services)
@@ -140,7 +139,7 @@ def test_a_child_that_outlives_its_parent_is_no_clean_stop(
     parent = node.parent(service)
     stop = node.begin("stop", manager=manager, services=services, timeout=15)
     wait_for("the end of the parent", lambda: parent not in node.pids(service))
-    # Without unit, record and port, a process that runs the program is all that can be seen.
+    # Without a unit, a record or a port, the agent sees only a process that runs the program.
     assert node.probe(manager=manager, services=services).code in (0, 1)
     unclear = (0, 1) if (manager, service) == ("direct", "spooler") else (1,)
     code = node.monitor(manager=manager, services=services).code
@@ -151,7 +150,7 @@ def test_a_child_that_outlives_its_parent_is_no_clean_stop(
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_exit_code_0_proves_nothing(node: Node, manager: str) -> None:
+def test_start_fails_if_service_exits_with_0(node: Node, manager: str) -> None:
     for service in ("server", "dagent"):
         node.vices(f"{service}: dead_but_exit_0")
         services = "server" if service == "server" else f"server {service}"
@@ -162,11 +161,10 @@ def test_exit_code_0_proves_nothing(node: Node, manager: str) -> None:
 
 
 @pytest.mark.parametrize("manager, service, port", [
-    ("systemd", "dagent", 2003), *(pytest.param(*each, marks=pytest.mark.matrix) for each in [
+    ("systemd", "dagent", 2003), *(pytest.param(*case, marks=pytest.mark.matrix) for case in [
         ("direct", "server", 236), ("systemd", "server", 236), ("direct", "dagent", 2003)])])
-def test_a_port_that_is_taken_ends_with_the_reason_and_not_the_agent(
-        node: Node, manager: str, service: str, port: int) -> None:
-    """kopano-server up to 8.7 kills its whole process group then, and kopano-dagent says 0."""
+def test_start_reports_port_in_use(node: Node, manager: str, service: str, port: int) -> None:
+    """kopano-server up to 8.7 then kills its process group, and kopano-dagent exits with 0."""
     services = "server" if service == "server" else f"server {service}"
     squatter = node.begin_sh("rm -f /run/squatting; exec " + SQUATTER % port)
     wait_for("the squatter", lambda: node.sh("ls /run/squatting 2>&1 || :") == "/run/squatting\n")
@@ -174,7 +172,7 @@ def test_a_port_that_is_taken_ends_with_the_reason_and_not_the_agent(
     node.sh("pkill -f '[t]aken.listen' || :")
     squatter.answer()
     assert answer.code == 1 and answer.seconds < 20
-    # Whichever is seen first: who has the port, or that the service is dead.
+    # The agent reports what it sees first: the foreign listener, or the dead service.
     assert f"{service} is broken: another process listens on {KOPANO_IP}:{port}" in answer.reason \
         or f"Unable to bind to {KOPANO_IP}:{port}: Address already in use" in answer.reason
     node.started(manager=manager, services=services)
@@ -182,9 +180,8 @@ def test_a_port_that_is_taken_ends_with_the_reason_and_not_the_agent(
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_a_server_that_hangs_is_waited_for_to_the_end_and_found_by_stop(
-        node: Node, manager: str) -> None:
-    """It has no pid file and no handler of SIGTERM, as one that waits for MySQL."""
+def test_hanging_server_fails_start_and_is_stopped(node: Node, manager: str) -> None:
+    """The server has no pid file and no SIGTERM handler, as when it waits for MySQL."""
     node.vices("server: hang_on_start")
     answer = node.start(manager=manager, services="server", timeout=15)
     assert answer.code == 1 and 3 < answer.seconds < 15
@@ -195,9 +192,8 @@ def test_a_server_that_hangs_is_waited_for_to_the_end_and_found_by_stop(
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_a_stopped_process_is_no_service_and_can_be_stopped_for_good(
-        node: Node, manager: str) -> None:
-    """SIGTERM waits for SIGCONT (state T), so a server held by SIGSTOP would never end."""
+def test_suspended_server_fails_monitor_and_stops_cleanly(node: Node, manager: str) -> None:
+    """A process in state T handles SIGTERM only after SIGCONT."""
     node.started(manager=manager, services="server dagent")
     node.kill(*node.pids("server"), signal="STOP")
     answer = node.monitor(manager=manager, services="server dagent")
@@ -207,22 +203,22 @@ def test_a_stopped_process_is_no_service_and_can_be_stopped_for_good(
     assert start.code == 1 and "state T" in start.reason
     answer = node.stopped(manager=manager, services="server dagent")
     assert answer.seconds < 20
-    assert "Server shutdown complete" in node.log("server"), "it was not let end by itself"
+    assert "Server shutdown complete" in node.log("server"), "the shutdown was not clean"
 
 
 @pytest.mark.parametrize("manager", MANAGERS)
-def test_a_server_that_is_asked_for_its_version_is_no_server(node: Node, manager: str) -> None:
-    """Every start asks, and so does crm or pcs through validate-all, beside whatever runs."""
-    # Its answer finds no room in the pipe, so it stays.
-    asked = node.begin_sh("rm -f /run/full; mkfifo /run/full; exec 3<>/run/full;"
+def test_version_query_is_not_treated_as_server(node: Node, manager: str) -> None:
+    """Every start runs `kopano-server -V`, and so does validate-all from crm or pcs."""
+    # The pipe is full, so the process blocks on its output.
+    query = node.begin_sh("rm -f /run/full; mkfifo /run/full; exec 3<>/run/full;"
                           " head -c 65536 /dev/zero >&3; exec kopano-server -V >&3")
-    asking = "pgrep -fx '.*kopano-server -V' || :"      # not the shell that becomes it
-    before = wait_for("the question", lambda: node.sh(asking))
+    find_query = "pgrep -fx '.*kopano-server -V' || :"      # not the shell before its exec
+    before = wait_for("the version query", lambda: node.sh(find_query))
     assert node.probe(manager=manager, services="server").code == 7
     node.started(manager=manager, services="server")
     assert node.probe(manager=manager, services="server").code == 0
     node.stopped(manager=manager, services="server")
-    assert before.strip() in node.sh(asking).split(), "it was taken for the service"
+    assert before.strip() in node.sh(find_query).split(), "it was treated as the service"
     assert node.monitor(manager=manager, services="server").code == 7
     node.kill(int(before))
-    assert asked.answer().code == -9
+    assert query.answer().code == -9

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a dead Kopano leaves behind: pid files, sockets, an upgrade lock; and what it needs to find.
+"""The leftovers of a dead Kopano (pid files, sockets, an upgrade lock), and missing directories.
 
-Kopano removes neither pid files nor sockets. A stale pid file keeps its spooler and its monitor
-from starting where the number belongs to a zombie, or to anybody whose command line has its name in
-it.
+Kopano removes neither pid files nor sockets. A stale pid file prevents the start of the spooler or
+the monitor if the pid belongs to a zombie, or to a process with their name in its command line.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from waiting import wait_for
 FEW = "server spooler monitor"
 RUN = "/run/kopano"
 
-# A zombie: a child that its parent never asks about.
+# Creates a zombie: a child for which the parent never waits.
 ZOMBIE = """exec python3 -c "
 import os, time
 child = os.fork()
@@ -39,31 +38,31 @@ def test_nothing_is_left_after_a_stop(node: Node) -> None:
         assert node.sh("find /run/mailha -type f ! -path '*/lock/*' ! -path '*/loaded/*'") == ""
 
 
-def test_a_pid_file_of_a_zombie_or_of_a_stranger_is_removed(node: Node) -> None:
+def test_pid_file_of_zombie_or_foreign_process_is_removed(node: Node) -> None:
     name = "kopano-spooler-kopano-monitor"      # as another user's editor may have in its argv
     zombie = node.begin_sh(f"rm -f /run/zombie; {ZOMBIE}", timeout=120)
     stranger = node.begin_sh(f"cp /bin/sleep /run/{name}; exec /run/{name} 600", timeout=120)
     wait_for("the zombie", lambda: node.sh("cat /run/zombie 2>/dev/null || :"))
     wait_for("the stranger", lambda: node.sh(f"pgrep -f ^/run/{name} || :"))
-    numbers = [node.sh(script).strip() for script in (
+    pids = [node.sh(script).strip() for script in (
         "cat /run/zombie", f"pgrep -f ^/run/{name}", "pgrep -x mariadbd",
         "ls /proc/$(pgrep -x mariadbd)/task | tail -1")]
-    for spoolers, monitors in (numbers[:2], reversed(numbers[:2]), numbers[2:]):
+    for spoolers, monitors in (pids[:2], reversed(pids[:2]), pids[2:]):
         node.sh(f"echo {spoolers} >{RUN}/spooler.pid; echo {monitors} >{RUN}/monitor.pid")
         assert node.probe(services=FEW).code == 7
         node.stopped(services=FEW)
         assert node.sh(f"ls {RUN}") == "monitor.pid\nspooler.pid\n"
         node.started(services=FEW)
         node.stopped(services=FEW)
-    assert node.sh("pgrep -x mariadbd").strip() == numbers[2], "the database was killed"
-    assert node.sh(f"pgrep -f ^/run/{name}").strip() == numbers[1], "a stranger was killed"
-    node.sh(f"kill -KILL {numbers[1]} $(ps -o ppid= -p {numbers[0]})")
+    assert node.sh("pgrep -x mariadbd").strip() == pids[2], "the database was killed"
+    assert node.sh(f"pgrep -f ^/run/{name}").strip() == pids[1], "a stranger was killed"
+    node.sh(f"kill -KILL {pids[1]} $(ps -o ppid= -p {pids[0]})")
     zombie.answer()
     stranger.answer()
     node.sh(f"rm -f /run/zombie /run/{name}")
 
 
-def test_stale_sockets_and_a_stale_upgrade_lock_go(node: Node) -> None:
+def test_stale_sockets_and_upgrade_lock_are_removed(node: Node) -> None:
     leave = (f"python3 -c \"import socket; [socket.socket(socket.AF_UNIX).bind('{RUN}/' + name)"
              " for name in ('server.sock', 'prio.sock')]\";"
              " install -o kopano /dev/null /tmp/kopano-upgrade-lock")
@@ -74,13 +73,13 @@ def test_stale_sockets_and_a_stale_upgrade_lock_go(node: Node) -> None:
     node.stopped(services="server")
     node.sh(leave)
     node.stopped(services="server")
-    # The init scripts refused every stop because of it; sockets are for the next start.
+    # The init scripts refused every stop because of this lock. The next start removes the sockets.
     assert node.sh("ls /tmp/kopano-upgrade-lock 2>/dev/null || :") == ""
 
 
 @pytest.mark.parametrize("manager", [
     "systemd", pytest.param("direct", marks=pytest.mark.matrix)])
-def test_a_missing_run_directory_is_made_as_kopanos_own(node: Node, manager: str) -> None:
+def test_missing_run_directory_is_created_for_kopano(node: Node, manager: str) -> None:
     node.sh(f"rm -r {RUN}")
     node.started(manager=manager, services="server")
     assert node.sh(f"stat -c '%a %U %G' {RUN}") == "775 kopano kopano\n"
@@ -91,16 +90,16 @@ DATA = "/var/lib/kopano"
 MOUNT = f"mount /dev/san-kopano {DATA}"
 
 
-def test_nothing_starts_over_data_that_is_not_mounted(node: Node) -> None:
+def test_start_fails_if_data_is_not_mounted(node: Node) -> None:
     with node.undone(f"umount {DATA}", MOUNT):
         node.sh(f"rm -rf {DATA}/attachments")
         answer = node.start()
         assert answer.code == 1 and f"'{DATA}' is not a mount point" in answer.reason
         assert node.living() == {} and node.marks() == ""
-        assert node.sh(f"ls -A {DATA}") == "", "something was made on the disk below"
+        assert node.sh(f"ls -A {DATA}") == "", "something was created below the mount point"
 
 
-def test_data_that_goes_away_under_a_running_server_is_a_failure(node: Node) -> None:
+def test_monitor_fails_if_data_is_unmounted_or_read_only(node: Node) -> None:
     node.started(services="server")
     for away, back in ((f"umount -l {DATA}", MOUNT),
                        (f"mount -o remount,ro {DATA}", f"mount -o remount,rw {DATA}")):
@@ -110,7 +109,7 @@ def test_data_that_goes_away_under_a_running_server_is_a_failure(node: Node) -> 
     node.stopped(services="server")
 
 
-def test_all_six_start_at_once_after_they_were_killed(node: Node) -> None:
+def test_all_services_start_after_sigkill(node: Node) -> None:
     node.started()
     node.kill(*[pid for pids in node.living().values() for pid in pids])
     wait_for("the end of the server", lambda: not node.pids("server"))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent while systemd is busy with itself, has a long queue, or does not answer at all."""
+"""The agent while systemd reloads, has a blocked job queue, or does not respond."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from waiting import wait_for
 
 FEW = "server dagent ical"
 
-# A unit whose start, or stop, lasts until it is told.
+# A unit whose start or stop blocks while a file exists.
 BLOCKER = """[Service]
 Type=oneshot
 RemainAfterExit=yes
@@ -23,8 +23,8 @@ ExecStart=/bin/sh -c 'while [ -e /run/block-start ]; do sleep 0.1; done'
 ExecStop=/bin/sh -c 'while [ -e /run/block-stop ]; do sleep 0.1; done'
 """
 
-# Takes the place of both sockets of systemd, accepts whoever comes, and says nothing.
-MUTE = """exec python3 -c "
+# Replaces both sockets of systemd, accepts every connection, and never replies.
+UNRESPONSIVE = """exec python3 -c "
 import select, socket
 taken = []
 for path in ('/run/systemd/private', '/run/dbus/system_bus_socket'):
@@ -40,27 +40,27 @@ while True:
 
 @contextlib.contextmanager
 def systemd_gone(node: Node, how: str) -> Iterator[None]:
-    """Let nobody reach systemd for a while: its sockets are away, or mute ones are in their place.
+    """Make systemd unreachable: move its sockets away, or replace them with unresponsive ones.
 
-    PID 1 itself cannot be stopped by SIGSTOP.
+    SIGSTOP has no effect on PID 1.
     """
     sockets = ("/run/systemd/private", "/run/dbus/system_bus_socket")
     node.sh("".join(f"mv {path} {path}.away; " for path in sockets) + "rm -f /run/mute")
-    mute = node.begin_sh(MUTE, timeout=200) if how == "mute" else None
+    listener = node.begin_sh(UNRESPONSIVE, timeout=200) if how == "mute" else None
     try:
-        if mute:
-            wait_for("the mute sockets", lambda: node.sh("ls /run/mute 2>&1 || :") == "/run/mute\n")
+        if listener:
+            wait_for("the sockets", lambda: node.sh("ls /run/mute 2>&1 || :") == "/run/mute\n")
         yield
     finally:
-        if mute:
+        if listener:
             node.sh("pkill -f 'taken[.]append'")
-            mute.answer()
+            listener.answer()
         node.sh("".join(f"mv {path}.away {path}; " for path in sockets))
 
 
 @pytest.mark.parametrize("order", [
     "daemon-reexec", pytest.param("daemon-reload", marks=pytest.mark.matrix)])
-def test_neither_reexec_nor_reload_makes_a_monitor_or_a_start_fail(node: Node, order: str) -> None:
+def test_actions_survive_daemon_reexec_and_reload(node: Node, order: str) -> None:
     node.started(services=FEW)
     storm = node.begin_sh(f"rm -f /run/calm; until [ -e /run/calm ]; do systemctl {order} || :;"
                           " sleep 0.5; done", timeout=120)
@@ -76,14 +76,14 @@ def test_neither_reexec_nor_reload_makes_a_monitor_or_a_start_fail(node: Node, o
     node.stopped(services=FEW)
 
 
-def test_start_does_not_wait_for_a_queued_job_for_ever_and_takes_it_back(node: Node) -> None:
+def test_start_cancels_job_that_stays_queued(node: Node) -> None:
     with node.unit("blocker", BLOCKER), node.drop_in("ical", "[Unit]\nAfter=blocker.service"):
         node.sh("touch /run/block-start; systemctl start --no-block blocker")
         answer = node.start(services="server ical", timeout=7)
         assert answer.code == 1 and 4 < answer.seconds < 7
         assert "ical: its start job is still queued in systemd" in answer.reason
         assert node.jobs() == "" and node.pids("ical") == []
-        # Optional services are not waited for as long.
+        # The start waits less long for an optional service.
         answer = node.start(services="server ical", optional_services="ical", timeout=8)
         assert answer.code == 0 and "its start job is still queued" in answer.stderr
         node.stopped(services="server ical")
@@ -92,7 +92,7 @@ def test_start_does_not_wait_for_a_queued_job_for_ever_and_takes_it_back(node: N
         assert node.living() == {}
 
 
-def test_a_job_that_a_killed_start_has_left_in_the_queue_goes_with_the_stop(node: Node) -> None:
+def test_stop_cancels_job_of_killed_start(node: Node) -> None:
     with node.unit("blocker", BLOCKER), node.drop_in("ical", "[Unit]\nAfter=blocker.service"):
         node.sh("touch /run/block-start; systemctl start --no-block blocker")
         start = node.begin("start", services="server ical")
@@ -104,7 +104,7 @@ def test_a_job_that_a_killed_start_has_left_in_the_queue_goes_with_the_stop(node
         assert node.living() == {}
 
 
-def test_start_goes_on_when_the_queue_does(node: Node) -> None:
+def test_start_continues_when_queue_is_unblocked(node: Node) -> None:
     with node.unit("blocker", BLOCKER), node.drop_in("ical", "[Unit]\nAfter=blocker.service"):
         node.sh("touch /run/block-start; systemctl start --no-block blocker")
         start = node.begin("start", services="server ical")
@@ -115,8 +115,8 @@ def test_start_goes_on_when_the_queue_does(node: Node) -> None:
         node.stopped(services="server ical")
 
 
-def test_stop_does_not_wait_for_a_queue_that_waits_for_it(node: Node) -> None:
-    """At the shutdown of a node the stop of our units waits for Pacemaker, which waits for us."""
+def test_stop_does_not_deadlock_with_job_queue(node: Node) -> None:
+    """At a shutdown, the units' stop jobs wait for Pacemaker, which waits for the agent."""
     node.started(services=FEW)
     with node.unit("blocker", BLOCKER), node.drop_in("server", "[Unit]\nBefore=blocker.service"):
         node.sh("touch /run/block-stop; systemctl start blocker; systemctl stop --no-block blocker")
@@ -131,10 +131,10 @@ def test_stop_does_not_wait_for_a_queue_that_waits_for_it(node: Node) -> None:
     node.stopped(services=FEW)
 
 
-def test_a_node_that_shuts_down_starts_nothing_more(node: Node) -> None:
+def test_start_works_while_foreign_stop_job_is_queued(node: Node) -> None:
     with node.unit("blocker", BLOCKER):
         node.sh("touch /run/block-stop; systemctl start blocker")
-        # As far as systemd can say: the job of the shutdown is there, and waits for the blocker.
+        # This looks like a shutdown in systemd: its job is queued, and waits for the blocker.
         with node.unit("leaving", "[Unit]\nDefaultDependencies=no\nAfter=blocker.service\n"
                                   "Conflicts=blocker.service\n[Service]\nExecStart=/bin/true\n"):
             node.sh("systemctl start --no-block leaving")
@@ -144,14 +144,14 @@ def test_a_node_that_shuts_down_starts_nothing_more(node: Node) -> None:
             node.sh("rm /run/block-stop")
 
 
-def test_who_gets_no_answer_of_systemd_looks_for_himself(node: Node) -> None:
+def test_monitor_and_stop_work_if_systemd_hangs(node: Node) -> None:
     services = "server ical"
     node.started(services=services)
     with systemd_gone(node, "mute"):
         answer = node.monitor(10, services=services, timeout=5)
         assert answer.code == 0 and answer.seconds < 5, str(answer)
         node.kill(*node.pids("server"))
-        wait_for("its end", lambda: not node.pids("server"))
+        wait_for("its exit", lambda: not node.pids("server"))
         answer = node.start(services=services, timeout=5)
         assert answer.code == 1 and answer.seconds < 5 and "systemd" in answer.reason
         answer = node.stop(services=services, timeout=12)
@@ -162,7 +162,7 @@ def test_who_gets_no_answer_of_systemd_looks_for_himself(node: Node) -> None:
     node.stopped(services=services)
 
 
-def test_who_does_not_reach_systemd_at_all_looks_for_himself(node: Node) -> None:
+def test_monitor_and_stop_work_if_systemd_is_unreachable(node: Node) -> None:
     services = "server ical"
     node.started(services=services)
     with systemd_gone(node, "away"):
@@ -176,7 +176,7 @@ def test_who_does_not_reach_systemd_at_all_looks_for_himself(node: Node) -> None
         assert node.living() == {} and node.marks() == ""
 
 
-def test_a_stop_by_hand_is_found_and_a_restart_by_hand_is_fine(node: Node) -> None:
+def test_monitor_detects_manual_stop_and_accepts_restart(node: Node) -> None:
     node.started(services=FEW)
     node.sh("systemctl restart kopano-server")
     wait_for("the server", lambda: node.monitor(10, services=FEW).code == 0)

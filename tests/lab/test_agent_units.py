@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Units of each release, and such that are masked, missing, guarded, or changed by drop-ins."""
+"""The units of each release, and units that are masked, missing, guarded or have drop-ins."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ FEW = "server ical"
 
 
 def state(node: Node, service: str) -> str:
-    """Return how systemd calls a service: "active/running"."""
+    """Return the state of a service in systemd, such as "active/running"."""
     return node.sh(f"systemctl show -P ActiveState -P SubState kopano-{service}").strip().replace(
         "\n", "/")
 
 
 # 8.4 knows server_bind only, 8.7 the new keys only; 9 stays in the foreground; 10 has no pid files.
 @pytest.mark.parametrize("version", ["11.0.2", *(
-    pytest.param(each, marks=pytest.mark.matrix) for each in ("8.4.5", "8.6.9", "9.1.0"))])
+    pytest.param(release, marks=pytest.mark.matrix) for release in ("8.4.5", "8.6.9", "9.1.0"))])
 def test_each_release_starts_serves_and_stops(node: Node, version: str) -> None:
     addresses = layout.Addresses(KOPANO_IP, MYSQL_IP, provision.MYSQL_PASSWORD)
     listen_keys = Release(version).has_listen_key("dagent")
@@ -42,12 +42,12 @@ def test_each_release_starts_serves_and_stops(node: Node, version: str) -> None:
         node.database(VERSION)
 
 
-def test_ocf_tester_has_nothing_against_the_agent(node: Node) -> None:
-    said = node.sh(f"ocf-tester -n test {AGENT} 2>&1", check=False, timeout=300)
-    assert said.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in said, said
+def test_ocf_tester_passes(node: Node) -> None:
+    output = node.sh(f"ocf-tester -n test {AGENT} 2>&1", check=False, timeout=300)
+    assert output.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in output, output
 
 
-def test_a_masked_unit_is_not_installed_and_what_runs_of_it_is_degraded(node: Node) -> None:
+def test_masked_unit_fails_start_and_degrades_monitor(node: Node) -> None:
     unmask = "systemctl unmask --runtime kopano-ical"
     with node.undone("systemctl mask --runtime kopano-ical", unmask):
         answer = node.probe(services=FEW)
@@ -56,7 +56,7 @@ def test_a_masked_unit_is_not_installed_and_what_runs_of_it_is_degraded(node: No
         assert answer.code == 5 and "systemctl unmask kopano-ical.service" in answer.reason
         assert node.living() == {} and node.marks() == ""
         node.stopped(services=FEW)
-        # An optional one is left out.
+        # An optional service is skipped.
         answer = node.started(services=FEW, optional_services="ical")
         assert "optional service ical is skipped" in answer.stderr
         assert node.monitor(services=FEW, optional_services="ical").code == 190
@@ -68,7 +68,7 @@ def test_a_masked_unit_is_not_installed_and_what_runs_of_it_is_degraded(node: No
             assert answer.code == 190 and "masked" in answer.reason
         assert node.probe(services=FEW).code == 0
         node.kill(*node.pids("ical"))
-        wait_for("its end", lambda: not node.pids("ical"))
+        wait_for("its exit", lambda: not node.pids("ical"))
         assert node.monitor(services=FEW).code == 1
         answer = node.start(services=FEW)
         assert answer.code == 5 and "masked" in answer.reason
@@ -76,13 +76,13 @@ def test_a_masked_unit_is_not_installed_and_what_runs_of_it_is_degraded(node: No
         node.stopped(services=FEW)
 
 
-def test_what_the_guard_keeps_from_starting(node: Node) -> None:
-    """Enabled at boot, started by an update of its package, or by an administrator in a hurry."""
+def test_guard_blocks_starts_outside_the_cluster(node: Node) -> None:
+    """A boot, a package update or an administrator may try to start a unit."""
     node.sh("rm -rf /etc/systemd/system/kopano-*.d; systemctl daemon-reload")
     node.started(services=FEW)
     node.stopped(services=FEW)
-    for order in ("start", "restart", "reload-or-restart", "try-restart"):
-        node.sh(f"systemctl {order} kopano-server kopano-ical || :")
+    for verb in ("start", "restart", "reload-or-restart", "try-restart"):
+        node.sh(f"systemctl {verb} kopano-server kopano-ical || :")
     with node.unit("pulling", "[Unit]\nRequires=kopano-server.service\n"
                               "After=kopano-server.service\n"
                               "[Service]\nExecStart=/bin/sleep 600\n"):
@@ -94,12 +94,12 @@ def test_what_the_guard_keeps_from_starting(node: Node) -> None:
     node.stopped(services=FEW)
 
 
-def test_restart_of_an_administrators_drop_in_is_not_in_force(node: Node) -> None:
+def test_guard_overrides_restart_in_drop_in(node: Node) -> None:
     with node.drop_in("server", "[Service]\nRestart=always\nRestartSec=0\nTimeoutStopSec=1"):
         node.vices("server: slow_stop=2.5")
         node.started(services="server")
         node.kill(*node.pids("server"))
-        wait_for("its end", lambda: state(node, "server") == "failed/failed")
+        wait_for("its exit", lambda: state(node, "server") == "failed/failed")
         assert node.monitor(services="server").code == 7 and not node.pids("server")
         node.started(services="server")
         answer = node.stopped(services="server")
@@ -107,7 +107,7 @@ def test_restart_of_an_administrators_drop_in_is_not_in_force(node: Node) -> Non
         assert state(node, "server") == "inactive/dead"
 
 
-def test_a_guard_that_somebody_overrides_starts_nothing(node: Node) -> None:
+def test_start_fails_if_guard_is_overridden(node: Node) -> None:
     with node.drop_in("ical", "[Unit]\nConditionPathExists=", name="zzz"):
         answer = node.start(services=FEW)
         assert answer.code == 1 and "systemd does not see its condition" in answer.reason
@@ -116,7 +116,7 @@ def test_a_guard_that_somebody_overrides_starts_nothing(node: Node) -> None:
         node.stopped(services=FEW)
 
 
-def test_a_crash_loop_that_began_outside_of_the_cluster_is_taken_over(node: Node) -> None:
+def test_crash_loop_from_outside_the_cluster_is_taken_over(node: Node) -> None:
     node.sh("rm -rf /etc/systemd/system/kopano-*.d; systemctl daemon-reload")
     with node.drop_in("ical", "[Service]\nRestart=always\nRestartSec=1h"):
         node.vices("ical: dead_but_exit_0")
@@ -125,7 +125,7 @@ def test_a_crash_loop_that_began_outside_of_the_cluster_is_taken_over(node: Node
         node.vices()
         assert node.probe(services="ical").code == 7
         node.stopped(services="ical")
-        wait_for("its end", lambda: state(node, "ical") == "inactive/dead")
+        wait_for("its exit", lambda: state(node, "ical") == "inactive/dead")
         node.vices("ical: dead_but_exit_0")
         node.sh("systemctl start kopano-ical")
         wait_for("the loop", lambda: state(node, "ical") in (
@@ -135,8 +135,8 @@ def test_a_crash_loop_that_began_outside_of_the_cluster_is_taken_over(node: Node
         node.stopped(services=FEW)
 
 
-def test_systemd_lies_about_a_unit_that_has_exited(node: Node) -> None:
-    # A guard says who restarts a unit, and that depends on its type.
+def test_active_unit_without_process_is_a_failure(node: Node) -> None:
+    # Remove the guard, because its restart policy depends on the type of the unit.
     node.sh("rm -f /etc/systemd/system/kopano-ical.service.d/zz-mailha.conf")
     with node.drop_in("ical", "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=\n"
                               "ExecStart=/bin/true"):
@@ -148,16 +148,16 @@ def test_systemd_lies_about_a_unit_that_has_exited(node: Node) -> None:
         assert answer.code == 1 and "but it has no process" in answer.reason
         node.started(services="server")
         node.stopped(services=FEW)
-        wait_for("its end", lambda: state(node, "ical") == "inactive/dead")
+        wait_for("its exit", lambda: state(node, "ical") == "inactive/dead")
 
 
-def test_what_killmode_process_leaves_behind_is_found_and_ended(node: Node) -> None:
+def test_leftovers_of_killmode_process_are_killed(node: Node) -> None:
     with node.drop_in("ical", "[Service]\nKillMode=process"):
-        for vice, patience in (("ignore_term_child", 6), ("slow_stop=0", 60)):
-            node.vices(f"ical: {vice}")
+        for fault, timeout in (("ignore_term_child", 6), ("slow_stop=0", 60)):
+            node.vices(f"ical: {fault}")
             node.started(services=FEW)
-            answer = node.stopped(services=FEW, timeout=patience)
-            assert ("SIGKILL" in answer.stderr) == (vice == "ignore_term_child")
+            answer = node.stopped(services=FEW, timeout=timeout)
+            assert ("SIGKILL" in answer.stderr) == (fault == "ignore_term_child")
         node.vices("ical: ignore_term_child")
         node.started(services=FEW)
         wait_for("the child", lambda: len(node.pids("ical")) == 2)
@@ -169,7 +169,7 @@ def test_what_killmode_process_leaves_behind_is_found_and_ended(node: Node) -> N
         node.stopped(services=FEW, timeout=6)
 
 
-def test_a_unit_in_a_slice_of_its_own_or_behind_a_shell_is_watched_as_well(node: Node) -> None:
+def test_unit_in_custom_slice_or_shell_is_monitored(node: Node) -> None:
     text = "[Service]\nSlice=mail-groupware.slice\nExecStart=\nExecStart="
     for command in ("/bin/sh -c 'exec /usr/sbin/kopano-ical -F'",
                     "/bin/sh -c '/usr/sbin/kopano-ical -F; exit'"):
@@ -180,7 +180,7 @@ def test_a_unit_in_a_slice_of_its_own_or_behind_a_shell_is_watched_as_well(node:
             node.stopped(services=FEW)
 
 
-def test_a_copy_that_was_started_beside_its_unit_is_refused_and_ended(node: Node) -> None:
+def test_daemon_outside_its_unit_fails_start_and_is_stopped(node: Node) -> None:
     node.sh("setsid /usr/sbin/kopano-server -F </dev/null >/dev/null 2>&1 &")
     node.await_log("server", "Startup succeeded")
     answer = node.probe(services="server")

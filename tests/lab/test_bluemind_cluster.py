@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The example's cluster with a BlueMind: updates on both nodes, in the right and in a wrong order.
+"""The example's BlueMind cluster: updates of both nodes, in the right and in a wrong order.
 
-One cluster serves all tests, which follow one after the other as an administrator's days do. Mail
-comes in by SMTP all the while; at the end every acknowledged message is read by IMAP.
+All tests share one cluster, and each builds on the previous one. Mail arrives by SMTP all the time.
+At the end, every acknowledged message is read by IMAP.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ pytestmark = [pytest.mark.releases, pytest.mark.slow]
 FIRMWARE_SECONDS = 5.0
 
 LIMIT = 240.0
-"""Seconds for a changeover: fourteen mounts and twenty services, one after the other."""
+"""Seconds for a switchover: fourteen mounts and twenty services, one after the other."""
 
 
 class Site:
-    """The cluster, and what an administrator does."""
+    """The cluster, and the administrator's actions."""
 
     def __init__(self, cluster: Cluster) -> None:
-        """Take a cluster that is up, and let mail run."""
+        """Take over a running cluster, and start the mail load."""
         self.cluster = cluster
         self.lab = cluster.lab
         [self.postman] = cluster.product.postmen(self._connect)
@@ -49,25 +49,25 @@ class Site:
 
     @property
     def active(self) -> str:
-        """The node on which BlueMind runs, when it does: a recovery may be under way."""
-        def look() -> Optional[str]:
+        """The node on which BlueMind runs. Waits for the end of a recovery."""
+        def query() -> Optional[str]:
             state = self.cluster.state()
             return state.only_place(SERVICES) if state is not None else None
 
-        return self.cluster.wait_until("BlueMind runs in one place", look) or ""
+        return self.cluster.wait_until("BlueMind runs in one place", query) or ""
 
     @property
-    def passive(self) -> str:
-        """The other one."""
+    def standby(self) -> str:
+        """The other node."""
         return next(node for node in self.cluster.nodes if node != self.active)
 
     def sh(self, node: str, script: str, *, check: bool = True) -> str:
         """Run a shell script on a node and return what it printed."""
-        said = self.lab.execute(node, ["/bin/sh", "-ec", script], timeout=LIMIT, check=check)
-        return said.stdout
+        result = self.lab.execute(node, ["/bin/sh", "-ec", script], timeout=LIMIT, check=check)
+        return result.stdout
 
-    def play(self, block: str, *, on: str, **words: str) -> str:
-        """Give a node the commands of the manual's procedure; block, words: as of runbooks.play."""
+    def run_runbook(self, block: str, *, on: str, **words: str) -> str:
+        """Run the commands of a runbook on a node. block, words: see runbooks.play."""
         return runbooks.play(self.lab, on, block, **words)
 
     def version(self, node: str) -> str:
@@ -80,7 +80,7 @@ class Site:
                                 lambda: self.cluster.all_run(on), timeout=LIMIT)
 
     def mail_is_accepted(self) -> None:
-        """Wait until a letter is accepted from now on."""
+        """Wait until the next message is accepted."""
         now = time.time()
         wait_for("mail", lambda: self.postman.acknowledged_since(now))
 
@@ -88,8 +88,8 @@ class Site:
         """Return the reason of each failed operation that crm_mon lists, by operation and node."""
         root = ElementTree.fromstring(
             self.sh(self.cluster.running_nodes()[0], "crm_mon -1 --output-as=xml"))
-        return {f"{each.get('op_key')} {each.get('node')} {each.get('exitcode')}":
-                str(each.get("exitreason")) for each in root.iter("failure")}
+        return {f"{failure.get('op_key')} {failure.get('node')} {failure.get('exitcode')}":
+                str(failure.get("exitreason")) for failure in root.iter("failure")}
 
     def _connect(self, address: str, port: int, timeout: float) -> socket.socket:
         try:
@@ -100,7 +100,7 @@ class Site:
 
 @pytest.fixture(scope="module")
 def site(image: Path) -> Generator[Site, None, None]:
-    """Return the cluster with BlueMind and mail running; at its end no mail is lost."""
+    """Return the BlueMind cluster under mail load; verify at the end that no mail is lost."""
     cluster = Cluster(BlueMind(), f"t{os.getpid()}-m", SUITE, post_seconds=FIRMWARE_SECONDS)
     with keep(cluster.lab):
         cluster.up(lambda line: print(line, file=sys.stderr))
@@ -111,80 +111,81 @@ def site(image: Path) -> Generator[Site, None, None]:
         assert waiting == 0, site.postman.refusals[-1:]
         acknowledged = {receipt.message_id for receipt in site.postman.receipts}
         state = cluster.state()
-        there = cluster.product.look_for(acknowledged, cluster.lab,
-                                         places(state.active if state else {}), site._connect,
-                                         lambda line: print(line, file=sys.stderr))
-        assert len(acknowledged - there) == 0, "acknowledged messages are lost"
+        stored = cluster.product.look_for(acknowledged, cluster.lab,
+                                          places(state.active if state else {}), site._connect,
+                                          lambda line: print(line, file=sys.stderr))
+        assert len(acknowledged - stored) == 0, "acknowledged messages are lost"
 
 
-# -- the passive node ---------------------------------------------------------------------------
+# -- the standby --------------------------------------------------------------------------------
 
 PROGRAMS = "pgrep -f '[b]luemind-standin/run|[c]yrmaster|[p]ostgres|[p]ostfix|[n]ginx' || :"
 
 
 def below_the_mount_points(site: Site, node: str) -> str:
-    """Return all that is on a passive node's own disk where mail's directories belong."""
+    """List the files below the mount points on the standby's system disk."""
     return site.sh(node, f"cd /var; find {' '.join(DATA)} /srv/bluemind -printf '%p %y %T@\\n'")
 
 
-def test_an_update_on_the_passive_node_starts_nothing_and_touches_nothing(site: Site) -> None:
-    """BlueMind's packages start it: the trigger of dpkg, each package by itself, the scriptlets."""
-    passive = site.passive
-    site.play("update-bluemind.guards", on=passive)
-    before = below_the_mount_points(site, passive)
-    # The same packages once more: what they do is the same, and the nodes stay alike.
-    site.sh(passive, f"dpkg -i /var/cache/bluemind/{site.version(passive)}/*.deb")
-    site.sh(passive, "dpkg-trigger --by-package=bm-node bluemindtarget; "
+def test_update_on_standby_starts_and_writes_nothing(site: Site) -> None:
+    """BlueMind's packages start it from a dpkg trigger, from each package, and from scriptlets."""
+    standby = site.standby
+    site.run_runbook("update-bluemind.guards", on=standby)
+    before = below_the_mount_points(site, standby)
+    # Reinstall the same packages: their scripts do the same, and the nodes stay equal.
+    site.sh(standby, f"dpkg -i /var/cache/bluemind/{site.version(standby)}/*.deb")
+    site.sh(standby, "dpkg-trigger --by-package=bm-node bluemindtarget; "
                      "dpkg --triggers-only --pending")
-    site.sh(passive, "/usr/share/bluemind-standin/rpm-scriptlets")
-    site.sh(passive, "systemctl start bluemind.target postfix postgresql")
-    assert site.sh(passive, "dpkg --audit; " + PROGRAMS) == ""
-    assert below_the_mount_points(site, passive) == before
-    said = site.sh(passive, "mailha guards show")
+    site.sh(standby, "/usr/share/bluemind-standin/rpm-scriptlets")
+    site.sh(standby, "systemctl start bluemind.target postfix postgresql")
+    assert site.sh(standby, "dpkg --audit; " + PROGRAMS) == ""
+    assert below_the_mount_points(site, standby) == before
+    output = site.sh(standby, "mailha guards show")
     for unit in ("bm-core.service", "bm-ysnp.service", "bm-cyrus-imapd.service"):
-        assert unit in said
+        assert unit in output
     site.mail_is_accepted()
 
 
 # -- the procedure of the man page --------------------------------------------------------------
 
 def install(site: Site, node: str, block: str, version: str) -> None:
-    """Play "apt-get upgrade": the laboratory has no archive to fetch from, but the packages."""
+    """Simulate "apt-get upgrade" with dpkg, because the lab has no package archive."""
     assert "apt-get upgrade" in runbooks.script(block)
     site.sh(node, f"dpkg -i /var/cache/bluemind/{version}/*.deb")
 
 
 def update(site: Site, shell: str, version: str, *, wizard: bool) -> None:
-    """Play the procedure with crm or with pcs."""
-    active, passive = site.active, site.passive
-    assert "partition with quorum" in site.play("night.look", on=active)
+    """Follow the update procedure with crm or with pcs."""
+    active, standby = site.active, site.standby
+    assert "partition with quorum" in site.run_runbook("night.look", on=active)
     for node in site.cluster.nodes:
-        site.play("update-bluemind.guards", on=node)
-    site.play(f"hands.off.{shell}", on=active)
-    before = below_the_mount_points(site, passive)
-    install(site, passive, "update-bluemind.packages", version)
-    assert site.play("update-bluemind.audit", on=passive) + site.sh(passive, PROGRAMS) == ""
-    assert below_the_mount_points(site, passive) == before
+        site.run_runbook("update-bluemind.guards", on=node)
+    site.run_runbook(f"hands.off.{shell}", on=active)
+    before = below_the_mount_points(site, standby)
+    install(site, standby, "update-bluemind.packages", version)
+    assert site.run_runbook("update-bluemind.audit", on=standby) + site.sh(standby, PROGRAMS) == ""
+    assert below_the_mount_points(site, standby) == before
     install(site, active, "update-bluemind.packages", version)
     assert site.sh(active, "dpkg --audit") == ""
-    site.play("update-bluemind.accept", on=active)
-    site.play("update-bluemind.restart", on=active)
-    ask = runbooks.script("update-bluemind.state")
+    site.run_runbook("update-bluemind.accept", on=active)
+    site.run_runbook("update-bluemind.restart", on=active)
+    query_state = runbooks.script("update-bluemind.state")
     if wizard:
-        wait_for("the upgrade to be due", lambda: "UPGRADE" in site.sh(active, ask, check=False))
-        # What the setup wizard asks for when the administrator lets it.
+        wait_for("the upgrade to be due",
+                 lambda: "UPGRADE" in site.sh(active, query_state, check=False))
+        # The setup wizard sends this request after the administrator's confirmation.
         site.sh(active, "curl -s -X POST "
                         "http://127.0.0.1:8090/api/system/installation/_upgrade")
-    wait_for("BlueMind", lambda: "CORE_STATE_RUNNING" in site.sh(active, ask, check=False))
-    assert site.play("update-bluemind.versions", on=active) == site.play(
-        "update-bluemind.versions", on=passive)
-    site.play(f"hands.on.{shell}", on=active)
+    wait_for("BlueMind", lambda: "CORE_STATE_RUNNING" in site.sh(active, query_state, check=False))
+    assert site.run_runbook("update-bluemind.versions", on=active) == site.run_runbook(
+        "update-bluemind.versions", on=standby)
+    site.run_runbook(f"hands.on.{shell}", on=active)
     site.all_run(active)
-    # Not that nothing has failed: on a busy machine a controller may have answered too late.
-    assert "bluemind_services" in site.play("night.look", on=active)
+    # Failures are tolerated here, because a BMC may respond too late on a busy machine.
+    assert "bluemind_services" in site.run_runbook("night.look", on=active)
     site.mail_is_accepted()
-    assert site.version(active) == site.version(passive) == version
-    # Until then the other node would wait for an approval.
+    assert site.version(active) == site.version(standby) == version
+    # Until the record is written, the other node would need an approval.
     wait_for("the record of what runs", lambda: version in site.sh(
         active, "cat /var/spool/bm-docs/.mailha-last-run"), timeout=LIMIT)
 
@@ -197,27 +198,27 @@ def newer(site: Site) -> List[str]:
 
 
 @pytest.mark.matrix
-def test_a_new_build_by_the_procedure_with_crm(site: Site) -> None:
+def test_update_to_new_build_with_crm(site: Site) -> None:
     update(site, "crm", newer(site)[0], wizard=False)
 
 
 @pytest.mark.matrix     # test_cluster_versions shows it with Kopano
-def test_a_new_release_on_the_passive_node_alone_is_refused_and_mail_returns(site: Site) -> None:
-    """The wrong order: the packages on one node, no word, and a changeover at once."""
-    active, passive = site.active, site.passive
-    site.sh(passive, f"dpkg -i /var/cache/bluemind/{newer(site)[1]}/*.deb")
-    site.play("maintenance.prefer", on=active, page="mailha-bluemind", alice=passive)
+def test_unapproved_release_on_standby_is_refused(site: Site) -> None:
+    """The wrong order: update one node, give no approval, and switch over at once."""
+    active, standby = site.active, site.standby
+    site.sh(standby, f"dpkg -i /var/cache/bluemind/{newer(site)[1]}/*.deb")
+    site.run_runbook("maintenance.prefer", on=active, page="mailha-bluemind", alice=standby)
     site.sh(active, "crm_resource --wait")
     wait_for("the refusal", lambda: [
         reason for operation, reason in site.failures().items()
-        if operation.startswith(f"{SERVICES}_start") and operation.endswith(f"{passive} 5")
+        if operation.startswith(f"{SERVICES}_start") and operation.endswith(f"{standby} 5")
         # Pacemaker keeps 128 characters of a reason; the log has the remedy.
         and "newer release" in reason], timeout=LIMIT)
-    assert "mailha accept-version" in site.sh(passive, "journalctl --no-pager -b")
-    site.play("maintenance.clear", on=active, page="mailha-bluemind")
-    wait_for("BlueMind where it was", lambda: _runs(site, active), timeout=LIMIT)
+    assert "mailha accept-version" in site.sh(standby, "journalctl --no-pager -b")
+    site.run_runbook("maintenance.clear", on=active, page="mailha-bluemind")
+    wait_for("BlueMind on the first node", lambda: _runs(site, active), timeout=LIMIT)
     site.mail_is_accepted()
-    site.sh(active, f"crm_resource --cleanup -r {SERVICES} --node {passive}")
+    site.sh(active, f"crm_resource --cleanup -r {SERVICES} --node {standby}")
     site.all_run(active)
 
 
@@ -227,7 +228,7 @@ def _runs(site: Site, node: str) -> bool:
 
 
 @pytest.mark.matrix
-def test_a_new_release_by_the_procedure_with_pcs(site: Site) -> None:
+def test_update_to_new_release_with_pcs(site: Site) -> None:
     update(site, "pcs", newer(site)[1], wizard=True)
 
 
@@ -235,11 +236,11 @@ def test_a_new_release_by_the_procedure_with_pcs(site: Site) -> None:
 
 @pytest.mark.parametrize("service", [
     "bm-cyrus-imapd", pytest.param("bm-tika", marks=pytest.mark.matrix)])
-def test_a_killed_service_is_recovered_or_only_missed(site: Site, service: str) -> None:
+def test_killed_service_is_recovered_or_reported(site: Site, service: str) -> None:
     faults.resource_failure(site.cluster, [site.postman], service, print)
 
 
-def test_the_other_node_takes_over_with_the_new_release_when_the_power_fails(site: Site) -> None:
-    survivor = site.passive
+def test_failover_after_power_loss_with_new_release(site: Site) -> None:
+    survivor = site.standby
     faults.node_failure(site.cluster, [site.postman], print)
     assert site.active == survivor

@@ -23,53 +23,53 @@ SOME = f"{CORE} {TIKA} postfix@-.service"
 
 BY_HAND = {SYSV: ["systemctl start", "invoke-rc.d --quiet bm-core start", "service bm-core start"],
            UNITS: ["systemctl start"], TARGET: ["systemctl start bluemind.target"]}
-"""How an administrator or a package starts BlueMind, by the manner of its release."""
+"""How an administrator or a package starts BlueMind, by the init style of the release."""
 
 
 @pytest.fixture(scope="module")
 def machines(bluemind_machines: Dict[str, bluemind_nodes.Node]
              ) -> Generator[Dict[str, BlueMindNode], None, None]:
     """Return the nodes with all releases, their disks mounted."""
-    found = {}
-    for name, each in bluemind_machines.items():
-        each.reset()
-        each.mount()
-        found[name] = BlueMindNode(each)
-    yield found
-    for name, each in bluemind_machines.items():
-        found[name].close()
-        each.reset()
-        each.unmount()
+    nodes = {}
+    for name, machine in bluemind_machines.items():
+        machine.reset()
+        machine.mount()
+        nodes[name] = BlueMindNode(machine)
+    yield nodes
+    for name, machine in bluemind_machines.items():
+        nodes[name].close()
+        machine.reset()
+        machine.unmount()
 
 
 @pytest.fixture
 def mail(machines: Dict[str, BlueMindNode], request: pytest.FixtureRequest) -> BlueMindNode:
-    """Return the node with a release, 4.9 unless another is asked for, and nothing running."""
-    found = machines[getattr(request, "param", "target")]
-    found.reset()
-    return found
+    """Return the node with the requested release (default 4.9), with nothing running."""
+    node = machines[getattr(request, "param", "target")]
+    node.reset()
+    return node
 
 
 @pytest.fixture
 def serving(machines: Dict[str, BlueMindNode], request: pytest.FixtureRequest) -> BlueMindNode:
-    """Return a node on which all of it serves; who has it so already is not started again."""
-    found = machines[getattr(request, "param", "target")]
-    found.sh("find /etc/bluemind-standin -type f ! -name users -delete")
-    if found.monitor().code != 0:
-        found.reset()
-        found.started()
-    return found
+    """Return a node on which all services run. A healthy node is not restarted."""
+    node = machines[getattr(request, "param", "target")]
+    node.sh("find /etc/bluemind-standin -type f ! -name users -delete")
+    if node.monitor().code != 0:
+        node.reset()
+        node.started()
+    return node
 
 
-def begun(mail: BlueMindNode, unit: str) -> int:
-    """Return when systemd called a unit active, in microseconds of this boot."""
+def active_since(mail: BlueMindNode, unit: str) -> int:
+    """Return when a unit became active, in microseconds since the boot."""
     return int(mail.sh(f"systemctl show -P ActiveEnterTimestampMonotonic {unit}"))
 
 
 @pytest.mark.parametrize("mail", [
     "target", "five", pytest.param("three", marks=pytest.mark.matrix),
     pytest.param("four", marks=pytest.mark.matrix)], indirect=True)
-def test_it_starts_in_order_serves_stops_and_is_started_by_nobody_else(mail: BlueMindNode) -> None:
+def test_start_order_monitor_stop_and_guards(mail: BlueMindNode) -> None:
     assert mail.probe().code == 7
     mail.started()
     for level in (0, 10):
@@ -80,7 +80,7 @@ def test_it_starts_in_order_serves_stops_and_is_started_by_nobody_else(mail: Blu
     database = next(unit for unit in mail.units if "postgresql" in unit)
     order = [database, CORE, "bm-ysnp.service", CYRUS, "bm-lmtpd.service", "postfix@-.service"]
     order = [unit for unit in order if unit in mail.units]
-    times = [begun(mail, unit) for unit in order]
+    times = [active_since(mail, unit) for unit in order]
     assert times == sorted(times)
     mail.stopped()
     assert mail.probe().code == 7
@@ -95,14 +95,14 @@ def test_it_starts_in_order_serves_stops_and_is_started_by_nobody_else(mail: Blu
 @pytest.mark.parametrize("serving, services", [
     ("five", SOME), pytest.param("three", SOME, marks=pytest.mark.matrix),
     pytest.param("target", "every one", marks=pytest.mark.matrix)], indirect=["serving"])
-def test_a_killed_service_comes_back_alone_unless_others_need_it(
+def test_killed_service_restarts_alone_unless_others_need_it(
         serving: BlueMindNode, services: str) -> None:
     for unit in services.split() if services == SOME else serving.units:
         before = serving.pid(unit)
         serving.kill(before)
         if unit == CORE or "postgresql" in unit:
-            answer = wait_for(f"the death of {unit}", lambda: found if (
-                found := serving.monitor()).code else None)
+            answer = wait_for(f"the failure of {unit}", lambda: result if (
+                result := serving.monitor()).code else None)
             assert answer.code == 1, f"{unit}: {answer}"
             serving.started()
         else:
@@ -116,13 +116,13 @@ def test_probes_leave_no_failed_login_in_any_log(serving: BlueMindNode) -> None:
     since = serving.sh("date +%s").strip()
     for _ in range(3):
         assert serving.monitor(10).code == 0
-    said = serving.sh(f"journalctl --quiet --no-pager --since=@{since} || :;"
+    logs = serving.sh(f"journalctl --quiet --no-pager --since=@{since} || :;"
                       " cat /var/log/postgresql/*.log || :")
     for word in ("FATAL", "authentication failed", "SASL", "lost connection"):
-        assert word not in said, said
+        assert word not in logs, logs
 
 
-# Delivers a letter to Cyrus itself, with which it makes the mailbox.
+# Delivers a message directly to Cyrus, which creates the mailbox.
 DELIVER = """
 import smtplib, sys
 smtplib.LMTP("127.0.0.1", 24, "x").sendmail("a@example.com", sys.argv[1:], "Subject: x\\r\\n")
@@ -130,30 +130,29 @@ smtplib.LMTP("127.0.0.1", 24, "x").sendmail("a@example.com", sys.argv[1:], "Subj
 
 
 @pytest.mark.parametrize("serving", ["five"], indirect=True)
-def test_letters_that_bluemind_5_does_not_sync_are_written_at_once(serving: BlueMindNode) -> None:
-    """What the flag does at a power cut shows test_kopano_attachments."""
+def test_spool_of_bluemind_5_is_synchronous(serving: BlueMindNode) -> None:
+    """test_kopano_attachments shows the effect of the flag at a power cut."""
     serving.lab.execute("five", ["python3", "-", USERS[0].email], timeout=60,
                         input=DELIVER.replace(", 24,", ", 2400,"))
     flags = serving.sh("lsattr /var/spool/cyrus/data/by_hash | cut -d ' ' -f 1").split()
-    assert flags and all("S" in each for each in flags)
+    assert flags and all("S" in attributes for attributes in flags)
 
 
-# Flags the first letter if that is asked for; prints UIDVALIDITY and what is flagged, or a refusal.
+# Optionally flags the first message. Prints UIDVALIDITY and the flagged messages, or the error.
 FLAGGED = """
 import imaplib, sys
 client = imaplib.IMAP4("127.0.0.1", 1143)
 client.login(*sys.argv[1:3])
-said = client.select("INBOX")
-if said[0] == "OK" and sys.argv[3:]:
+reply = client.select("INBOX")
+if reply[0] == "OK" and sys.argv[3:]:
     client.store("1", "+FLAGS", "\\\\Flagged")
-if said[0] == "OK":
-    said = client.response("UIDVALIDITY"), client.search(None, "FLAGGED")
-print(said)
+if reply[0] == "OK":
+    reply = client.response("UIDVALIDITY"), client.search(None, "FLAGGED")
+print(reply)
 """
 
 
-def test_a_mailbox_that_a_power_cut_has_closed_opens_after_the_next_start(
-        serving: BlueMindNode) -> None:
+def test_damaged_mailbox_is_repaired_at_next_start(serving: BlueMindNode) -> None:
     def python(script: str, *arguments: str) -> str:
         return serving.lab.execute("target", ["python3", "-", *arguments], input=script,
                                    timeout=60).stdout
@@ -162,25 +161,25 @@ def test_a_mailbox_that_a_power_cut_has_closed_opens_after_the_next_start(
     python(DELIVER, user.email)
     before = python(FLAGGED, *user, "flag it")
     assert "[b'1']" in before
-    wait_for("the end of the first mending", lambda: serving.state(unit) == "inactive")
+    wait_for("the end of the first repair", lambda: serving.state(unit) == "inactive")
     python(TEAR, serving.sh(f"/usr/lib/cyrus/bin/mbpath -m user/{user.email}").strip()
            + "/cyrus.index")
     assert "Mailbox has an invalid format" in python(FLAGGED, *user)
     assert serving.sh(f"mailha mailboxes {RESOURCE}", check=False) == f"user/{user.email}\n"
     serving.stopped()
     serving.started()
-    wait_for("the mailbox, as it was", lambda: python(FLAGGED, *user) == before)
+    wait_for("the repaired mailbox", lambda: python(FLAGGED, *user) == before)
     serving.sh(runbooks.script("power-cut.mend", "mailha-bluemind"))
     assert serving.monitor(10).code == 0
-    # It stays, to remove its copy of the mailbox in 14 days.
+    # The unit stays active, to remove its copy of the mailbox after 14 days.
     assert serving.state(unit) == "active"
     serving.stopped()
     assert serving.state(unit) == "inactive"
 
 
-def test_a_stop_of_the_target_says_done_while_services_still_write(mail: BlueMindNode) -> None:
-    """The trap: the disk would go from under them. Our stop waits for each control group."""
-    mail.tell("bm-core", stop_seconds=6)
+def test_stop_waits_for_members_of_stopped_target(mail: BlueMindNode) -> None:
+    """The disk would be unmounted while services write, so the agent waits for each cgroup."""
+    mail.configure_standin("bm-core", stop_seconds=6)
     mail.started()
     mail.sh("systemctl start bluemind.target")
     before = time.monotonic()
@@ -191,6 +190,6 @@ def test_a_stop_of_the_target_says_done_while_services_still_write(mail: BlueMin
 
 
 @pytest.mark.matrix     # test_agent_units has it for Kopano
-def test_ocf_tester_has_nothing_against_it(mail: BlueMindNode) -> None:
-    said = mail.sh(f"ocf-tester -n test {AGENT} 2>&1", check=False, timeout=900)
-    assert said.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in said, said
+def test_ocf_tester_passes(mail: BlueMindNode) -> None:
+    output = mail.sh(f"ocf-tester -n test {AGENT} 2>&1", check=False, timeout=900)
+    assert output.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in output, output

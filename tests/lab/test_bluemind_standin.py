@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The BlueMind of the laboratory, by itself: it does to systemd and to its disk what BlueMind does.
+"""The lab's BlueMind stand-in treats systemd and its disk as the real BlueMind does.
 
-What is expected here was measured with real units, or read in BlueMind's own source. No agent of
-ours takes part.
+The expectations were measured with real units, or read in BlueMind's source. No agent is involved.
 """
 
 from __future__ import annotations
@@ -22,30 +21,30 @@ pytestmark = pytest.mark.tools
 @pytest.fixture
 def node(bluemind_machines: Dict[str, Node], request: pytest.FixtureRequest
          ) -> Generator[Node, None, None]:
-    """Return one of them, with its disk mounted and nothing running; reset afterwards."""
-    found = bluemind_machines[getattr(request, "param", "target")]
-    found.mount()
-    yield found
-    found.reset()
-    found.unmount()
+    """Return a node with its disk mounted and nothing running; reset it afterwards."""
+    machine = bluemind_machines[getattr(request, "param", "target")]
+    machine.mount()
+    yield machine
+    machine.reset()
+    machine.unmount()
 
 
 def units(node: Node) -> List[str]:
     """Return its units in the order in which an administrator would start them."""
-    own = list(node.release.names)
+    names = list(node.release.names)
     if node.release.has_cyrus:
-        own.append("bm-cyrus-imapd")
-    return [node.release.database, *own, "postfix", "bm-nginx"]
+        names.append("bm-cyrus-imapd")
+    return [node.release.database, *names, "postfix", "bm-nginx"]
 
 
 def start_all(node: Node) -> None:
-    """Start everything by name; return when core is of use."""
+    """Start every unit by name, and wait until bm-core is ready."""
     node.sh(f"systemctl start {' '.join(units(node))}")
     wait_for("core to run", lambda: node.state() == "CORE_STATE_RUNNING")
 
 
 def is_active(node: Node, unit: str) -> str:
-    """Return what systemd says of a unit, as "active"."""
+    """Return the state of a unit in systemd, such as "active"."""
     return node.sh(f"systemctl is-active {unit}", check=False).strip()
 
 
@@ -62,40 +61,40 @@ def test_stopping_the_target_returns_while_its_members_still_write(node: Node) -
     node.sh("systemctl start bluemind.target; systemctl stop bluemind.target")
     assert is_active(node, "bm-core") == "deactivating"
     assert is_active(node, "bm-node") == "active"
-    wait_for("their end", lambda: is_active(node, "bm-node") == "inactive")
+    wait_for("their exit", lambda: is_active(node, "bm-node") == "inactive")
 
 
 @pytest.mark.parametrize("node", ["five"], indirect=True)
-def test_two_crashes_in_half_a_minute_leave_a_service_of_5_dead(node: Node) -> None:
+def test_two_crashes_in_30_s_leave_service_dead_in_v5(node: Node) -> None:
     node.sh("systemctl start bm-tika")
     node.sh("systemctl kill --kill-who=main --signal=KILL bm-tika")
     wait_for("the restart", lambda: is_active(node, "bm-tika") == "active" and node.sh(
         "systemctl show -p NRestarts --value bm-tika").strip() == "1")
     node.sh("systemctl kill --kill-who=main --signal=KILL bm-tika")
-    wait_for("its end", lambda: is_active(node, "bm-tika") == "failed")
+    wait_for("its exit", lambda: is_active(node, "bm-tika") == "failed")
     assert node.sh("systemctl start bluemind.target; systemctl is-active bm-tika",
                    check=False).strip() == "failed"
 
 
 @pytest.mark.parametrize("node", ["three"], indirect=True)
-def test_a_killed_service_of_3_stays_active_for_systemd(node: Node) -> None:
+def test_killed_service_stays_active_in_systemd_in_v3(node: Node) -> None:
     node.sh("systemctl start bm-tika")
     wait_for("its pid", lambda: node.sh("cat /var/run/bm-tika.pid", check=False).strip())
     node.sh("kill -9 $(cat /var/run/bm-tika.pid)")
-    wait_for("its end", lambda: not node.sh("pgrep -f '[t]ika.server.tika'", check=False))
+    wait_for("its exit", lambda: not node.sh("pgrep -f '[t]ika.server.tika'", check=False))
     assert is_active(node, "bm-tika") == "active"
 
 
-def test_without_its_disk_it_writes_below_the_mount_points(node: Node) -> None:
-    """The vice against which guards and the check of mounts stand."""
+def test_writes_below_mount_points_without_its_disk(node: Node) -> None:
+    """The guards and the mount check exist to prevent this."""
     node.unmount()
     node.sh("systemctl start bm-core bm-ysnp", check=False)
-    wait_for("what it makes", lambda: node.sh("ls /var/spool/bm-docs /var/spool/bm-hollowed"))
+    wait_for("its files", lambda: node.sh("ls /var/spool/bm-docs /var/spool/bm-hollowed"))
     node.sh("systemctl stop bm-core bm-ysnp; rm -rf "
             + " ".join(f"/var/{name}/*" for name in DATA if "bm-" in name))
 
 
-def test_an_update_of_packages_starts_bluemind_wherever_it_happens(node: Node) -> None:
+def test_package_update_starts_bluemind(node: Node) -> None:
     newer = node.release.successors()[0]
     node.sh(f"systemctl start postgresql; dpkg -i /var/cache/bluemind/{newer}/*.deb")
     active = re.findall(r"^(bm-[\w-]+)\.service", node.sh(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The administrator's tool on a node with real systemd, and its guards against a real boot."""
+"""`mailha guards` on a node with real systemd, including a real boot."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ Completed = subprocess.CompletedProcess
 
 
 class Node:
-    """alice, with a mail server that is enabled at boot beside a unit that nobody guards."""
+    """alice, with a mail server and an unguarded control unit, both enabled at boot."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -45,32 +45,33 @@ class Node:
         return self.lab.execute("alice", argv, timeout=120, check=check)
 
     def mailha(self, *argv: str) -> Completed[str]:
-        """Call the tool, which never says anything but what it has to."""
-        said = self.run("mailha", *argv, check=False)
-        assert "Traceback" not in said.stderr and "internal error" not in said.stderr, said.stderr
-        return said
+        """Run mailha, and assert that it reports no internal error."""
+        result = self.run("mailha", *argv, check=False)
+        assert "Traceback" not in result.stderr \
+            and "internal error" not in result.stderr, result.stderr
+        return result
 
     def active(self, unit: str) -> bool:
-        """Tell whether a unit runs."""
+        """Return True if a unit runs."""
         return self.run("systemctl", "is-active", unit, check=False).stdout.strip() == "active"
 
     def starts(self, unit: str) -> bool:
-        """Tell whether `systemctl start` makes a unit run; it says 0 in either case."""
+        """Return True if `systemctl start` starts a unit. It exits with 0 in either case."""
         self.run("systemctl", "start", unit)
         return self.active(unit)
 
     def reboot(self) -> None:
-        """Shut the node down and boot it, to the end."""
+        """Reboot the node, and wait until the boot is complete."""
         self.lab.shutdown("alice")
         self.lab.poweron("alice")
         wait_for("the end of the boot", self._has_booted)
 
     def _has_booted(self) -> bool:
         try:
-            said = self.run("systemctl", "is-system-running", check=False).stdout.strip()
+            state = self.run("systemctl", "is-system-running", check=False).stdout.strip()
         except (LabError, CommandFailed):
             return False
-        return said in ("running", "degraded")
+        return state in ("running", "degraded")
 
 
 @pytest.fixture(scope="module")
@@ -90,39 +91,41 @@ def lab(make_lab: Callable[..., Lab]) -> Lab:
 
 @pytest.fixture
 def node(lab: Lab) -> Generator[Node, None, None]:
-    """Return alice as she is before anybody has guarded anything, and make her so again."""
-    made = Node(lab)
-    yield made
-    made.run("mailha", "guards", "off", "--all", "--force")
-    made.run("sh", "-c", f"systemctl stop {SERVER} {GATEWAY}; rm -rf /run/mailha/active "
-             f"/etc/systemd/system/{GATEWAY} /etc/systemd/system/{SERVER}.d/*; "
-             "systemctl daemon-reload", check=False)
+    """Return alice without any guard; remove all guards afterwards."""
+    alice = Node(lab)
+    yield alice
+    alice.run("mailha", "guards", "off", "--all", "--force")
+    alice.run("sh", "-c", f"systemctl stop {SERVER} {GATEWAY}; rm -rf /run/mailha/active "
+              f"/etc/systemd/system/{GATEWAY} /etc/systemd/system/{SERVER}.d/*; "
+              "systemctl daemon-reload", check=False)
 
 
-def test_a_guarded_unit_that_is_enabled_runs_neither_by_hand_nor_at_boot(node: Node) -> None:
+def test_guard_blocks_manual_start_and_start_at_boot(node: Node) -> None:
     assert node.starts(SERVER)
     node.run("systemctl", "stop", SERVER)
-    said = node.mailha("guards", "on", "mail")
-    assert (said.returncode, said.stderr) == (0, "")
+    result = node.mailha("guards", "on", "mail")
+    assert (result.returncode, result.stderr) == (0, "")
     assert not node.starts(SERVER)
     node.reboot()
     assert node.active(CONTROL) and not node.active(SERVER)
     show = node.mailha("guards", "show").stdout.splitlines()
     assert [line.split() for line in show if line.startswith(SERVER)] == [
         [SERVER, "mail", "in", "force", "enabled", "no"]]
-    said = node.mailha("guards", "off", "mail")
-    assert (said.returncode, said.stderr) == (0, "") and "it is enabled at boot" in said.stdout
+    result = node.mailha("guards", "off", "mail")
+    assert (result.returncode, result.stderr) == (0,
+                                                  "") and "it is enabled at boot" in result.stdout
     assert node.starts(SERVER)
     assert "Restart=on-failure" in node.run("systemctl", "show", SERVER).stdout
 
 
-def test_an_ordinary_user_may_look(node: Node) -> None:
+def test_ordinary_user_can_show_but_not_remove_guards(node: Node) -> None:
     node.mailha("guards", "on", "mail")
-    said = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "show")
-    assert [line.split()[1:4] for line in said.stdout.splitlines()
+    result = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "show")
+    assert [line.split()[1:4] for line in result.stdout.splitlines()
             if line.startswith(SERVER)] == [["mail", "in", "force"]]
-    said = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "off", "mail", check=False)
-    assert said.returncode == 1 and "needs root" in said.stderr
+    result = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "off", "mail",
+                      check=False)
+    assert result.returncode == 1 and "needs root" in result.stderr
 
 
 WHOLE = """\
@@ -136,15 +139,14 @@ group mysql mysql_guard mysqld
 """
 
 
-def test_a_node_is_guarded_before_it_takes_part_as_the_runbook_says(node: Node) -> None:
+def test_runbook_guards_node_before_it_joins(node: Node) -> None:
     shown = runbooks.play(node.lab, "alice", "replace.guards", kopano_services="mail")
     assert [line.split() for line in shown.splitlines() if line.startswith(SERVER)][-1] == [
         SERVER, "mail", "in", "force", "enabled", "no"]
 
 
 @pytest.mark.parametrize("block", ["uninstall.delete.crm", "uninstall.delete.pcs"])
-def test_what_is_mailhas_is_taken_out_of_the_cluster_as_the_runbook_says(node: Node,
-                                                                         block: str) -> None:
+def test_runbook_removes_resources_from_cluster(node: Node, block: str) -> None:
     node.lab.execute("alice", ["crm", "-F", "configure", "load", "update", "-"], timeout=60,
                      input=WHOLE)
     runbooks.play(node.lab, "alice", block)
@@ -152,16 +154,16 @@ def test_what_is_mailhas_is_taken_out_of_the_cluster_as_the_runbook_says(node: N
     assert 'id="kopano_' not in left and 'id="mysql' not in left
 
 
-def test_without_the_cluster_the_tool_goes_on_as_far_as_it_can(node: Node) -> None:
-    """Last on purpose: bringing a node back into the cluster takes a while."""
+def test_commands_work_without_running_cluster(node: Node) -> None:
+    """This test is last, because a node needs some time to rejoin the cluster."""
     runbooks.play(node.lab, "alice", "uninstall.cluster")
-    said = node.mailha("guards", "on", "mail")
-    assert said.returncode == 1 and "--services" in said.stderr
-    said = node.mailha("guards", "on", "mail", "--services", "server")
-    assert said.returncode == 0 and "warning: cannot read the local CIB" in said.stderr
+    result = node.mailha("guards", "on", "mail")
+    assert result.returncode == 1 and "--services" in result.stderr
+    result = node.mailha("guards", "on", "mail", "--services", "server")
+    assert result.returncode == 0 and "warning: cannot read the local CIB" in result.stderr
     assert not node.starts(SERVER)
-    said = node.mailha("accept-version", "mail")
-    assert said.returncode == 0 and "warning" in said.stderr
+    result = node.mailha("accept-version", "mail")
+    assert result.returncode == 0 and "warning" in result.stderr
     node.mailha("accept-version", "--withdraw", "mail")
     assert node.mailha("guards", "off", "--all").returncode == 0
     assert node.starts(SERVER)
@@ -170,16 +172,16 @@ def test_without_the_cluster_the_tool_goes_on_as_far_as_it_can(node: Node) -> No
 @pytest.fixture(scope="module")
 def sandbox(image: Path) -> Generator[Sandbox, None, None]:
     """Return a machine on which neither systemd nor a cluster runs."""
-    with Sandbox(image) as made:
-        yield made
+    with Sandbox(image) as machine:
+        yield machine
 
 
-def test_the_package_can_be_removed_where_systemd_does_not_run(sandbox: Sandbox) -> None:
+def test_guards_off_works_without_systemd(sandbox: Sandbox) -> None:
     directory = "/etc/systemd/system/kopano-server.service.d"
     sandbox.run(["mkdir", "-p", directory], timeout=20, check=True)
     mark = "# mailha guard of the cluster resource mail\n"
     for name, text in (("zz-mailha.conf", mark), ("override.conf", "[Service]\n")):
         sandbox.run(["tee", f"{directory}/{name}"], timeout=20, check=True, input=text)
-    said = sandbox.run(["mailha", "guards", "off", "--all"], timeout=60)
-    assert (said.returncode, said.stderr) == (0, "") and "only the files" in said.stdout
+    result = sandbox.run(["mailha", "guards", "off", "--all"], timeout=60)
+    assert (result.returncode, result.stderr) == (0, "") and "only the files" in result.stdout
     assert sandbox.run(["ls", directory], timeout=20).stdout.split() == ["override.conf"]

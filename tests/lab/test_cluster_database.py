@@ -1,25 +1,25 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A real MariaDB that hangs is restarted by the cluster, and one that is busy is left alone."""
+"""The cluster restarts a real MariaDB that hangs, but not one that is busy."""
 
 from __future__ import annotations
 
 import pytest
 
-pytestmark = pytest.mark.matrix     # test_kopano_database asks the same MariaDB without a cluster
+pytestmark = pytest.mark.matrix     # test_kopano_database probes MariaDB without a cluster
 
 MONITOR = ("env", "OCF_ROOT=/usr/lib/ocf", "OCF_RESOURCE_INSTANCE=mysqld",
            "OCF_RESKEY_CRM_meta_interval=20000",
            "/usr/lib/ocf/resource.d/mailha/mariadb", "monitor")
-SILENCE = "/run/mailha/mariadb-silent/mysqld"
-CROWD = "for each in $(seq 20); do mariadb -e 'SELECT SLEEP(600)' & done; wait"
+UNRESPONSIVE_SINCE = "/run/mailha/mariadb-silent/mysqld"
+CROWD = "for n in $(seq 20); do mariadb -e 'SELECT SLEEP(600)' & done; wait"
 
 
-def test_a_database_that_hangs_is_restarted_and_one_without_free_connections_is_not(cluster):
+def test_hanging_database_is_restarted_but_busy_one_is_not(cluster):
     cluster.disable_deep_monitor()
     node = cluster.place_of("mysqld")
     [pid] = cluster.pids(node, "mariadbd")
     cluster.run(*MONITOR, node=node)
-    assert "localhost" not in cluster.journal(node, "mariadb"), "a monitor is silent"
+    assert "localhost" not in cluster.journal(node, "mariadb"), "a monitor must leave no log entry"
 
     cluster.run("mariadb", "-e", "SET GLOBAL max_connections = 10", node=node)
     cluster.run("systemd-run", "--unit=crowd", "sh", "-c", CROWD, node=node)
@@ -33,13 +33,13 @@ def test_a_database_that_hangs_is_restarted_and_one_without_free_connections_is_
     cluster.run("kill", "-STOP", pid, node=node)
     cluster.await_failure("mysqld", "monitor", node=node, code=190, reason="has sent no banner")
     assert cluster.pids(node, "mariadbd") == [pid]
-    # Five minutes have passed.
-    cluster.run("sh", "-c", f"echo -300 >{SILENCE}", node=node)
+    # Simulate that five minutes have passed.
+    cluster.run("sh", "-c", f"echo -300 >{UNRESPONSIVE_SINCE}", node=node)
     cluster.await_failure("mysqld", "monitor", node=node, code=1, reason="has sent no banner")
     cluster.all_run()
     cluster.mail_is_accepted()
     assert cluster.place_of("mysqld") == node and cluster.pids(node, "mariadbd") != [pid]
     assert cluster.fenced() == []
-    # Those of the outage are hundreds, and a busy machine takes a few a second.
-    cluster.wait_until("the letters that waited are accepted",
+    # The outage leaves hundreds of messages, and a busy machine accepts only a few per second.
+    cluster.wait_until("the waiting messages are accepted",
                        lambda: cluster.postman.waiting < 50)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where the other node cannot be fenced nothing starts, and what runs is not disturbed."""
+"""If the other node cannot be fenced, nothing starts, but running services continue."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ def stop(cluster: ServingCluster) -> None:
     """Stop both groups."""
     for group in ("kopano", "mysql"):
         cluster.set_meta(group, "target-role", "Stopped")
-    cluster.settle()
+    cluster.wait_until_idle()
 
 
 def let_start(cluster: ServingCluster) -> None:
-    """Let the groups start, with all failures forgiven."""
+    """Clear all failures, and allow the groups to start."""
     cluster.clean_up()
     for group in ("kopano", "mysql"):
         cluster.run("crm_resource", "-r", group, "--meta", "--delete-parameter", "target-role")
 
 
 def is_untouched(cluster: ServingCluster, node: str) -> bool:
-    """Say whether a node has mounted nothing, has no address and runs nothing."""
+    """Return True if a node has no shared mount, no floating address and no service."""
     addresses = cluster.run("ip", "-o", "address", node=node)
     return (cluster.mounts(node) == [] and cluster.processes(node) == {}
             and kopano.KOPANO_ADDRESS not in addresses
@@ -32,43 +32,42 @@ def is_untouched(cluster: ServingCluster, node: str) -> bool:
 
 
 def nothing_is_touched_anywhere(cluster: ServingCluster) -> None:
-    """Assert that when the cluster has done all it can, no node has touched anything."""
-    cluster.settle()
-    assert [each for each in cluster.nodes if not is_untouched(cluster, each)] == []
+    """Wait until the cluster is idle, and assert that no node has started anything."""
+    cluster.wait_until_idle()
+    assert [node for node in cluster.nodes if not is_untouched(cluster, node)] == []
 
 
-def test_without_working_fencing_what_runs_goes_on_and_nothing_starts_any_more(
-        cluster: ServingCluster) -> None:
+def test_broken_fencing_blocks_starts_but_stops_nothing(cluster: ServingCluster) -> None:
     node = cluster.active
     before = cluster.processes(node)
     cluster.set_property("stonith-enabled", "false")
-    cluster.settle()
+    cluster.wait_until_idle()
     cluster.mail_is_accepted()
     assert cluster.processes(node) == before
     assert cluster.refused() == []
 
     stop(cluster)
     let_start(cluster)
-    for each in cluster.nodes:
-        # The groups are ordered, so that of Kopano does not even try.
-        failure = cluster.await_failure("mysql_guard", "start", node=each, code=5)
+    for name in cluster.nodes:
+        # The groups are ordered, so Pacemaker does not try to start Kopano's group.
+        failure = cluster.await_failure("mysql_guard", "start", node=name, code=5)
         assert "STONITH is off" in failure.reason and "stonith-enabled=true" in failure.reason
     nothing_is_touched_anywhere(cluster)
     assert "STONITH is off" in cluster.run("crm_mon", "-1")
 
-    for each in cluster.nodes:
-        cluster.set_meta(f"fence_{each}", "target-role", "Stopped")
+    for name in cluster.nodes:
+        cluster.set_meta(f"fence_{name}", "target-role", "Stopped")
     cluster.set_property("stonith-enabled", "true")
-    cluster.settle()
+    cluster.wait_until_idle()
     cluster.clean_up()
-    for each in cluster.nodes:
-        cluster.await_failure("mysql_guard", "start", node=each, code=5,
-                              reason=f"'{cluster.other(each)}' cannot be fenced")
+    for name in cluster.nodes:
+        cluster.await_failure("mysql_guard", "start", node=name, code=5,
+                              reason=f"'{cluster.other(name)}' cannot be fenced")
     nothing_is_touched_anywhere(cluster)
 
-    # Bob is where the groups would rather be, and alice whom only bob could fence.
+    # The groups prefer bob, but bob cannot fence alice.
     cluster.set_meta("fence_bob", "target-role", "Started")
-    cluster.settle()
+    cluster.wait_until_idle()
     cluster.clean_up()
     cluster.all_run(on="alice")
     cluster.await_failure("mysql_guard", "start", node="bob", code=5,
@@ -78,27 +77,26 @@ def test_without_working_fencing_what_runs_goes_on_and_nothing_starts_any_more(
 
 
 @pytest.mark.matrix
-def test_manual_changeover_runs_on_the_named_node_and_moves_by_the_name_alone(
-        cluster: ServingCluster) -> None:
+def test_manual_failover_follows_manual_node(cluster: ServingCluster) -> None:
     before, after = "bob", "alice"
     stop(cluster)
     cluster.load("manual-changeover/cluster.crm")
-    cluster.settle()
+    cluster.wait_until_idle()
     let_start(cluster)
     cluster.all_run(on=before)
     cluster.mail_is_accepted()
 
-    # As the runbook says.
-    cluster.play("maintenance.away.pcs", on=after, bob=before)
-    for each in cluster.nodes:
-        cluster.wait_until(f"nothing runs on {each}",
-                           lambda: is_untouched(cluster, each))
+    # Follow the runbook.
+    cluster.run_runbook("maintenance.away.pcs", on=after, bob=before)
+    for node in cluster.nodes:
+        cluster.wait_until(f"nothing runs on {node}",
+                           lambda: is_untouched(cluster, node))
     failure = cluster.await_failure("mysql_guard", "start", node=after, code=5)
     assert f"only '{before}' may run this" in failure.reason
-    cluster.play("by-hand.name", on=after, alice=after)
+    cluster.run_runbook("by-hand.name", on=after, alice=after)
     cluster.survivor_runs(after)
     cluster.mail_is_accepted()
-    cluster.play("maintenance.back.crm", on=after, bob=before)
-    cluster.settle()
+    cluster.run_runbook("maintenance.back.crm", on=after, bob=before)
+    cluster.wait_until_idle()
     cluster.all_run(on=after)
     assert is_untouched(cluster, before)

@@ -9,17 +9,17 @@ from serving_cluster import ServingCluster
 
 
 @pytest.mark.matrix
-def test_a_cut_link_of_two_changes_nothing(cluster: ServingCluster) -> None:
+def test_loss_of_one_link_changes_nothing(cluster: ServingCluster) -> None:
     node = cluster.active
-    passive = cluster.other(node)
+    standby = cluster.other(node)
     before = cluster.processes(node)
-    # The LAN of the passive node and not of the active one: there the mail comes in.
+    # Cut the standby's LAN, because mail arrives on the LAN of the active node.
     for link in ("lan", "interconnect"):
-        cluster.lab.cut(passive, link)
+        cluster.lab.cut(standby, link)
         cluster.wait_until(f"corosync misses the {link}", lambda: cluster.links_down(node))
-        cluster.settle()
+        cluster.wait_until_idle()
         cluster.mail_is_accepted()
-        cluster.lab.heal(passive, link)
+        cluster.lab.heal(standby, link)
         cluster.wait_until(f"corosync has the {link} again",
                            lambda: not cluster.links_down(node))
     cluster.all_run()
@@ -28,8 +28,7 @@ def test_a_cut_link_of_two_changes_nothing(cluster: ServingCluster) -> None:
     assert cluster.happenings("missed", "lost", "fenced", "stopped", "started") == []
 
 
-def test_of_two_nodes_that_lose_sight_of_each_other_the_one_with_the_mail_survives(
-        cluster: ServingCluster) -> None:
+def test_active_node_survives_network_split(cluster: ServingCluster) -> None:
     survivor, victim = "bob", "alice"
     cluster.bring_to(survivor)
     before = cluster.processes(survivor)
@@ -38,8 +37,8 @@ def test_of_two_nodes_that_lose_sight_of_each_other_the_one_with_the_mail_surviv
     cluster.wait_until(f"{victim} has been fenced", lambda: cluster.fenced() == [victim])
     cluster.mail_is_accepted()
 
-    # It comes back, is still alone, and therefore neither starts anything nor fences anybody.
-    cluster.wait_until(f"{victim} has booted and sees nobody", lambda: "without quorum" in
+    # The node boots while it is still isolated, so it starts nothing and fences no node.
+    cluster.wait_until(f"{victim} has booted without quorum", lambda: "without quorum" in
                        cluster.run("crm_mon", "-1", node=victim).lower())
     assert cluster.mounts(victim) == []
     cluster.lab.heal(victim)
@@ -50,8 +49,8 @@ def test_of_two_nodes_that_lose_sight_of_each_other_the_one_with_the_mail_surviv
 
 
 @pytest.mark.matrix
-def test_mail_leaves_a_node_whose_network_is_dead(cluster: ServingCluster) -> None:
-    """Corosync has its other link, and the address is where it was: only ping notices."""
+def test_failover_if_lan_of_active_node_fails(cluster: ServingCluster) -> None:
+    """Only ping detects this, because corosync has a second link and the address stays up."""
     node = cluster.active
     other = cluster.other(node)
     cluster.bring_to(node)
@@ -64,9 +63,8 @@ def test_mail_leaves_a_node_whose_network_is_dead(cluster: ServingCluster) -> No
 
 
 @pytest.mark.matrix
-def test_a_node_that_has_lost_all_its_cables_is_fenced_and_fences_nobody(
-        cluster: ServingCluster) -> None:
-    """The BMCs are in a network of Corosync's, as the examples want it."""
+def test_isolated_node_is_fenced_and_fences_no_node(cluster: ServingCluster) -> None:
+    """The BMCs are in one of Corosync's networks, as the examples recommend."""
     node = cluster.active
     survivor = cluster.other(node)
     cluster.bring_to(node)

@@ -14,18 +14,20 @@ from serving_cluster import ServingCluster
 pytestmark = pytest.mark.releases
 
 CLEAN_STOP = 85.0
-"""Seconds that a shutdown with mail running may take here; 9 are usual. Where a queued stop of
-systemd waits for Pacemaker and Pacemaker for it, it takes minutes."""
+"""The limit for a shutdown under mail load, in seconds; 9 is usual. A deadlock between a stop job
+of systemd and Pacemaker takes minutes.
+"""
 
 SHORT_FENCING = 4
-"""Seconds for one attempt to fence. fence_ipmi asks for 25 before it says that nobody answers, and
-after a confirmation the cluster waits for the end of the attempt that is under way."""
+"""Seconds for one fencing attempt. fence_ipmi needs 25 s to give up on a BMC, and after a manual
+confirmation the cluster waits for the running attempt.
+"""
 
 WITHOUT_SYSV = ("env", "SYSTEMCTL_SKIP_SYSV=1")
-"""Debian's cluster has init scripts as well, and the nodes no runlevels to take them out of."""
+"""Debian's cluster packages also have init scripts, but the nodes have no runlevels."""
 
 
-def test_a_shutdown_stops_mail_cleanly_and_nobody_is_fenced(cluster: ServingCluster) -> None:
+def test_shutdown_stops_mail_cleanly_without_fencing(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)
     cluster.bring_to(node)
@@ -37,8 +39,8 @@ def test_a_shutdown_stops_mail_cleanly_and_nobody_is_fenced(cluster: ServingClus
 
     cluster.lab.poweron(node)
     cluster.all_run(on=survivor)
-    # Now that it is back, its own journal says how it stopped.
-    assert {each.subject for each in cluster.happenings("stopped") if each.node == node} >= {
+    # The node is back, so its journal shows how it stopped.
+    assert {event.subject for event in cluster.happenings("stopped") if event.node == node} >= {
         "kopano_services", "mysqld", "kopano_fs", "mysql_fs"}
     assert cluster.happenings("failed", "fenced") == []
     assert cluster.fenced() == []
@@ -47,8 +49,8 @@ def test_a_shutdown_stops_mail_cleanly_and_nobody_is_fenced(cluster: ServingClus
     assert unclean == []
 
 
-def test_letters_of_the_last_seconds_are_whole_after_a_power_loss(cluster: ServingCluster) -> None:
-    """Kopano does not sync their text. Each test reads all letters back, word for word."""
+def test_recent_messages_survive_power_loss(cluster: ServingCluster) -> None:
+    """Kopano does not sync message bodies. The fixture reads back and compares every message."""
     node = cluster.active
     assert "S" in cluster.run("lsattr", "-d", "/var/lib/kopano/attachments/1/1",
                               node=node).split()[0]
@@ -57,21 +59,20 @@ def test_letters_of_the_last_seconds_are_whole_after_a_power_loss(cluster: Servi
     cluster.wait_until(f"{node} is fenced", lambda: cluster.fenced() == [node])
     cluster.mail_is_accepted()
 
-    # In the morning it is known what happened.
-    said = " ".join(cluster.run("mailha", "why", node=cluster.active, check=False).split())
-    assert "Mail was down for at least" in said and f"because {node} " in said, said
-    assert f"{cluster.active} fenced {node}" in said, said
+    # `mailha why` explains the outage afterwards.
+    output = " ".join(cluster.run("mailha", "why", node=cluster.active, check=False).split())
+    assert "Mail was down for at least" in output and f"because {node} " in output, output
+    assert f"{cluster.active} fenced {node}" in output, output
 
 
 @pytest.mark.matrix
-def test_a_node_that_boots_without_the_cluster_starts_nothing_although_all_is_enabled(
-        cluster: ServingCluster) -> None:
+def test_boot_without_cluster_starts_no_enabled_unit(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)
     cluster.bring_to(node)
     cluster.run("systemctl", "enable", *UNITS, node=node)
     cluster.run(*WITHOUT_SYSV, "systemctl", "disable", "corosync", "pacemaker", node=node)
-    # A node without Corosync does not know what it may do: it loses its power.
+    # A node without Corosync is fenced.
     cluster.kill(node, "corosync")
     cluster.survivor_runs(survivor)
     cluster.mail_is_accepted()
@@ -83,12 +84,13 @@ def test_a_node_that_boots_without_the_cluster_starts_nothing_although_all_is_en
                        ).strip() == "inactive"
     for unit in UNITS:
         # The journal of Debian 11 names neither the unit nor the condition.
-        said = cluster.run("systemctl", "show", "-p", "ConditionResult,ConditionTimestampMonotonic",
-                           unit, node=node)
-        facts = dict(line.split("=", 1) for line in said.split())
+        output = cluster.run("systemctl", "show", "-p",
+                             "ConditionResult,ConditionTimestampMonotonic",
+                             unit, node=node)
+        facts = dict(line.split("=", 1) for line in output.split())
         assert facts["ConditionResult"] == "no", (unit, facts)
-        assert facts["ConditionTimestampMonotonic"] != "0", f"nobody wanted to start {unit}"
-    # Neither does a hurried administrator, and systemd says that all is well.
+        assert facts["ConditionTimestampMonotonic"] != "0", f"the boot did not try to start {unit}"
+    # A manual start has no effect either, although systemctl reports success.
     cluster.run("systemctl", "start", *UNITS, node=node)
     assert cluster.processes(node) == {}
     for service in SERVICES:
@@ -101,30 +103,30 @@ def test_a_node_that_boots_without_the_cluster_starts_nothing_although_all_is_en
 
 
 @pytest.mark.matrix
-def test_without_power_and_controller_nothing_starts_until_somebody_confirms(
-        cluster: ServingCluster) -> None:
+def test_loss_of_node_and_bmc_needs_manual_confirmation(cluster: ServingCluster) -> None:
     node = cluster.active
     survivor = cluster.other(node)
     cluster.bring_to(node)
     for name, value in (("pcmk_reboot_timeout", f"{SHORT_FENCING}s"), ("pcmk_reboot_retries", "1"),
                         ("race_delay", "0s")):
         cluster.set_parameter(f"fence_{node}", name, value)
-    cluster.settle()
+    cluster.wait_until_idle()
     pulled = time.time()
     cluster.lab.pull_plug(node)
     cluster.wait_until("an attempt to fence has failed",
                        lambda: "failed" in cluster.fencings(node, seen_by=survivor))
     assert cluster.mounts(survivor) == []
     assert cluster.processes(survivor) == {}
-    assert {each.subject for each in cluster.happenings("started") if each.when >= pulled} == set()
-    shown = cluster.play("no-power.look", on=survivor, bob=node)
+    assert {event.subject
+            for event in cluster.happenings("started") if event.when >= pulled} == set()
+    shown = cluster.run_runbook("no-power.look", on=survivor, bob=node)
     assert f"Node {node}: UNCLEAN (offline)" in shown and f"of {node} " in shown
 
-    assert cluster.play("no-power.confirm", on=survivor, bob=node) == ""
+    assert cluster.run_runbook("no-power.confirm", on=survivor, bob=node) == ""
     cluster.survivor_runs(survivor)
     cluster.mail_is_accepted()
-    # One that was under way when somebody confirmed would reach the controller, and switch it off.
-    cluster.wait_until("no attempt to fence is under way",
+    # An attempt that began before the confirmation would reach the BMC, and power the node off.
+    cluster.wait_until("no fencing attempt is in progress",
                        lambda: not cluster.pids(survivor, "fence_ipmi"))
     cluster.lab.plug_in(node)
     cluster.lab.poweron(node)

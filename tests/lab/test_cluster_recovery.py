@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Services and databases that die are recovered where they were, or moved where that is no help."""
+"""Dead services and databases are restarted in place, and fail over if that does not help."""
 
 from __future__ import annotations
 
@@ -17,13 +17,12 @@ pytestmark = pytest.mark.releases
 def await_recovery(cluster: ServingCluster, node: str, *, since: float) -> None:
     """Wait until Kopano has been started again on a node and everything runs."""
     cluster.wait_until(f"Kopano is started again on {node}", lambda: [
-        each for each in cluster.happenings("started")
-        if each.subject == "kopano_services" and each.node == node and each.when >= since])
+        event for event in cluster.happenings("started")
+        if event.subject == "kopano_services" and event.node == node and event.when >= since])
     cluster.all_run()
 
 
-def test_a_killed_server_is_recovered_in_place_twice_and_then_moves(
-        cluster: ServingCluster) -> None:
+def test_killed_server_restarts_twice_then_fails_over(cluster: ServingCluster) -> None:
     node = cluster.active
     cluster.disable_deep_monitor()
     for number in (1, 2):
@@ -38,7 +37,7 @@ def test_a_killed_server_is_recovered_in_place_twice_and_then_moves(
         assert cluster.fail_count("kopano_services", node) == number
         cluster.mail_is_accepted()
 
-    # The third time it is the migration-threshold's turn.
+    # The third failure reaches migration-threshold.
     cluster.kill(node, *UNITS)
     cluster.wait_until("Kopano has moved", lambda: cluster.state().only_place(
         "kopano_services") == cluster.other(node))
@@ -48,8 +47,8 @@ def test_a_killed_server_is_recovered_in_place_twice_and_then_moves(
     assert cluster.happenings("failed", "fenced") == []
 
 
-def test_a_dead_service_that_no_other_one_needs_costs_only_itself(cluster: ServingCluster) -> None:
-    """Whoever delivers or reads mail by another service goes on in the same session."""
+def test_independent_service_is_restarted_alone(cluster: ServingCluster) -> None:
+    """Clients of the other services keep their sessions."""
     node, product = cluster.active, cluster.cluster.product
     before = cluster.processes(node)
     for service in filter(product.is_alone, product.killed):
@@ -60,46 +59,44 @@ def test_a_dead_service_that_no_other_one_needs_costs_only_itself(cluster: Servi
 
 
 @pytest.mark.matrix
-def test_the_first_failure_at_night(cluster: ServingCluster) -> None:
+def test_night_runbook_shows_and_clears_failure(cluster: ServingCluster) -> None:
     node, since = cluster.active, time.time()
     cluster.kill(node, "kopano-server")
     await_recovery(cluster, node, since=since)
-    shown = cluster.play("night.look", on=cluster.other(node))
+    shown = cluster.run_runbook("night.look", on=cluster.other(node))
     assert "partition with quorum" in shown and "kopano_services: migration-threshold" in shown
     assert "Failed Resource Actions" in shown and "kopano-server.service" in shown
-    log = cluster.play("night.log", on=node)
+    log = cluster.run_runbook("night.log", on=node)
     assert "ocf-exit-reason:server: kopano-server.service" in log
-    assert "fence_ipmi[" in cluster.play("night.fencing", on=node)
-    links = cluster.play("night.links", on=node)
+    assert "fence_ipmi[" in cluster.run_runbook("night.fencing", on=node)
+    links = cluster.run_runbook("night.links", on=node)
     assert "connected" in links and "Quorate:          Yes" in links
-    below = cluster.play("night.below", on=node)
+    below = cluster.run_runbook("night.below", on=node)
     assert "/var/lib/kopano" in below and "kopano-server.service   kopano_services" in below
-    forgiven = cluster.play("night.forgive", on=node)
-    assert "kopano_services: migration-threshold" not in forgiven
+    after_cleanup = cluster.run_runbook("night.forgive", on=node)
+    assert "kopano_services: migration-threshold" not in after_cleanup
 
 
 @pytest.mark.matrix
-def test_a_database_that_dies_is_recovered_and_kopano_restarts_once_for_the_order_alone(
-        cluster: ServingCluster) -> None:
+def test_database_recovery_restarts_kopano_once(cluster: ServingCluster) -> None:
     node, database = cluster.active, cluster.place_of("mysqld")
     since = time.time()
     cluster.kill(database, "mariadbd")
     await_recovery(cluster, node, since=since)
     cluster.mail_is_accepted()
     assert cluster.place_of("mysqld") == database and cluster.active == node
-    ends = [each for each in cluster.happenings("stopped", "started", "failed")
-            if each.subject == "kopano_services" and each.when >= since]
-    assert [each.kind for each in ends] == ["stopped", "started"]
+    ends = [event for event in cluster.happenings("stopped", "started", "failed")
+            if event.subject == "kopano_services" and event.when >= since]
+    assert [event.kind for event in ends] == ["stopped", "started"]
     assert cluster.fail_count("kopano_services", node) == 0
 
 
 @pytest.mark.matrix
-def test_kopano_without_its_database_is_degraded_and_heals_by_itself(
-        cluster: ServingCluster) -> None:
+def test_kopano_is_degraded_until_database_returns(cluster: ServingCluster) -> None:
     node, database = cluster.active, cluster.place_of("mysqld")
-    # The cluster does not look after the database now, so that nobody but Kopano misses it.
+    # The cluster stops monitoring the database, so only Kopano notices its failure.
     cluster.set_meta("mysqld", "maintenance", "true")
-    cluster.settle()
+    cluster.wait_until_idle()
     before = cluster.processes(node)
     cluster.kill(database, "mariadbd")
     failure = cluster.await_failure("kopano_services", "monitor", node=node, code=190)
@@ -109,10 +106,10 @@ def test_kopano_without_its_database_is_degraded_and_heals_by_itself(
 
     cluster.run("systemctl", "start", "mariadb", node=database)
     cluster.mail_is_accepted()
-    # crm_mon goes on listing what has been, until somebody cleans it up.
-    cluster.wait_until("the monitor is content", lambda: cluster.last_result(
+    # crm_mon lists the old failure until the next cleanup.
+    cluster.wait_until("the monitor succeeds", lambda: cluster.last_result(
         "kopano_services", DEEP_INTERVAL, node) == 0)
     assert cluster.processes(node) == before
     assert cluster.fail_count("kopano_services", node) == 0
-    assert not [each for each in cluster.happenings("stopped", "started")
-                if each.subject == "kopano_services"]
+    assert not [event for event in cluster.happenings("stopped", "started")
+                if event.subject == "kopano_services"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Changeovers that an administrator asks for: nothing fails, nobody is fenced, no mail is lost."""
+"""Planned switchovers: nothing fails, no node is fenced, and no mail is lost."""
 
 from __future__ import annotations
 
@@ -10,35 +10,34 @@ from failover.product import Move
 from serving_cluster import ServingCluster
 
 
-def test_standby_moves_everything_and_nothing_moves_back_by_itself(
-        cluster: ServingCluster) -> None:
+def test_standby_causes_switchover_without_failback(cluster: ServingCluster) -> None:
     before = cluster.active
     after = cluster.other(before)
     cluster.bring_to(before)
-    cluster.play("maintenance.away.crm", on=after, bob=before)
-    assert f"Node {before}: standby" in cluster.play("maintenance.wait", on=before)
+    cluster.run_runbook("maintenance.away.crm", on=after, bob=before)
+    assert f"Node {before}: standby" in cluster.run_runbook("maintenance.wait", on=before)
     cluster.survivor_runs(after)
     cluster.mail_is_accepted()
     assert cluster.processes(before) == {}
     assert cluster.mounts(before) == []
 
-    cluster.play("maintenance.back.pcs", on=after, bob=before)
+    cluster.run_runbook("maintenance.back.pcs", on=after, bob=before)
     cluster.all_run(on=after)
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
 @pytest.mark.matrix
-def test_a_switchover_works_in_a_cluster_that_was_made_by_hand(cluster: ServingCluster) -> None:
+def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> None:
     after = cluster.other(cluster.active)
-    cluster.play("maintenance.move", on=after, switchover="switchover --yes")
+    cluster.run_runbook("maintenance.move", on=after, switchover="switchover --yes")
     assert cluster.active == after
     cluster.mail_is_accepted()
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
 @pytest.mark.matrix
-def test_a_move_waited_for_the_gateway_when_a_client_was_connected(cluster: ServingCluster) -> None:
-    """The gateway cuts its clients off at once, and would then wait 10 s for nothing."""
+def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -> None:
+    """The gateway disconnects its clients at once, and would then wait 10 s for no reason."""
     node = cluster.active
     faults.changeover(cluster.cluster, [cluster.postman],
                       Move("kopano", "kopano_services", cluster.other(node)), print)
@@ -58,10 +57,10 @@ def test_kopano_can_be_moved_away_from_its_database(cluster: ServingCluster) -> 
 
 
 @pytest.mark.matrix
-def test_crm_resource_restart_restarts_kopano_where_it_is(cluster: ServingCluster) -> None:
+def test_crm_resource_restart_restarts_kopano_in_place(cluster: ServingCluster) -> None:
     node = cluster.active
     before = cluster.processes(node)
-    cluster.play("night.restart", on=node)
+    cluster.run_runbook("night.restart", on=node)
     cluster.all_run()
     assert cluster.active == node
     after = cluster.processes(node)

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What must not disturb mail: an administrator's maintenance, a cluster that loses its memory or
-its daemons, and things that run where they should not."""
+"""Mail is not disturbed by maintenance, by a crash of Pacemaker's daemons, or by stray services."""
 
 from __future__ import annotations
 
@@ -13,32 +12,31 @@ from serving_cluster import ServingCluster
 
 
 def probes(cluster: ServingCluster, node: str) -> List[str]:
-    """Return the lines of a node's journal that tell of the probes of Kopano in this test."""
+    """Return a node's journal lines about probes of Kopano in this test."""
     return [line for line in cluster.journal(node, "pacemaker").splitlines()
             if "Result of probe operation for kopano_services" in line]
 
 
-def test_in_maintenance_mode_nothing_is_touched_neither_then_nor_afterwards(
-        cluster: ServingCluster) -> None:
+def test_maintenance_mode_disturbs_no_service(cluster: ServingCluster) -> None:
     node = cluster.active
     before = cluster.processes(node)
     for block in ("hands.off.crm", "hands.off.pcs"):
-        cluster.play(block, on=node)
-    cluster.settle()
+        cluster.run_runbook(block, on=node)
+    cluster.wait_until_idle()
     cluster.run("systemctl", "stop", "kopano-ical", "kopano-gateway", node=node)
     cluster.wait_until("they are dead", lambda: cluster.processes(node).keys().isdisjoint(
         ("kopano-ical", "kopano-gateway")))
-    # The cluster looks again, finds them dead, and leaves that to the administrator.
+    # The probe finds the services dead, and the cluster leaves them to the administrator.
     known = len(probes(cluster, node))
     cluster.run("crm_resource", "-r", "kopano_services", "--refresh")
     cluster.wait_until("Kopano has been probed", lambda: len(probes(cluster, node)) > known)
-    cluster.settle()
+    cluster.wait_until_idle()
     assert cluster.processes(node).keys() == before.keys() - {"kopano-ical", "kopano-gateway"}
 
     cluster.run("systemctl", "start", "kopano-ical", "kopano-gateway", node=node)
     for block in ("hands.on.crm", "hands.on.pcs"):
-        cluster.play(block, on=node)
-    cluster.settle()
+        cluster.run_runbook(block, on=node)
+    cluster.wait_until_idle()
     cluster.kopano_runs(on=node)
     after = cluster.processes(node)
     assert after.keys() == before.keys()
@@ -48,17 +46,17 @@ def test_in_maintenance_mode_nothing_is_touched_neither_then_nor_afterwards(
 
 
 @pytest.mark.matrix
-def test_mail_survives_the_death_of_pacemakers_executor(cluster: ServingCluster) -> None:
-    # The controller ends with it. Where another node is in charge it may call that the loss of a
-    # node, and fence it before the controller is back; so the node in charge is the active one. The
-    # other one may still be elected, and do the same, in the tenth of a second that this takes.
+def test_mail_survives_crash_of_pacemaker_execd(cluster: ServingCluster) -> None:
+    # Pacemaker's controller daemon exits with the executor. A DC on the other node may treat that
+    # as a lost node and fence it, so the test makes the DC the active node. The other node can
+    # still be elected in the 0.1 s of the restart, and then it fences this node.
     node = cluster.in_charge()
     cluster.bring_to(node)
     before, since = cluster.processes(node), time.time()
     cluster.kill(node, "pacemaker-execd")
-    # It knows of nothing any more, and finds out.
+    # The new executor knows no resource, so Pacemaker probes them.
     cluster.wait_until("Kopano has been probed", lambda: probes(cluster, node))
-    cluster.settle()
+    cluster.wait_until_idle()
     if cluster.fenced():
         assert cluster.fenced() == [node]
         cluster.kopano_runs(on=cluster.other(node))
@@ -69,28 +67,27 @@ def test_mail_survives_the_death_of_pacemakers_executor(cluster: ServingCluster)
 
 
 @pytest.mark.matrix
-def test_a_left_over_spooler_on_the_passive_node_neither_restarts_kopano_nor_keeps_it_from_moving(
-        cluster: ServingCluster) -> None:
+def test_stray_spooler_on_standby_is_harmless(cluster: ServingCluster) -> None:
     node = cluster.active
-    passive = cluster.other(node)
+    standby = cluster.other(node)
     before = cluster.processes(node)
-    cluster.run("systemd-run", "--unit=left-over", "/usr/sbin/kopano-spooler", "-F", node=passive)
-    cluster.wait_until("it runs", lambda: cluster.pids(passive, "kopano-spooler"))
+    cluster.run("systemd-run", "--unit=left-over", "/usr/sbin/kopano-spooler", "-F", node=standby)
+    cluster.wait_until("it runs", lambda: cluster.pids(standby, "kopano-spooler"))
     cluster.run("crm_resource", "-r", "kopano_services", "--refresh")
-    cluster.wait_until("Kopano has been probed", lambda: probes(cluster, passive))
-    cluster.settle()
+    cluster.wait_until("Kopano has been probed", lambda: probes(cluster, standby))
+    cluster.wait_until_idle()
     cluster.kopano_runs(on=node)
     assert cluster.processes(node) == before
     assert cluster.refused() == []
-    assert cluster.pids(passive, "kopano-spooler")
-    cluster.wait_until("it is told", lambda: "spooler runs on this node, but"
-                       in cluster.journal(passive, "pacemaker"))
+    assert cluster.pids(standby, "kopano-spooler")
+    cluster.wait_until("the warning", lambda: "spooler runs on this node, but"
+                       in cluster.journal(standby, "pacemaker"))
 
-    cluster.run("crm_resource", "-r", "kopano", "--move", "--node", passive)
+    cluster.run("crm_resource", "-r", "kopano", "--move", "--node", standby)
     cluster.wait_until("Kopano runs there", lambda: cluster.state().only_place(
-        "kopano_services") == passive)
+        "kopano_services") == standby)
     cluster.mail_is_accepted()
-    assert cluster.processes(passive).keys() == before.keys()
-    state = cluster.run("systemctl", "is-active", "left-over", node=passive, check=False).strip()
+    assert cluster.processes(standby).keys() == before.keys()
+    state = cluster.run("systemctl", "is-active", "left-over", node=standby, check=False).strip()
     assert state in ("inactive", "failed", "unknown")
     assert cluster.happenings("failed", "fenced") == []

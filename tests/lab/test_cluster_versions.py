@@ -12,39 +12,38 @@ from serving_cluster import ServingCluster
 pytestmark = pytest.mark.matrix     # the unit tests of each agent show the refusals
 
 BACKUP = "/var/backups/restore"
-"""Where the runbook has the backup."""
+"""The location of the backup in the runbook."""
 
 FILES = f"{BACKUP}.tar"
 
 OLDER, NEWER = "8.7.20", "9.0.2"
-"""Than what the cluster begins with. The newer one upgrades the database."""
+"""Relative to the cluster's initial release. The newer one upgrades the database."""
 
 
 def install(cluster: ServingCluster, node: str, version: str) -> None:
-    """Bring another release to a node, as its package manager would."""
+    """Install another release on a node, as its package manager would."""
     cluster.lab.copy_in(node, "/usr/lib/kopano-standin/version", f"{version}\n".encode())
 
 
-def test_a_node_with_older_software_is_refused_and_a_newer_release_waits_for_the_word(
-        cluster: ServingCluster) -> None:
+def test_older_release_is_refused_and_newer_needs_approval(cluster: ServingCluster) -> None:
     node = cluster.active
     other = cluster.other(node)
     cluster.bring_to(node)      # and the database with it
-    begin = cluster.run("cat", "/usr/lib/kopano-standin/version", node=node).strip()
+    original = cluster.run("cat", "/usr/lib/kopano-standin/version", node=node).strip()
 
     cluster.run("mailha", "backup", "--", "tar", "--exclude=/etc", "--exclude=/usr", "-cf", FILES,
                 node=node)
     install(cluster, other, OLDER)
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", other)
     failure = cluster.await_failure("kopano_services", "start", node=other, code=5)
-    assert f"Kopano {OLDER} on this node is older than {begin}" in failure.reason
+    assert f"Kopano {OLDER} on this node is older than {original}" in failure.reason
     await_kopano(cluster, node)
 
     install(cluster, other, NEWER)
     cluster.clean_up()
     failure = cluster.await_failure("kopano_services", "start", node=other, code=5,
                                     reason="newer release")
-    assert f"Kopano {NEWER} on this node is a newer release than {begin}" in failure.reason
+    assert f"Kopano {NEWER} on this node is a newer release than {original}" in failure.reason
     cluster.wait_until("the remedy is in the log", lambda:
                        "mailha accept-version kopano_services" in cluster.journal(
                            other, "pacemaker"))
@@ -52,50 +51,50 @@ def test_a_node_with_older_software_is_refused_and_a_newer_release_waits_for_the
 
     cluster.run("crm_resource", "-r", "kopano", "--clear")
     cluster.clean_up()
-    said = cluster.play("update.accept", on=other)
-    assert f"Accepted: Kopano {NEWER}" in said
-    cluster.play("update.move", on=node, alice=other, switchover="switchover --yes")
+    output = cluster.run_runbook("update.accept", on=other)
+    assert f"Accepted: Kopano {NEWER}" in output
+    cluster.run_runbook("update.move", on=node, alice=other, switchover="switchover --yes")
     await_kopano(cluster, other)
 
-    # Now the other one is behind.
+    # Update the first node, too.
     install(cluster, node, NEWER)
     assert cluster.fenced() == []
     assert cluster.place_of("mysqld") == node
-    restore(cluster, begin, database=node, files=other)
+    restore(cluster, original, database=node, files=other)
 
 
 def restore(cluster: ServingCluster, version: str, *, database: str, files: str) -> None:
-    """Play the runbook: back to the release before, of which there is a backup.
+    """Follow the runbook that restores the backup of the previous release.
 
-    database, files: the nodes where MariaDB runs, which has the backup, and where Kopano's disk is.
+    database: the node with MariaDB and the backup. files: the node with Kopano's disk.
     """
     packed = cluster.run("base64", FILES, node=database)
     cluster.lab.copy_in(files, FILES, base64.b64decode(packed))
-    for each in (database, files):
-        cluster.run("/bin/sh", "-ec", f"mkdir {BACKUP}; tar -C {BACKUP} -xpf {FILES}", node=each)
+    for node in (database, files):
+        cluster.run("/bin/sh", "-ec", f"mkdir {BACKUP}; tar -C {BACKUP} -xpf {FILES}", node=node)
     for block in ("restore.stop.crm", "restore.stop.pcs"):
-        cluster.play(block, on=files)
+        cluster.run_runbook(block, on=files)
     assert cluster.processes(files) == {} and "/var/lib/kopano" in cluster.mounts(files)
     cluster.forget_mail()
-    for each in cluster.nodes:
-        install(cluster, each, version)
+    for node in cluster.nodes:
+        install(cluster, node, version)
 
-    cluster.play("restore.files", on=files)
-    cluster.play("restore.database", on=database)
-    said = cluster.play("restore.accept", on=files)
-    assert f"Accepted: Kopano {version}" in said and f"still names {NEWER}" in said
+    cluster.run_runbook("restore.files", on=files)
+    cluster.run_runbook("restore.database", on=database)
+    output = cluster.run_runbook("restore.accept", on=files)
+    assert f"Accepted: Kopano {version}" in output and f"still names {NEWER}" in output
     for block in ("restore.start.crm", "restore.start.pcs"):
-        cluster.play(block, on=files)
+        cluster.run_runbook(block, on=files)
     await_kopano(cluster, files)
     assert cluster.failures() == []
     cluster.run("/bin/sh", "-ec", "rm -r /var/lib/kopano/.before-restore-*", node=files)
-    for each in (database, files):
-        cluster.run("rm", "-r", BACKUP, FILES, node=each)
+    for node in (database, files):
+        cluster.run("rm", "-r", BACKUP, FILES, node=node)
 
 
 def await_kopano(cluster: ServingCluster, node: str) -> None:
     """Wait until Kopano serves on a node."""
-    cluster.settle()
+    cluster.wait_until_idle()
     cluster.wait_until(f"Kopano runs on {node}", lambda: cluster.state().only_place(
         "kopano_services") == node)
     cluster.mail_is_accepted()

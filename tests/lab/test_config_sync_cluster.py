@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ocf:mailha:config-sync in a running cluster, with systemd, Pacemaker, fencing and OpenSSH.
 
-A resource that does nothing stands for the mail; what matters is where it is, and which
-configuration lies there.
+A Dummy resource replaces the mail server. The tests check where it runs, and which configuration
+that node has.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ location first server 100: alice
 
 CRITICAL = CONFIGURATION.format(meta="meta critical=false", member="sync")
 
-# Pacemaker 2.0 does not know critical: outside of the group, and too weak to pull it.
+# Pacemaker 2.0 lacks "critical", so the resource is outside the group, with a weak colocation.
 OUTSIDE = CONFIGURATION.format(meta="", member="") + """
 colocation sync_with_server 100: sync server
 order sync_after_server Mandatory: server sync
@@ -89,7 +89,7 @@ def lab(make_lab: Callable[..., Lab], tmp_path_factory: pytest.TempPathFactory) 
 
 
 def sh(lab: Lab, node: str, script: str) -> str:
-    """Run a shell script on a node, which has to succeed, and return what it printed."""
+    """Run a shell script on a node, assert success, and return its output."""
     return lab.execute(node, ["/bin/sh", "-euc", script], timeout=90).stdout
 
 
@@ -105,17 +105,17 @@ def places(lab: Lab, seen_by: str = "bob") -> Dict[str, List[str]]:
 
 
 def runs_on(lab: Lab, node: str, seen_by: str = "bob") -> bool:
-    """Say whether all of the group runs on this node, and nowhere else."""
+    """Return True if the whole group runs on this node, and nowhere else."""
     seen = list(state(lab, seen_by).iter("resource"))
-    found = {resource.get("id"): [each.get("name") for each in resource.iter("node")]
+    nodes = {resource.get("id"): [element.get("name") for element in resource.iter("node")]
              for resource in seen}
-    # While one starts, it is shown as if it ran already.
-    return all(found.get(name) == [node] for name in (*GROUP, "sync")) \
+    # crm_mon shows a starting resource as running.
+    return all(nodes.get(name) == [node] for name in (*GROUP, "sync")) \
         and all(resource.get("pending", "Monitoring") == "Monitoring" for resource in seen)
 
 
 def findings(lab: Lab, seen_by: str = "bob") -> List[str]:
-    """Return code and reason of each monitor of the resource that did not say 0."""
+    """Return the code and reason of each monitor of the resource that did not return 0."""
     return [f"{failure.get('exitcode')} {failure.get('exitreason')}"
             for failure in state(lab, seen_by).iter("failure")
             if str(failure.get("op_key", "")).startswith("sync_monitor")]
@@ -123,31 +123,31 @@ def findings(lab: Lab, seen_by: str = "bob") -> List[str]:
 
 def attribute(lab: Lab, name: str, seen_by: str = "bob") -> str:
     """Return the value of an attribute of the active node, "" if it is not there."""
-    found = [each.get("value") for each in state(lab, seen_by).iter("attribute")
-             if each.get("name") == f"mailha-sync-sync-{name}"]
-    return str(found[0]) if found else ""
+    values = [element.get("value") for element in state(lab, seen_by).iter("attribute")
+              if element.get("name") == f"mailha-sync-sync-{name}"]
+    return str(values[0]) if values else ""
 
 
 def flush(lab: Lab, node: str) -> None:
-    """Return when all that was changed on the node is acknowledged."""
+    """Wait until all changes on the node are acknowledged."""
     wait_for(f"the acknowledgement of what {node} sends", lambda: "done" in sh(
         lab, node, "mailha sync push >/dev/null 2>&1 && echo done || :"))
 
 
 def generation(lab: Lab, node: str) -> int:
-    """Return the number of the starts on the shared disk, which is mounted on the node."""
-    found = re.search(r"^generation (\d+)$", sh(
+    """Return the start counter from the shared disk, which is mounted on the node."""
+    match = re.search(r"^generation (\d+)$", sh(
         lab, node, "cat /srv/mail/.mailha-sync-generation-*"), re.MULTILINE)
-    assert found is not None
-    return int(found.group(1))
+    assert match is not None
+    return int(match.group(1))
 
 
 def clean(lab: Lab, seen_by: str = "bob") -> None:
-    """Let the cluster forget what it has seen."""
+    """Clear the failures of the resource."""
     sh(lab, seen_by, "crm_resource --cleanup -r sync")
 
 
-def test_a_change_is_on_the_other_node_when_it_is_acknowledged(lab: Lab) -> None:
+def test_acknowledged_change_is_on_the_peer(lab: Lab) -> None:
     sh(lab, "alice", f"echo 'one@example.com one' >{MAP}")
     flush(lab, "alice")
     assert sh(lab, "bob", f"cat {MAP}") == "one@example.com one\n"
@@ -157,7 +157,7 @@ def test_a_change_is_on_the_other_node_when_it_is_acknowledged(lab: Lab) -> None
     assert places(lab)["sync"] == ["alice"]
 
 
-def test_the_sender_is_a_hardened_service_that_nothing_enables(lab: Lab) -> None:
+def test_sender_unit_is_hardened_and_static(lab: Lab) -> None:
     shown = sh(lab, "alice", f"systemctl show -p ActiveState,UnitFileState,NRestarts,"
                f"NoNewPrivileges,ProtectSystem {UNIT}")
     assert "ActiveState=active" in shown and "NRestarts=0" in shown
@@ -165,29 +165,29 @@ def test_the_sender_is_a_hardened_service_that_nothing_enables(lab: Lab) -> None
     level = re.search(r"exposure level for .*: ([0-9.]+)",
                       sh(lab, "alice", f"systemd-analyze security --no-pager {UNIT} || :"))
     assert level is not None and float(level.group(1)) < 4.0
-    # Without the settings that a start leaves, systemd does not run it, whoever asks for it.
+    # systemd skips the unit unless a start of the resource has written its settings.
     sh(lab, "bob", f"systemctl start {UNIT}")
     assert "inactive" in sh(lab, "bob", f"systemctl is-active {UNIT} || :")
     assert places(lab)["sync"] == ["alice"]
 
 
-def test_ocf_tester_has_nothing_against_it(lab: Lab) -> None:
-    # Another resource beside the one of the cluster, by hand: the two carry nothing in common.
+def test_ocf_tester_passes(lab: Lab) -> None:
+    # A second resource, called by hand. It shares no file with the cluster's resource.
     sh(lab, "alice", "mkdir /etc/tester; echo by hand >/etc/tester/file")
-    said = sh(lab, "alice", f"""ocf-tester -n tester -o profile=none -o include=/etc/tester/ \
+    output = sh(lab, "alice", f"""ocf-tester -n tester -o profile=none -o include=/etc/tester/ \
         -o exclude='*.local' -o peers=bob -o generation_dir=/srv/mail -o apply_sysctl=no \
         {AGENT} 2>&1 || :""")
-    assert said.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in said, said
+    assert output.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in output, output
     assert sh(lab, "bob", "cat /etc/tester/file") == "by hand\n"
     for node in ("alice", "bob"):
         sh(lab, node, "rm -r /etc/tester /var/lib/mailha/sync/tester; "
                       "rm -rf /run/mailha/sync/tester /srv/mail/.mailha-sync-generation-tester")
 
 
-def test_what_is_changed_on_the_passive_node_is_reported_and_put_right(lab: Lab) -> None:
+def test_change_on_standby_is_reported_and_reverted(lab: Lab) -> None:
     sh(lab, "bob", "echo tampered >/etc/app/common")
-    wait_for("the finding", lambda: any("/etc/app/common" in each or "locally changed" in each
-                                        for each in findings(lab)))
+    wait_for("the finding", lambda: any("/etc/app/common" in finding or "locally changed" in finding
+                                        for finding in findings(lab)))
     wait_for("the repair", lambda: "equal" in sh(lab, "bob", "cat /etc/app/common"))
     sh(lab, "bob", "mailha sync kept --all-seen")
     clean(lab)
@@ -195,8 +195,8 @@ def test_what_is_changed_on_the_passive_node_is_reported_and_put_right(lab: Lab)
     wait_for("the group on alice", functools.partial(runs_on, lab, "alice"))
 
 
-def test_a_node_that_joins_the_cluster_later_is_known_without_a_restart(lab: Lab) -> None:
-    # It never comes, and nobody is to fence it for that.
+def test_new_cluster_node_is_noticed_without_restart(lab: Lab) -> None:
+    # The new node never comes online, and must not be fenced for that.
     sh(lab, "alice", """crm_attribute --name startup-fencing --update false
         cibadmin --create --scope nodes --xml-text '<node id="3" uname="carol"/>'""")
     try:
@@ -204,18 +204,18 @@ def test_a_node_that_joins_the_cluster_later_is_known_without_a_restart(lab: Lab
     finally:
         sh(lab, "alice", """cibadmin --delete --scope nodes --xml-text '<node id="3"/>'
             crm_attribute --name startup-fencing --delete""")
-    wait_for("its end", lambda: attribute(lab, "state") == "bob in step")
+    wait_for("its removal", lambda: attribute(lab, "state") == "bob in step")
     assert runs_on(lab, "alice")
 
 
-def test_a_peer_without_ssh_never_moves_the_mail(lab: Lab) -> None:
+def test_peer_without_ssh_causes_no_failover(lab: Lab) -> None:
     sh(lab, "bob", "systemctl kill --signal=KILL ssh; systemctl stop ssh")
     sh(lab, "alice", "echo changed >/etc/app/while-away")
-    wait_for("the finding", lambda: any(each.startswith("190") and "bob" in each
-                                        for each in findings(lab)))
+    wait_for("the finding", lambda: any(finding.startswith("190") and "bob" in finding
+                                        for finding in findings(lab)))
     wait_for("the state for crm_mon -A", lambda: attribute(lab, "state") == "bob unreachable")
     assert runs_on(lab, "alice")
-    # A restart of the resource succeeds as well, and its stop waits for nobody.
+    # A restart of the resource also succeeds, and its stop does not wait for the peer.
     sh(lab, "bob", "crm_resource --restart -r sync")
     assert runs_on(lab, "alice")
     sh(lab, "bob", "systemctl start ssh")
@@ -225,8 +225,7 @@ def test_a_peer_without_ssh_never_moves_the_mail(lab: Lab) -> None:
     wait_for("a monitor without a finding", lambda: not findings(lab))
 
 
-def test_a_killed_sender_comes_back_and_a_dead_one_is_told_without_moving_the_mail(
-        lab: Lab) -> None:
+def test_sender_failure_causes_no_failover(lab: Lab) -> None:
     process = f"systemctl show -p MainPID {UNIT}"
     killed = sh(lab, "alice", process)
     sh(lab, "alice", f"systemctl kill --signal=KILL {UNIT}; echo after >/etc/app/after-kill")
@@ -237,15 +236,15 @@ def test_a_killed_sender_comes_back_and_a_dead_one_is_told_without_moving_the_ma
     clean(lab)
     wait_for("a monitor without a finding", lambda: runs_on(lab, "alice") and not findings(lab))
     sh(lab, "alice", f"systemctl stop {UNIT}")
-    wait_for("the failure", lambda: any("dead" in each for each in findings(lab)))
-    # Its place has failed it once too often, and it does not pull the mail to the other one.
-    wait_for("its end", lambda: places(lab)["sync"] == [])
+    wait_for("the failure", lambda: any("dead" in finding for finding in findings(lab)))
+    # The resource has reached migration-threshold, but does not pull the mail to the other node.
+    wait_for("its stop", lambda: places(lab)["sync"] == [])
     assert places(lab)["mail"] == ["alice"]
     clean(lab)
     wait_for("the group on alice", functools.partial(runs_on, lab, "alice"))
 
 
-def test_the_survivor_has_what_was_acknowledged_and_sets_aside_what_was_not(lab: Lab) -> None:
+def test_failover_keeps_acknowledged_and_sets_aside_unsent(lab: Lab) -> None:
     sh(lab, "alice", f"echo 'two@example.com two' >{MAP}")
     flush(lab, "alice")
     before = generation(lab, "alice")
@@ -257,23 +256,23 @@ def test_the_survivor_has_what_was_acknowledged_and_sets_aside_what_was_not(lab:
     sh(lab, "bob", "systemctl start ssh")
     assert sh(lab, "bob", f"cat {MAP}") == "two@example.com two\n"
     assert "lost" not in sh(lab, "bob", "ls /etc/app")
-    # Pacemaker 2.0 does not tell that a start is still on its way.
+    # Pacemaker 2.0 does not show that a start is pending.
     wait_for("the next generation", lambda: generation(lab, "bob") > before)
     sh(lab, "bob", "echo 'four@example.com four' >/etc/postfix/four")
-    # The fencing has switched alice on again.
+    # The fencing has powered alice on again.
     wait_for("bob's configuration on alice", lambda: "four@" in sh(
         lab, "alice", "cat /etc/postfix/four 2>/dev/null || :") if is_up(lab, "alice") else "")
     wait_for("the map of the survivor on alice", lambda: "two@" in sh(lab, "alice", f"cat {MAP}"))
-    # What alice had not sent is not merged, not lost, and told.
+    # Alice's unsent changes are not merged, but they are kept and reported.
     kept = sh(lab, "alice", "cd /var/lib/mailha/sync/sync/kept; find . -name '*~unsent' | sort")
     assert "./etc/app/unsent~" in kept and "./etc/postfix/virtual~" in kept
     assert "three@" in sh(lab, "alice",
                           "cat /var/lib/mailha/sync/sync/kept/etc/postfix/virtual~*~unsent")
     wait_for("the state of alice for crm_mon -A", lambda: (
         attribute(lab, "state") == "alice in step" and int(attribute(lab, "conflicts") or 0) > 0))
-    # Of monitors with the same code Pacemaker keeps the first reason: that alice was away.
+    # For monitors with the same code, Pacemaker keeps the first reason: alice was unreachable.
     clean(lab)
-    wait_for("the finding", lambda: any("keeps copies" in each for each in findings(lab)))
+    wait_for("the finding", lambda: any("keeps copies" in finding for finding in findings(lab)))
     assert runs_on(lab, "bob")
 
 
@@ -282,7 +281,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs/config-sync.md"
 NO_LOGIN = "/etc/ssh/sshd_config.d/no-login.conf"
 
 
-def test_nodes_into_which_root_cannot_log_in_are_paired_as_the_manual_says(lab: Lab) -> None:
+def test_pairing_without_root_login_follows_the_manual(lab: Lab) -> None:
     nodes = ("bob", "alice")
     wait_for("both nodes", lambda: len(lab.online("bob")) == 2)
     for node, other in (nodes, nodes[::-1]):
@@ -291,8 +290,8 @@ def test_nodes_into_which_root_cannot_log_in_are_paired_as_the_manual_says(lab: 
     steps = BY_HAND.findall(PAGE.read_text())
     assert len(steps) == 5
     for command, where in steps:
-        said = {node: sh(lab, node, f"cd /root; {command}") for node in nodes
-                if where in (node, "both")}
+        outputs = {node: sh(lab, node, f"cd /root; {command}") for node in nodes
+                   if where in (node, "both")}
         if "--offer" in command:
             other = "alice" if where == "bob" else "bob"
             lab.copy_in(other, f"/root/{where}.offer",
@@ -300,10 +299,10 @@ def test_nodes_into_which_root_cannot_log_in_are_paired_as_the_manual_says(lab: 
         elif "--accept" in command:
             key = sh(lab, "alice" if where == "bob" else "bob",
                      "ssh-keygen -l -f /etc/mailha/sync/key.pub").split()[1]
-            assert key in " ".join(said[where].split())
+            assert key in " ".join(outputs[where].split())
         else:
-            assert all(line.split()[-1] == "works" for each in said.values()
-                       for line in each.splitlines()[1:]) and len(said) == 2
+            assert all(line.split()[-1] == "works" for output in outputs.values()
+                       for line in output.splitlines()[1:]) and len(outputs) == 2
     for node in nodes:
         sh(lab, node, f"rm {NO_LOGIN}; systemctl reload ssh")
     wait_for("a peer in step again", lambda: attribute(lab, "state") == "alice in step")
@@ -339,24 +338,24 @@ nodelist {
 END
 systemctl start corosync pacemaker
 """
-"""Makes of a node one on which all packages are installed and nobody has done anything yet.
+"""Resets a node to a fresh installation of all packages.
 
-Nothing is enabled, as Red Hat has it, and yet a cluster runs, as Debian has it: one of a node by
-another name, with the configuration that its package brings.
+No unit is enabled, as on Red Hat. A cluster runs nevertheless, as on Debian: it has one node with
+another name, and the package's default configuration.
 """
 
 
 @pytest.mark.slow
-def test_a_node_that_is_replaced_by_hand_is_paired_again_and_a_full_member(lab: Lab) -> None:
+def test_manually_replaced_node_is_paired_and_rejoins(lab: Lab) -> None:
     gone, survivor = "alice", "bob"
-    play = functools.partial(runbooks.play, lab, bob=gone, alice=survivor)
+    run_runbook = functools.partial(runbooks.play, lab, bob=gone, alice=survivor)
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
-    # The administrator's own way from node to node, which knew the old one.
+    # The administrator's SSH setup, which still has the host key of the old node.
     sh(lab, survivor, f"cd /root/.ssh; ssh-keygen -q -N '' -t ed25519 -f id_ed25519; "
        f"ssh-keyscan {gone} >known_hosts 2>/dev/null; "
        "echo 'StrictHostKeyChecking accept-new' >config")
     for block in ("maintenance.away.crm", "maintenance.away.pcs"):
-        play(survivor, block)
+        run_runbook(survivor, block)
     sh(lab, gone, NEW_MACHINE)
     lab.copy_in(gone, "/root/.ssh/authorized_keys",
                 sh(lab, survivor, "cat /root/.ssh/id_ed25519.pub").encode(), mode=0o600)
@@ -367,21 +366,21 @@ ssh-keygen -R {gone}
 scp -p /etc/corosync/corosync.conf /etc/corosync/authkey {gone}:/etc/corosync/
 ssh {gone} mkdir -p -m 700 /etc/mailha
 scp -p /etc/mailha/bmc-password {gone}:/etc/mailha/""")
-    play(gone, "replace.join")
+    run_runbook(gone, "replace.join")
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
     assert f"Node {gone}: standby" in sh(lab, gone, "crm_mon -1rf")
     assert gone in sh(lab, survivor, f"mailha sync pair {gone}")
-    wait_for("the configuration on it", lambda: attribute(
+    wait_for("the new node to be in step", lambda: attribute(
         lab, "state", survivor) == f"{gone} in step")
     assert gone in sh(lab, survivor, "mailha sync status")
-    # The attribute may be that of before.
+    # The attribute may be outdated.
     wait_for("the same on both", lambda: "equal" in sh(
         lab, gone, "cat /etc/app/common 2>/dev/null || :"))
-    play(survivor, "replace.fence")
+    run_runbook(survivor, "replace.fence")
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
     assert runs_on(lab, survivor)
     for block in ("maintenance.back.crm", "maintenance.back.pcs"):
-        play(survivor, block)
+        run_runbook(survivor, block)
     wait_for("a full member", lambda: state(lab, survivor).find(
         f"nodes/node[@name='{gone}'][@online='true'][@standby='false'][@pending='false']")
         is not None)
@@ -389,5 +388,5 @@ scp -p /etc/mailha/bmc-password {gone}:/etc/mailha/""")
 
 
 def is_up(lab: Lab, node: str) -> bool:
-    """Say whether the node can be asked."""
+    """Return True if the node is online."""
     return node in lab.online("bob")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the upgrade to Cyrus 3.6 drops from a list of 3.2, and how such a mailbox comes back."""
+"""Which mailboxes the upgrade from Cyrus 3.2 to 3.6 drops, and how to restore them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cyrus_disk import RESOURCE, CyrusDisk
 
 BIN = "/usr/lib/cyrus/bin"
 
-# What is done in the directory of a mailbox, by its user. Cyrus opens it all the same after these.
+# Commands that run in the mailbox's directory, by user name. Cyrus tolerates the harmless ones.
 HARMLESS = {"whole": ":", "readonly": "chmod 400 cyrus.header", "nocache": "rm cyrus.cache",
             "noid": r"sed -i '4s/.*//' cyrus.header"}
 HARMFUL = {"noheader": "rm cyrus.header", "emptyheader": ": >cyrus.header",
@@ -22,7 +22,7 @@ HARMFUL = {"noheader": "rm cyrus.header", "emptyheader": ": >cyrus.header",
            "checksum": "printf XX | dd of=cyrus.index bs=1 seek=60 conv=notrunc",
            "rootsdirectory": "chown root .; chmod 700 .", "nodirectory": 'rm -r "$PWD"'}
 
-# Gives a mailbox the place, the header and the entry that 3.2.6 gives it.
+# Converts the path, the header and the list entry of a mailbox to the format of 3.2.6.
 OLD = r"""
 mv {directory} /mail/spool/user/{user}
 cd /mail/spool/user/{user}
@@ -32,8 +32,8 @@ printf 'user.{user}\t0 default {user}\tlrs\t\n' | {bin}/cyr_dbtool -n /mail/conf
 {damage}
 """
 
-# What the start of the resource does before the upgrade; prints whom it expects to be dropped.
-EXAMINE = f"""
+# The check that a start runs before the upgrade. Prints the mailboxes that would be dropped.
+CHECK_UPGRADE = f"""
 import sys
 sys.path.insert(0, "/usr/lib/ocf/lib")
 from mailha.common import errors
@@ -50,7 +50,7 @@ except errors.NotAllowedHere as error:
 
 
 def old_server(cyrus: CyrusDisk, damages: dict[str, str]) -> str:
-    """Leave mailboxes as 3.2.6 does, each with two letters; return whom the start would name."""
+    """Create mailboxes of 3.2.6 with two messages each; return those that a start would report."""
     cyrus.make()
     cyrus.start()
     cyrus.add(*damages)
@@ -64,26 +64,26 @@ def old_server(cyrus: CyrusDisk, damages: dict[str, str]) -> str:
     for user, damage in damages.items():
         cyrus.sh(OLD.format(directory=places[user], user=user, damage=damage, bin=BIN))
     cyrus.sh("mv /mail/conf/old.db /mail/conf/mailboxes.db")
-    said = cyrus.python(EXAMINE)
-    assert said.returncode == 0, said
-    return said.stdout.strip()
+    result = cyrus.python(CHECK_UPGRADE)
+    assert result.returncode == 0, result
+    return result.stdout.strip()
 
 
 @pytest.fixture
 def cyrus(image, mail_layer):
     """Return a machine with Cyrus 3.6 or later."""
-    with CyrusDisk(image, layers=[mail_layer]) as made:
-        yield made
+    with CyrusDisk(image, layers=[mail_layer]) as machine:
+        yield machine
 
 
-def test_the_start_names_just_the_mailboxes_that_cyrus_would_drop(cyrus):
+def test_start_names_exactly_the_mailboxes_at_risk(cyrus):
     named = old_server(cyrus, {**HARMLESS, **HARMFUL})
     left = json.loads(cyrus.sh(f"{BIN}/ctl_cyrusdb -r; {BIN}/ctl_mboxlist -d"))
     assert {f"user.{user}" for user in HARMFUL} == set(named.split(", "))
     assert {f"user.{user}" for user in HARMLESS} == {name for name in left if name.count(".") == 1}
 
 
-def test_a_dropped_mailbox_is_reported_until_it_is_back_or_given_up(cyrus):
+def test_dropped_mailbox_is_reported_until_restored_or_forgotten(cyrus):
     assert not old_server(cyrus, {"anna": ":", "ben": ":", "carl": ":"})
     cyrus.sh("rm /mail/spool/user/ben/cyrus.header /mail/spool/user/carl/cyrus.header; "
              "umount /mail")
@@ -95,11 +95,11 @@ def test_a_dropped_mailbox_is_reported_until_it_is_back_or_given_up(cyrus):
     assert cyrus.mailboxes().stdout.count("the upgrade has dropped it") == 2
     assert cyrus.mailboxes("--repair").returncode == 1
     cyrus.add("ben")
-    said = cyrus.run(["sh", "-euc", runbooks.script("update.dropped", "mailha-cyrus", **{
+    result = cyrus.run(["sh", "-euc", runbooks.script("update.dropped", "mailha-cyrus", **{
         "cyrus_imapd": RESOURCE, "var/spool/cyrus/mail/b": "mail/spool", "user.ben": "user/ben"})],
-        timeout=120)
-    assert "1 dropped" in said.stderr, said
+          timeout=120)
+    assert "1 dropped" in result.stderr, result
     assert len(cyrus.read("ben")[1]) == 2
-    said = cyrus.mailboxes()
-    assert said.returncode == 1 and "user/carl" in said.stdout and "ben" not in said.stdout
+    result = cyrus.mailboxes()
+    assert result.returncode == 1 and "user/carl" in result.stdout and "ben" not in result.stdout
     assert cyrus.mailboxes("--forget").returncode == cyrus.mailboxes("--repair").returncode == 0

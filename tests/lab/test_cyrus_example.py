@@ -24,7 +24,7 @@ from waiting import wait_for
 ACCOUNT = f"{USERS[0]}@example.com"
 
 
-# Nobody starts saslauthd: the agent of Cyrus does.
+# saslauthd is not started here, because the Cyrus agent starts it.
 SYSTEM_USERS = f"""
 adduser --quiet cyrus sasl
 echo START=yes >>/etc/default/saslauthd
@@ -36,7 +36,7 @@ done
 
 
 class SystemUsers(Cyrus):
-    """Cyrus that asks saslauthd, and that PAM, which knows the users of both nodes."""
+    """Cyrus with saslauthd and PAM; the users are system users on both nodes."""
 
     def provision(self, node, disk, plan):
         super().provision(node, disk, plan)
@@ -63,14 +63,14 @@ def lab(mail_layer):
 
 
 def place(lab):
-    """Return the node that has Postfix, which comes last."""
-    said = lab.execute("alice", ["crm_resource", "--locate", "--resource", "postfix"], timeout=60,
-                       check=False).stdout
-    return said.strip().rpartition(" ")[2]
+    """Return the node that runs Postfix, the last member of the group."""
+    output = lab.execute("alice", ["crm_resource", "--locate", "--resource", "postfix"], timeout=60,
+                         check=False).stdout
+    return output.strip().rpartition(" ")[2]
 
 
 def log_in(lab):
-    """Return a client that has logged in, None if nobody listens; fail if it is refused."""
+    """Return a logged-in client, or None if the port is closed. Fail if the login is refused."""
     try:
         return mailboxes.log_in(lambda timeout: lab.connect(ADDRESS, IMAP_PORT, timeout), USERS[0],
                                 PASSWORD)
@@ -78,67 +78,68 @@ def log_in(lab):
         return None
 
 
-def letter_arrives(lab, subject):
-    """Send a letter from outside, and wait until it is in the mailbox."""
+def message_arrives(lab, subject):
+    """Send a message from outside, and wait until it is in the mailbox."""
     def accepted():
         try:
             with Smtp(lambda timeout: lab.connect(ADDRESS, SMTP_PORT, timeout)) as client:
                 return not client.sendmail("citizen@elsewhere.example", [ACCOUNT],
                                            f"Subject: {subject}\r\n\r\nx\r\n")
         except OSError:
-            return False        # Postfix still starts
+            return False        # Postfix is still starting
 
-    wait_for(f"the answer to the letter {subject}", accepted)
+    wait_for(f"Postfix to accept the message {subject}", accepted)
 
-    def found():
+    def arrived():
         client = log_in(lab)
         client.select("INBOX")
         return client.search(None, "SUBJECT", subject)[1] != [b""]
 
-    wait_for(f"the letter {subject}", found)
+    wait_for(f"the message {subject}", arrived)
 
 
 def findings(lab):
-    """Return what `mailha check` on bob finds, by name, without notes; alice's facts go with it."""
+    """Run `mailha check` on bob with alice's facts; return the findings by name, without notes."""
     facts = lab.execute("alice", ["mailha", "check", "--facts"], timeout=60).stdout
-    done = lab.execute("bob", ["mailha", "check", "--json", "--with", "-"], input=facts,
-                       timeout=60, check=False)
-    answer = json.loads(done.stdout)
-    found = {each["check"]: each for each in answer["findings"] if each["level"] != "note"}
-    assert (done.returncode, answer["safe"]) == ((1, False) if found else (0, True)), answer
-    return found
+    result = lab.execute("bob", ["mailha", "check", "--json", "--with", "-"], input=facts,
+                         timeout=60, check=False)
+    answer = json.loads(result.stdout)
+    by_name = {finding["check"]: finding
+               for finding in answer["findings"] if finding["level"] != "note"}
+    assert (result.returncode, answer["safe"]) == ((1, False) if by_name else (0, True)), answer
+    return by_name
 
 
-def mend(lab, finding):
-    """Do what a finding advises, where it says."""
+def apply_remedy(lab, finding):
+    """Run the remedy of a finding on the node that it names."""
     lab.execute(finding["node"] or "bob", ["sh", "-euc", finding["remedy"]], timeout=120)
 
 
-def test_check_has_nothing_to_say_of_the_example(lab):
+def test_check_finds_nothing_in_the_example(lab):
     assert findings(lab) == {}
 
 
-def test_check_names_what_endangers_the_mail_and_its_remedies_work(lab):
+def test_check_reports_dangers_and_its_remedies_work(lab):
     lab.execute("alice", ["mount", "/dev/san-lib", "/mnt"], timeout=60)
     lab.execute("bob", ["crm_resource", "--resource", "cyrus", "--ban", "--node", "alice"],
                 timeout=60)
-    found = findings(lab)
-    assert set(found) == {"disk-mounted", "move-left-behind"}
-    assert found["disk-mounted"]["found"] == (
+    by_name = findings(lab)
+    assert set(by_name) == {"disk-mounted", "move-left-behind"}
+    assert by_name["disk-mounted"]["found"] == (
         "/dev/san-lib is mounted on alice at /mnt, and in use on bob (cyrus_lib)")
-    for each in found.values():
-        mend(lab, each)
+    for finding in by_name.values():
+        apply_remedy(lab, finding)
     assert findings(lab) == {}
 
 
-def test_cyrus_does_not_start_on_the_node_without_the_disks(lab):
+def test_cyrus_does_not_start_on_the_standby(lab):
     lab.execute("alice", ["systemctl", "start", "cyrus-imapd"], timeout=60)
     state = lab.execute("alice", ["systemctl", "is-active", "cyrus-imapd"], timeout=60, check=False)
     assert state.stdout.strip() == "inactive"
 
 
-def test_a_cyrus_that_hangs_is_started_again(lab):
-    """systemd calls such a unit active, and Pacemaker believes it."""
+def test_hanging_cyrus_is_restarted(lab):
+    """systemd reports a hanging unit as active, so a systemd resource would not notice."""
     pid = lab.execute("bob", ["systemctl", "show", "--value", "-p", "MainPID", "cyrus-imapd"],
                       timeout=60).stdout.strip()
     lab.execute("bob", ["kill", "-STOP", pid], timeout=60)
@@ -151,28 +152,29 @@ def test_a_typo_is_found_before_the_restart(lab):
     runbooks.play(lab, "bob", "maintenance.validate", "mailha-cyrus")
     lab.execute("bob", ["sed", "-i.sound", "s/^SERVICES {/SERVICES/", "/etc/cyrus.conf"],
                 timeout=60)
-    done = lab.execute("bob", ["sh", "-c", runbooks.script("maintenance.validate", "mailha-cyrus")],
-                       timeout=60, check=False)
+    result = lab.execute("bob",
+                         ["sh", "-c", runbooks.script("maintenance.validate", "mailha-cyrus")],
+                         timeout=60, check=False)
     lab.execute("bob", ["mv", "/etc/cyrus.conf.sound", "/etc/cyrus.conf"], timeout=60)
-    assert done.returncode and "does not open a section: 'SERVICES'" in done.stdout
+    assert result.returncode and "does not open a section: 'SERVICES'" in result.stdout
 
 
-def test_letters_and_logins_reach_the_other_node(lab):
-    """And a mailbox that a power cut has closed on the one node is opened on the other."""
-    letter_arrives(lab, "first")
-    letters = flagged(lab)
+def test_mail_and_logins_work_after_switchover(lab):
+    """The new active node also repairs a mailbox that a power cut has damaged."""
+    message_arrives(lab, "first")
+    messages = flagged(lab)
     index = lab.execute("bob", ["/usr/lib/cyrus/bin/mbpath", "-m", f"user.{USERS[0]}"],
                         timeout=60).stdout.strip() + "/cyrus.index"
     lab.execute("bob", ["python3", "-", index], input=TEAR, timeout=60)
     assert log_in(lab).select("INBOX") == ("NO", [b"Mailbox has an invalid format"])
-    closed = findings(lab)["closed-mailbox"]
-    assert f"'user.{USERS[0]}'" in closed["found"] and closed["node"] == "bob"
+    damaged = findings(lab)["closed-mailbox"]
+    assert f"'user.{USERS[0]}'" in damaged["found"] and damaged["node"] == "bob"
     lab.execute("alice", ["crm_resource", "--resource", "cyrus", "--move", "--node", "alice"],
                 timeout=60)
     wait_for("the login on alice", lambda: place(lab) == "alice" and log_in(lab))
     wait_for("the mailbox", lambda: log_in(lab).select("INBOX")[0] == "OK")
-    assert flagged(lab) == letters
-    letter_arrives(lab, "second")
+    assert flagged(lab) == messages
+    message_arrives(lab, "second")
     runbooks.play(lab, "alice", "power-cut.mend", "mailha-cyrus")
     runbooks.play(lab, "alice", "power-cut.journal", "mailha-cyrus",
                   **{"mapper/cyrus-spool": "san-spool"})
@@ -180,7 +182,7 @@ def test_letters_and_logins_reach_the_other_node(lab):
 
 
 def flagged(lab):
-    """Flag the letters of a mailbox; return its UIDVALIDITY, and UID and flags of each letter."""
+    """Flag all messages; return UIDVALIDITY, and the UID and flags of each message."""
     client = log_in(lab)
     client.select("INBOX")
     client.store("1:*", "+FLAGS", "Work")
@@ -199,8 +201,8 @@ systemctl enable --quiet --now postfix
 
 
 @pytest.mark.matrix
-def test_a_postfix_outside_of_the_cluster_moves_in_and_cyrus_goes_on(lab):
-    """As sites have it whose cluster is older than the resource for Postfix."""
+def test_setup_adds_postfix_without_restarting_cyrus(lab):
+    """This is the setup of clusters that are older than the Postfix agent."""
     def started():
         return lab.execute(home, ["systemctl", "show", "--value", "-p", "MainPID", "cyrus-imapd"],
                            timeout=60).stdout
@@ -211,10 +213,10 @@ def test_a_postfix_outside_of_the_cluster_moves_in_and_cyrus_goes_on(lab):
         lab.execute(node, ["sh", "-eux"], input=OUTSIDE, timeout=120)
         lab.execute(node, ["sh", "-euc", "ssh-keygen -A; systemctl enable --now ssh"], timeout=60)
     before = started()
-    letter_arrives(lab, "outside")
+    message_arrives(lab, "outside")
     let_in(lab)
-    done = answer(lab)
-    assert done.returncode == 0 and f"Postfix is in the cluster, on {home}" in done.stdout
+    result = answer(lab)
+    assert result.returncode == 0 and f"Postfix is in the cluster, on {home}" in result.stdout
     assert place(lab) == home and started() == before
-    letter_arrives(lab, "inside")
+    message_arrives(lab, "inside")
     assert findings(lab) == {}

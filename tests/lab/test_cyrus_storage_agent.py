@@ -18,28 +18,28 @@ SPOOL = "/var/spool/cyrus"
 AGENT = "/usr/lib/ocf/resource.d/mailha/cyrus-storage"
 
 QUICK = 5.0
-"""Seconds; an action takes a tenth of one. Whoever touches a dead server waits for ever."""
+"""The limit in seconds. An action takes 0.1 s, but an access to a dead server hangs for ever."""
 
 
 @pytest.fixture(scope="module")
 def place(image):
-    """Return a sandbox in which the spool is a disk of its own, and the executors in it."""
-    with Sandbox(image) as made:
-        made.path("/etc/imapd.conf").write_text(
+    """Return a sandbox with a separate disk for the spool, and its executors."""
+    with Sandbox(image) as sandbox:
+        sandbox.path("/etc/imapd.conf").write_text(
             f"configdirectory: {SPOOL}/conf\npartition-default: {SPOOL}/data\n")
-        made.path("/usr/local/sbin/dead_server").write_text(inspect.getsource(dead_server))
-        disk = made.scratch / "disk"
+        sandbox.path("/usr/local/sbin/dead_server").write_text(inspect.getsource(dead_server))
+        disk = sandbox.scratch / "disk"
         with open(disk, "wb") as empty:
             empty.truncate(32 << 20)
-        device = made.device(disk)
-        sh(made, f"mkdir -p {SPOOL}; mkfs.ext4 -q -F {device}; mount {device} {SPOOL}")
-        executors = calling.Executors(made.door)
-        yield made, executors
+        device = sandbox.device(disk)
+        sh(sandbox, f"mkdir -p {SPOOL}; mkfs.ext4 -q -F {device}; mount {device} {SPOOL}")
+        executors = calling.Executors(sandbox.door)
+        yield sandbox, executors
         executors.close()
 
 
 def sh(sandbox, script):
-    """Run a shell script, which has to succeed, and return what it printed."""
+    """Run a shell script, assert success, and return its output."""
     return sandbox.run(["/bin/sh", "-euc", script], timeout=120, check=True).stdout
 
 
@@ -55,45 +55,45 @@ def call(place, action, *, interval=0, level=0, **parameters):
 
 
 @contextlib.contextmanager
-def silent_server(sandbox, where):
-    """Mount a server that does not answer, and prove that others wait for it all the time."""
+def unresponsive_server(sandbox, where):
+    """Mount an unresponsive server, and prove that an access hangs during the whole block."""
     sh(sandbox, f"mkdir -p {where}")
     with sandbox.door.popen(["/bin/sh", "-c", 'echo $$; exec "$@"', "sh", "/usr/bin/python3", "-I",
                              "/usr/local/sbin/dead_server", "nas:/spool", where, "/run/record"],
                             stdout=subprocess.PIPE) as server:
-        number = server.stdout.readline().decode().strip()
+        pid = server.stdout.readline().decode().strip()
         try:
             assert server.stdout.readline() == b"ready\n"
             wait_for("the first request", lambda: sandbox.path("/run/record").read_text())
-            sh(sandbox, f"kill -STOP {number}")
+            sh(sandbox, f"kill -STOP {pid}")
             with sandbox.door.popen(["stat", f"{where}/file"], stdout=subprocess.DEVNULL,
                                     stderr=subprocess.DEVNULL) as waiting:
                 try:
                     yield
                     assert waiting.poll() is None, "stat did not wait at all"
                 finally:
-                    sh(sandbox, f"kill -KILL {number} || :")    # lets stat go on
+                    sh(sandbox, f"kill -KILL {pid} || :")    # lets stat go on
         finally:
-            # The way in stops together with what was stopped.
+            # The wrapper process that entered the sandbox stops together with its child.
             server.kill()
-            sh(sandbox, f"kill -KILL {number} 2>/dev/null || :; umount -l {where}")
+            sh(sandbox, f"kill -KILL {pid} 2>/dev/null || :; umount -l {where}")
 
 
 def test_no_action_waits_for_a_dead_server(place):
-    with silent_server(place[0], SPOOL):
+    with unresponsive_server(place[0], SPOOL):
         refusal = call(place, "start")
         assert refusal.code == 5 and "fuse.nfs 'nas:/spool'" in refusal.reason, refusal
         for action, code in (("monitor", 7), ("stop", 0), ("validate-all", 0)):
             assert call(place, action).code == code
-    with silent_server(place[0], "/srv/config"):
+    with unresponsive_server(place[0], "/srv/config"):
         answer = call(place, "start", imapd_conf="/srv/config/imapd.conf")
         assert answer.code == 5 and "fuse.nfs" in answer.reason, answer
 
 
-def test_a_disk_that_is_replaced_by_a_dead_server_fails_the_monitor_and_not_the_stop(place):
+def test_dead_server_over_disk_fails_monitor_but_not_stop(place):
     assert call(place, "start").code == 0
     assert call(place, "monitor", interval=30, level=10).code == 0
-    with silent_server(place[0], SPOOL):
+    with unresponsive_server(place[0], SPOOL):
         for level in (0, 10):
             answer = call(place, "monitor", interval=30, level=level)
             assert answer.code == 1 and "fuse.nfs" in answer.reason, answer

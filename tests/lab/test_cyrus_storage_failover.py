@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:cyrus-storage in a running cluster: a node with a false disk never gets the mail.
+"""ocf:mailha:cyrus-storage in a running cluster: a node with a wrong disk never becomes active.
 
-A unit that makes what it does not find, as Cyrus does, stands for Cyrus. Everything else is real,
-and as in the example: a node that is missed is fenced by its controller, and comes back by itself.
-ocf:heartbeat:Filesystem takes what is mounted there for its disk, whatever it is. No
-fencing-guard is here: it would have unmounted that first.
+Cyrus is replaced by a unit that creates missing directories, as Cyrus does. Everything else is real
+and follows the example: a lost node is fenced through its BMC, and reboots.
+ocf:heartbeat:Filesystem treats any mount at its directory as its disk. The group has no
+fencing-guard, because that would unmount the wrong disk first.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ metapartition-default: {SPOOL}/meta
 
 STANDIN = f"""
 [Unit]
-Description=Stands for Cyrus: makes what it does not find, and writes mail
+Description=Stand-in for Cyrus: creates missing directories, and writes mail
 [Service]
 ExecStart=/bin/sh -c 'mkdir -p {SPOOL}/data {SPOOL}/meta; while :; do date >>{MAIL}; sleep 1; done'
 """
@@ -64,7 +64,7 @@ location fence_{{node}}_not_there fence_{{node}} -inf: {{node}}
 """
 
 RECORD = "/var/tmp/record"
-"""On bob: what is asked of the false disk."""
+"""The file on bob that records the requests to the wrong disk."""
 
 
 def provision(node: str, disk: Path) -> None:
@@ -92,10 +92,11 @@ def lab(make_lab: Callable[..., Lab]) -> Lab:
 
 
 @pytest.fixture
-def false_disk(lab: Lab) -> "Generator[subprocess.Popen[bytes], None, None]":
-    """Mount an NFS on bob where the mail's own disk belongs, and under its name.
+def wrong_disk(lab: Lab) -> "Generator[subprocess.Popen[bytes], None, None]":
+    """Mount an NFS on bob at the mount point of the mail disk, with the same device name.
 
-    Filesystem up to 4.12 looks at the mount point alone, a later one (Debian 13) also at the name.
+    Filesystem up to 4.12 checks only the mount point. Later releases (Debian 13) also check the
+    name.
     """
     sh(lab, "bob", f": >{RECORD}")
     with lab.door("bob") as door, door.popen(
@@ -110,12 +111,12 @@ def false_disk(lab: Lab) -> "Generator[subprocess.Popen[bytes], None, None]":
 
 
 def sh(lab: Lab, node: str, script: str) -> str:
-    """Run a shell script on a node, which has to succeed, and return what it printed."""
+    """Run a shell script on a node, assert success, and return its output."""
     return lab.execute(node, ["/bin/sh", "-euc", script], timeout=90).stdout
 
 
 def state(lab: Lab) -> ElementTree.Element:
-    """Return what crm_mon shows on bob, who is never fenced here."""
+    """Return the output of crm_mon on bob, which is never fenced here."""
     return ElementTree.fromstring(sh(lab, "bob", "crm_mon -1 --output-as=xml"))
 
 
@@ -126,12 +127,12 @@ def places(lab: Lab) -> Dict[str, List[str]]:
 
 
 def runs_on(lab: Lab, node: str) -> bool:
-    """Say whether all of the group runs on this node, and nowhere else."""
+    """Return True if the whole group runs on this node, and nowhere else."""
     return all(places(lab).get(name) == [node] for name in ("disk", "storage", "imap"))
 
 
 def idle(lab: Lab) -> bool:
-    """Say whether the scheduler, asked now, wants nothing done."""
+    """Return True if the scheduler plans no action."""
     plan = re.search(r"^Executing cluster transition:(.*)^Revised", sh(
         lab, "bob", "crm_simulate --live-check --simulate"), re.DOTALL | re.MULTILINE | re.I)
     return plan is not None and "*" not in plan.group(1)
@@ -145,14 +146,14 @@ def refusals(lab: Lab) -> List[str]:
 
 
 def fencings(lab: Lab) -> List[str]:
-    """Return what bob has done to alice: "reboot success"."""
-    said = sh(lab, "bob", "stonith_admin --history alice --verbose --output-as=xml")
+    """Return the fencing history of alice, such as "reboot success"."""
+    output = sh(lab, "bob", "stonith_admin --history alice --verbose --output-as=xml")
     return [f"{event.get('action')} {event.get('status')}"
-            for event in ElementTree.fromstring(said).iter("fence_event")]
+            for event in ElementTree.fromstring(output).iter("fence_event")]
 
 
-def test_a_false_disk_refuses_the_group_which_stays_or_returns_and_touches_nothing(
-        lab: Lab, false_disk: "subprocess.Popen[bytes]") -> None:
+def test_node_with_wrong_disk_refuses_the_group(
+        lab: Lab, wrong_disk: "subprocess.Popen[bytes]") -> None:
     before = sh(lab, "alice", f"cat {MAIL}; sync")
     lab.poweroff("alice")
     wait_for("bob's refusal", lambda: refusals(lab))
@@ -160,39 +161,38 @@ def test_a_false_disk_refuses_the_group_which_stays_or_returns_and_touches_nothi
     for part in (SPOOL, "fuse.nfs", "/dev/san-cyrus"):
         assert part in refusals(lab)[0], refusals(lab)
 
-    # Alice, whom bob has fenced, boots again, and it returns by itself, to the mail that it had.
+    # Alice boots after the fencing, and the group returns to it with all mail.
     wait_for("Cyrus on alice again", functools.partial(runs_on, lab, "alice"))
     assert "reboot success" in fencings(lab)
     assert before and sh(lab, "alice", f"cat {MAIL}").startswith(before)
 
-    # Filesystem has unmounted the false disk, and below it there is nothing but the directory.
-    false_disk.wait(timeout=90)
+    # Filesystem has unmounted the wrong disk, and the mount point is empty.
+    wrong_disk.wait(timeout=90)
     assert sh(lab, "bob", f"find {SPOOL} -mindepth 1") == ""
-    asked = set(map(int, sh(lab, "bob", f"cat {RECORD}").split()))
-    assert dead_server.INIT in asked and not asked & dead_server.CHANGES, asked
+    requests = set(map(int, sh(lab, "bob", f"cat {RECORD}").split()))
+    assert dead_server.INIT in requests and not requests & dead_server.CHANGES, requests
     assert sh(lab, "bob", "journalctl --quiet --unit=cyrus-standin") == ""
 
-    # It stays, as bob is banned until somebody has looked, whatever is mounted there by now.
+    # The group stays, because bob is banned until a cleanup, regardless of its mounts.
     sh(lab, "bob", "crm_resource --resource cyrus --move --node bob")
-    wait_for("the scheduler to want nothing done", functools.partial(idle, lab))
+    wait_for("an idle cluster", functools.partial(idle, lab))
     assert runs_on(lab, "alice")
     sh(lab, "bob", "crm_resource --resource cyrus --clear")
 
 
-def test_the_same_node_with_the_right_disk_gets_the_mail(lab: Lab) -> None:
-    """Without this, the test before would pass with an agent that refuses everything."""
+def test_same_node_with_right_disk_runs_the_group(lab: Lab) -> None:
+    """Without this, the previous test would pass with an agent that refuses everything."""
     sh(lab, "bob", "crm_resource --cleanup --resource storage --node bob")
     sh(lab, "bob", "crm_standby --node alice --update on")
     wait_for("Cyrus on bob", functools.partial(runs_on, lab, "bob"))
     assert sh(lab, "bob", f"cat {MAIL}")
 
 
-def test_a_disk_that_becomes_false_under_the_running_mail_is_a_failure(lab: Lab) -> None:
-    """And nothing but the marker says what runs where: alice, with the disk mounted by hand, is no
-    second place."""
+def test_monitor_fails_if_disk_is_replaced(lab: Lab) -> None:
+    """Only the marker shows where the resource runs, so a manual mount on alice does not count."""
     sh(lab, "alice", f"mount -t tmpfs none {SPOOL}")
-    said = sh(lab, "alice", "crm_resource --resource storage --force-check || :")
-    assert "not running" in said.lower(), said
+    output = sh(lab, "alice", "crm_resource --resource storage --force-check || :")
+    assert "not running" in output.lower(), output
     sh(lab, "alice", f"umount {SPOOL}")
     sh(lab, "bob", f"mount -t tmpfs none {SPOOL}")
     wait_for("the failure", lambda: any(

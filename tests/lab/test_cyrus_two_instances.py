@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two real Cyrus servers, each the other's buddy: moved, lost with their node, killed and crowded.
+"""Two real Cyrus instances, each the other's buddy: switchover, node failure and crashes.
 
-One cluster serves all tests, with mail to both instances all the while. After each test every
-acknowledged message is looked for, at the address to which it was delivered.
+All tests share one cluster, and both instances receive mail all the time. After each test, every
+acknowledged message is verified at the address to which it was delivered.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ ONE, TWO = SERVERS
 
 
 class Buddies:
-    """The cluster, the mail to both instances, and what is seen of them."""
+    """The cluster, and the mail load on both instances."""
 
     def __init__(self, cluster: Cluster) -> None:
         """Take over a cluster that is up."""
@@ -39,23 +39,24 @@ class Buddies:
         self.postmen: List[Postman] = []
 
     def begin(self) -> None:
-        """Let mail run to both."""
+        """Start the mail load on both instances."""
         self.postmen = self.cluster.product.postmen(self.connect)
         for postman in self.postmen:
             postman.per_second = 1.0
             postman.start()
-        self.wait_until("the first letters are accepted", lambda: all(
+        self.wait_until("the first messages are accepted", lambda: all(
             postman.receipts for postman in self.postmen))
 
     def end(self) -> None:
-        """Wait until all is well, and look for every acknowledged message."""
-        self.wait_until("all is well", self.cluster.all_run)
+        """Wait for a healthy cluster, and verify every acknowledged message."""
+        self.wait_until("the cluster is healthy", self.cluster.all_run)
         for postman in self.postmen:
             assert postman.finish(60) == 0, postman.refusals[-1:]
         acknowledged = {receipt.message_id for postman in self.postmen
                         for receipt in postman.receipts}
-        found = self.cluster.product.look_for(acknowledged, self.cluster.lab, {}, self.connect, say)
-        assert acknowledged <= found, f"{len(acknowledged - found)} messages are lost"
+        stored = self.cluster.product.look_for(acknowledged, self.cluster.lab, {}, self.connect,
+                                               say)
+        assert acknowledged <= stored, f"{len(acknowledged - stored)} messages are lost"
 
     def connect(self, address: str, port: int, timeout: float) -> socket.socket:
         """Connect to a floating address; raises OSError."""
@@ -68,9 +69,9 @@ class Buddies:
         """Run a command on a node and return what it printed."""
         return self.cluster.lab.execute(node, list(argv), timeout=timeout, check=check).stdout
 
-    def wait_until(self, what: str, look: Callable[[], object]) -> None:
-        """Wait until `look` returns something true."""
-        self.cluster.wait_until(what, look)
+    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
+        """Wait until `condition` returns a true value."""
+        self.cluster.wait_until(what, condition)
 
     def place(self, server: Server) -> str:
         """Return the node on which an instance runs."""
@@ -80,36 +81,36 @@ class Buddies:
         return place
 
     def processes(self, node: str, server: Server) -> Set[str]:
-        """Return the numbers of all processes of an instance on a node, whoever started them."""
+        """Return the pids of all processes of an instance on a node."""
         return set(self.run(node, "pgrep", "-f", f"{server.root}/etc/imapd.conf",
                             check=False).split())
 
     def master(self, node: str, server: Server) -> Set[str]:
-        """Return the number of an instance's master."""
+        """Return the pid of an instance's master."""
         return self.cluster.product.processes(self.cluster.lab, node, server.unit)
 
     def move(self, server: Server, node: str) -> None:
-        """Move an instance on command."""
+        """Switch an instance over to a node."""
         changeover(self.cluster, self.postmen, Move(server.name, server.resource, node), say)
 
     def agent(self, action: str, *, level: int = 0) -> "tuple[int, str]":
-        """Call the agent by hand for the first instance, at home; return its code and words."""
-        done = self.cluster.lab.execute(ONE.home, [
+        """Call the first instance's agent on its home node; return the exit code and stderr."""
+        result = self.cluster.lab.execute(ONE.home, [
             "env", "OCF_ROOT=/usr/lib/ocf", f"OCF_RESOURCE_INSTANCE={ONE.resource}",
             f"OCF_RESKEY_ip={ONE.address}", f"OCF_RESKEY_instance_root={ONE.root}",
             "OCF_RESKEY_CRM_meta_timeout=120000", f"OCF_CHECK_LEVEL={level}", AGENT, action],
-            timeout=150, check=False)
-        return done.returncode, done.stderr
+              timeout=150, check=False)
+        return result.returncode, result.stderr
 
 
 def say(text: str) -> None:
-    """Tell whoever looks into a failure."""
+    """Print progress, which pytest shows after a failure."""
     print(text, file=sys.stderr)
 
 
 @pytest.fixture(scope="module")
-def made(image: Path) -> Generator[Buddies, None, None]:
-    """The cluster, up, both instances at home."""
+def shared(image: Path) -> Generator[Buddies, None, None]:
+    """Return the running cluster, with each instance on its home node."""
     cluster = Cluster(product(), f"t{os.getpid()}-c", SUITE, post_seconds=5.0)
     with keep(cluster.lab):
         cluster.up(say)
@@ -117,15 +118,14 @@ def made(image: Path) -> Generator[Buddies, None, None]:
 
 
 @pytest.fixture
-def buddies(made: Buddies) -> Generator[Buddies, None, None]:
-    """The same with mail running; nothing may be lost at the end."""
-    made.begin()
-    yield made
-    made.end()
+def buddies(shared: Buddies) -> Generator[Buddies, None, None]:
+    """Return the cluster under mail load; verify at the end that no mail is lost."""
+    shared.begin()
+    yield shared
+    shared.end()
 
 
-def test_an_instance_can_be_moved_killed_and_stopped_beside_its_buddy_who_does_not_notice(
-        buddies: Buddies) -> None:
+def test_move_crash_and_stop_do_not_affect_the_buddy(buddies: Buddies) -> None:
     node = TWO.home
     buddies.move(ONE, node)
     master, before = buddies.master(node, TWO), buddies.master(node, ONE)
@@ -139,7 +139,7 @@ def test_an_instance_can_be_moved_killed_and_stopped_beside_its_buddy_who_does_n
     assert not orphans & buddies.processes(node, ONE)
     assert buddies.master(node, TWO) == master
 
-    # A stop takes all of the one and none of the other.
+    # A stop ends all processes of one instance, and none of the other.
     role = ["crm_resource", "--resource", ONE.name, "--meta", "--set-parameter", "target-role",
             "--parameter-value"]
     buddies.run(node, *role, "Stopped")
@@ -154,42 +154,40 @@ def test_an_instance_can_be_moved_killed_and_stopped_beside_its_buddy_who_does_n
     assert buddies.postmen[1].refusals == [], "the other instance's users have noticed"
 
 
-def test_a_lost_node_leaves_both_to_the_buddy_until_an_administrator_sends_one_home(
-        buddies: Buddies) -> None:
+def test_buddy_runs_both_instances_until_manual_failback(buddies: Buddies) -> None:
     master = buddies.master(TWO.home, TWO)
     fault = node_failure(buddies.cluster, buddies.postmen, say)
-    assert "alice fenced by bob" in [each.text for each in fault.happenings]
+    assert "alice fenced by bob" in [event.text for event in fault.happenings]
     assert buddies.place(ONE) == buddies.place(TWO) == TWO.home
     assert buddies.master(TWO.home, TWO) == master
     buddies.move(ONE, ONE.home)
     assert buddies.place(ONE) == ONE.home and buddies.place(TWO) == TWO.home
 
 
-def test_what_a_crash_leaves_keeps_nothing_from_starting(
-        buddies: Buddies) -> None:
-    # The group's disk and address stay where they are, whatever is done by hand.
+def test_leftovers_of_crash_do_not_block_start(buddies: Buddies) -> None:
+    # In maintenance mode the group's disk and address stay, regardless of manual actions.
     maintenance = ["crm_resource", "--resource", ONE.name, "--meta", "--set-parameter",
                    "maintenance", "--parameter-value"]
     buddies.run(ONE.home, *maintenance, "true")
-    buddies.wait_until("the cluster has let it alone", buddies.cluster.is_idle)
+    buddies.wait_until("the cluster is idle", buddies.cluster.is_idle)
     assert buddies.agent("stop")[0] == 0
     assert buddies.processes(ONE.home, ONE) == set()
 
-    # What a crash leaves: sockets, locks, a pid file, databases that nobody has closed.
+    # A crash leaves sockets, locks, a pid file, and databases that were not closed.
     assert buddies.agent("start")[0] == 0
     buddies.run(ONE.home, "systemctl", "kill", "--signal=KILL", ONE.unit)
-    buddies.wait_until("all of it is dead", lambda: not buddies.processes(ONE.home, ONE))
+    buddies.wait_until("all processes have exited", lambda: not buddies.processes(ONE.home, ONE))
     assert buddies.run(ONE.home, "find", f"{ONE.root}/data/conf/socket", "-type", "s") != ""
-    code, words = buddies.agent("start")
-    assert code == 0, words
-    code, words = buddies.agent("monitor", level=10)
-    assert code == 0, words
+    code, stderr = buddies.agent("start")
+    assert code == 0, stderr
+    code, stderr = buddies.agent("monitor", level=10)
+    assert code == 0, stderr
 
     assert buddies.agent("stop")[0] == 0
-    done = buddies.cluster.lab.execute(ONE.home, [
+    result = buddies.cluster.lab.execute(ONE.home, [
         "ocf-tester", "-n", ONE.resource, "-o", f"ip={ONE.address}", "-o",
         f"instance_root={ONE.root}", AGENT], timeout=300, check=False)
-    assert done.stdout.endswith(f"{AGENT} passed all tests\n"), done.stdout + done.stderr
+    assert result.stdout.endswith(f"{AGENT} passed all tests\n"), result.stdout + result.stderr
 
     buddies.run(ONE.home, *maintenance, "false")
     buddies.run(ONE.home, "crm_resource", "--cleanup", timeout=60)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:dovecot with the real Dovecot, and a Postfix that has letters for it."""
+"""ocf:mailha:dovecot with a real Dovecot, and a Postfix that delivers to it."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ def node(alice):
     alice.reset()
 
 
-def test_letters_wait_until_dovecot_finds_its_users(node):
-    """Dovecot itself starts without them, and Postfix would return each letter at once."""
+def test_mail_is_deferred_until_dovecot_has_users(node):
+    """Dovecot itself starts without users, and Postfix would bounce every message."""
     node.sh(f"mv {USERS} /root/users; touch {USERS}")
     node.send("early")
     refused = node.call("start")
     assert refused.code == 5 and f"{USERS} has no users" in refused.reason, refused
-    # Debian 13 does this to LMTP: logins go on, and letters for all who have a domain are refused.
+    # Debian 13 sets this for LMTP: logins work, but mail for users with a domain is rejected.
     node.sh(f"mv /root/users {USERS}")
     node.configure("protocol lmtp {\n  auth_username_format = %s\n}" % (
         "%Ln" if "mail_location" in node.sh("doveconf -n") else "%{user | username | lower}"))
@@ -51,12 +51,12 @@ def test_letters_wait_until_dovecot_finds_its_users(node):
     assert started.code == 0, started
     assert node.call("monitor").code == 0 and node.call("monitor", level=10).code == 0
     node.sh("postqueue -f")
-    node.await_letter("early")
-    assert ".mailha," in node.sh(f"find {DIRECTORY}"), "a lock of a dead node names the same host"
+    node.await_message("early")
+    assert ".mailha," in node.sh(f"find {DIRECTORY}"), "both nodes must use one host name in locks"
     assert node.call("start").code == 0, "a second start changes nothing"
 
 
-def test_a_start_looks_at_what_dovecot_does_not(node):
+def test_start_validates_certificate_config_disk_and_version(node):
     node.sh("cd /etc/dovecot/private; rm dovecot.key; openssl genrsa -out dovecot.key 2048")
     refused = node.call("start")
     assert refused.code == 5 and re.search(
@@ -76,8 +76,8 @@ def test_a_start_looks_at_what_dovecot_does_not(node):
     assert refused.code == 5 and "needs 'mailha accept-version dovecot_imapd'" in refused.reason
 
 
-def test_a_stop_leaves_nobody_on_the_disk(node):
-    """Told to by itself, Dovecot ends its master first, and leaves the sessions."""
+def test_stop_ends_all_sessions(node):
+    """Dovecot's own stop ends the master first, and leaves the sessions running."""
     node.configure("shutdown_clients = no")
     assert node.call("start").code == 0
     node.sh(f"rm -f /tmp/idle; setsid python3 -c '{IDLE}' 10 >/dev/null 2>&1 </dev/null & "
@@ -137,8 +137,8 @@ END
 """
 
 
-def test_a_dead_database_of_users_is_no_failure_of_dovecot(node):
-    """Letters wait, and Dovecot finds it again by itself."""
+def test_dead_user_database_only_degrades_dovecot(node):
+    """Mail is deferred, and Dovecot reconnects by itself."""
     new = "mail_location" not in node.sh("doveconf -n")
     node.sh(MAKE_DATABASE)
     node.sh(f"cat >/etc/dovecot/sql <<'END'\n{SQL_OF_2_3}END\n"
@@ -153,8 +153,8 @@ def test_a_dead_database_of_users_is_no_failure_of_dovecot(node):
     assert degraded.code == 190 and "user database does not answer" in degraded.reason, degraded
     wait_for("the user database", lambda: node.call("monitor", level=10).code == 0)
     node.sh("postqueue -f")
-    node.await_letter("late")
-    # Whom Postfix knows, gets his letters later.
+    node.await_message("late")
+    # Mail for a user that Postfix knows is deferred, not bounced.
     node.sh(programs.DOVECOT.configure + "postfix reload; mariadb -e 'DELETE FROM mail.users'")
     degraded = node.call("monitor", level=10)
     assert degraded.code == 190 and "no longer finds anna@example.com" in degraded.reason
@@ -194,7 +194,7 @@ def test_dovecot_starts_with_listeners_that_are_off_or_send_no_banner(node):
 
 
 @pytest.mark.matrix
-def test_postfix_starts_without_port_25_and_a_wrong_setting_is_no_matter_of_time(node):
+def test_postfix_starts_without_port_25_and_reports_bad_setting(node):
     def call(action, **options):
         return node.call(action, agent="postfix", queue_dir=f"{DIRECTORY}/queue", **options)
 

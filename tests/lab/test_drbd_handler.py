@@ -28,7 +28,7 @@ echo "    peer-disk:$(cat /run/peer)"
 
 @pytest.fixture(scope="module")
 def lab(make_lab):
-    """Two nodes without a fencing device, which know a resource of DRBD."""
+    """Return two nodes with a DRBD resource and without a fence device."""
     def provision(node, disk):
         (disk / "usr/sbin").mkdir(parents=True, exist_ok=True)
         (disk / "usr/sbin/drbdsetup").write_text(STATUS)
@@ -43,7 +43,7 @@ def lab(make_lab):
 
 
 def handler(lab, verb):
-    """Call it as DRBD 8.4 does on alice; return its answer."""
+    """Call the handler on alice as DRBD 8.4 does, and return its exit code."""
     peer = "UpToDate" if verb == "unfence" else "DUnknown"
     return lab.execute("alice", ["sh", "-c", f"echo {peer} >/run/peer; mailha-drbd {verb}"],
                        timeout=240, check=False,
@@ -55,7 +55,7 @@ def constraints(lab, node):
                        timeout=30).stdout
 
 
-def test_the_other_node_knows_at_once_that_its_copy_may_not_be_used(lab):
+def test_fence_constraint_reaches_the_peer_at_once(lab):
     assert handler(lab, "fence") == 4
     assert 'value="alice"' in constraints(lab, "bob")
     assert handler(lab, "unfence") == 0
@@ -71,7 +71,7 @@ def test_a_promotion_does_not_wait_for_a_pacemaker_that_was_stopped(lab):
     assert handler(lab, "unfence") == 0
 
 
-def test_writes_wait_until_a_lost_node_is_off_for_sure(lab):
+def test_writes_wait_until_lost_node_is_confirmed_off(lab):
     answers = []
     lab.poweroff("bob")
     waiting = threading.Thread(target=lambda: answers.append(handler(lab, "fence")))

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""fence_ipmi and fence_racadm as Pacemaker's fence devices, judged by the chassis log.
+"""fence_ipmi and fence_racadm as Pacemaker's fence devices, verified by the chassis log.
 
-What Pacemaker remembers of a fencing is compared with what the laboratory's power saw of it. The
-configuration is that of examples/fencing, with the laboratory's addresses, or a device by itself.
+The tests compare Pacemaker's fencing history with the lab's power log. They use examples/fencing
+with the lab's addresses, or a single device.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ AGENTS = {"fence_ipmi": "password_script=/etc/mailha/bmc-password",
 SECTIONS = ("resources", "constraints", "fencing-topology")
 
 FENCING_LIMIT = 150.0
-"""Seconds for one fencing that was asked for; a level that is silent takes 10 of them."""
+"""Seconds for one requested fencing. An unresponsive level takes 10 s."""
 
 FIRMWARE_SECONDS = 5.0
 
 REDFISH = "redfish"
-"""Who asks the chassis, in its log."""
+"""The name of the Redfish service in the chassis log."""
 
 MAKE_CERTIFICATE = """
 mkdir /redfish
@@ -56,19 +56,19 @@ cat certificate key > both
 
 
 class Fencing(NamedTuple):
-    """One fencing that Pacemaker remembers."""
+    """An entry in Pacemaker's fencing history."""
 
-    client: str         # who wanted it
+    client: str         # the program that requested it
     target: str
     action: str
     status: str
-    delegate: str       # the node that carried it out
-    completed: float    # seconds since the epoch, to the microsecond where Pacemaker says so
+    delegate: str       # the node that executed it
+    completed: float    # seconds since the epoch, with microseconds if Pacemaker reports them
 
 
 @pytest.fixture(scope="module")
 def lab(make_lab: Callable[..., Lab]) -> Lab:
-    """Return two nodes with what the examples' devices log in with, and no device yet."""
+    """Return two nodes with the credentials of the examples, but without fence devices."""
     lab = make_lab(post_seconds=FIRMWARE_SECONDS, provision=[configuration.install_secret])
     load(lab, "property stonith-enabled=true stonith-timeout=120s")
     return lab
@@ -76,7 +76,7 @@ def lab(make_lab: Callable[..., Lab]) -> Lab:
 
 @pytest.fixture
 def empty(lab: Lab) -> Iterator[Lab]:
-    """Return the laboratory without devices; afterwards both nodes are in the cluster again."""
+    """Return the lab without devices; afterwards, bring both nodes back into the cluster."""
     root = ElementTree.fromstring(crm(lab, "cibadmin", "--query", "--scope", "configuration"))
     for section in SECTIONS:
         for element in root.findall(section):
@@ -96,17 +96,17 @@ def empty(lab: Lab) -> Iterator[Lab]:
 
 def crm(lab: Lab, *argv: str, node: str = "alice", text: str = "", check: bool = True) -> str:
     """Run a command of the cluster on a node; return what it printed."""
-    done = lab.execute(node, list(argv), timeout=FENCING_LIMIT, input=text, check=check)
-    return done.stdout + done.stderr
+    result = lab.execute(node, list(argv), timeout=FENCING_LIMIT, input=text, check=check)
+    return result.stdout + result.stderr
 
 
 def load(lab: Lab, text: str) -> None:
-    """Load a configuration in the language of crmsh over what is there."""
+    """Add a configuration in crmsh syntax to the CIB."""
     crm(lab, "crm", "-F", "configure", "load", "update", "-", text=text + "\n")
 
 
 def device(lab: Lab, name: str, agent: str, bmc_of: str, **parameters: str) -> str:
-    """Return a device that reaches the controller of a node, as text for crmsh."""
+    """Return the crmsh definition of a device for the BMC of a node."""
     more = " ".join(f"{key}={value}" for key, value in parameters.items())
     login = AGENTS.get(agent, "password_script=/etc/mailha/bmc-password lanplus=1 cipher=3")
     return (f"primitive {name} stonith:{agent} params ip={lab.bmc(bmc_of).address} "
@@ -131,54 +131,55 @@ def names(listed: str) -> Set[str]:
 
 
 def started(lab: Lab) -> Dict[str, str]:
-    """Return the node on which each device runs that is well."""
+    """Return the node on which each healthy device runs."""
     root = ElementTree.fromstring(crm(lab, "crm_mon", "-1", "--output-as=xml"))
-    return {str(each.get("id")): str(node.get("name")) for each in root.iter("resource")
-            if each.get("role") == "Started" and each.get("failed") == "false"
-            and each.get("pending") is None for node in each.iter("node")}
+    return {str(resource.get("id")): str(node.get("name")) for resource in root.iter("resource")
+            if resource.get("role") == "Started" and resource.get("failed") == "false"
+            and resource.get("pending") is None for node in resource.iter("node")}
 
 
 def history(lab: Lab, target: str, asked: str) -> List[Fencing]:
-    """Return what a node remembers of the fencings of another one that these tests asked for.
+    """Return the fencings of a target that these tests requested, from the history on a node.
 
-    The cluster wants a node that it misses to be fenced as well; Pacemaker merges that with what is
-    under way, and remembers both.
+    The cluster also requests the fencing of a lost node. Pacemaker merges that request with the
+    running one, and records both.
     """
-    # Without --verbose it keeps the failed ones to itself.
-    said = lab.execute(asked, ["stonith_admin", "--history", target, "--verbose",
-                               "--output-as=xml"], timeout=60).stdout
-    root = ElementTree.fromstring(said)
-    found = [Fencing(*(str(event.get(name)) for name in
-                       ("client", "target", "action", "status", "delegate")),
-                     completed=moment(str(event.get("completed"))))
-             for event in root.iter("fence_event")]
-    return [each for each in found if each.client.startswith("stonith_admin")]
+    # Without --verbose, stonith_admin omits failed attempts.
+    output = lab.execute(asked, ["stonith_admin", "--history", target, "--verbose",
+                                 "--output-as=xml"], timeout=60).stdout
+    root = ElementTree.fromstring(output)
+    fencings = [Fencing(*(str(event.get(name)) for name in
+                          ("client", "target", "action", "status", "delegate")),
+                        completed=moment(str(event.get("completed"))))
+                for event in root.iter("fence_event")]
+    return [fencing for fencing in fencings if fencing.client.startswith("stonith_admin")]
 
 
 def moment(text: str) -> float:
-    """Return the seconds since the epoch of a time that Pacemaker has written; nodes have UTC."""
-    found = re.match(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(\.\d+)?", text)
-    if found:
-        return calendar.timegm(time.strptime(found[1], "%Y-%m-%d %H:%M:%S")) + float(found[2] or 0)
+    """Convert a timestamp of Pacemaker to seconds since the epoch. The nodes use UTC."""
+    match = re.match(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(\.\d+)?", text)
+    if match:
+        return calendar.timegm(time.strptime(match[1], "%Y-%m-%d %H:%M:%S")) + float(match[2] or 0)
     return float(calendar.timegm(time.strptime(text)))      # before 2.1, as ctime
 
 
-def agrees(lab: Lab, target: str, asked: str, since: float) -> None:
-    """Assert that Pacemaker remembers one reboot, and that the power saw it go just like that."""
-    found = [each for each in history(lab, target, asked) if each.completed >= since - 1]
-    assert [each[1:5] for each in found] == [(target, "reboot", "success", asked)]
+def assert_one_reboot(lab: Lab, target: str, asked: str, since: float) -> None:
+    """Assert that Pacemaker has recorded one reboot, and that the power log matches it."""
+    fencings = [fencing
+                for fencing in history(lab, target, asked) if fencing.completed >= since - 1]
+    assert [fencing[1:5] for fencing in fencings] == [(target, "reboot", "success", asked)]
     log = lab.chassis_log(target, since)
     off, on = ([entry.when for entry in log if (entry.who, entry.what) == (POWER, state)]
                for state in ("off", "on"))
     assert len(off) == len(on) == 1 and off[0] < on[0], log
-    # Pacemaker of Debian 11 tells whole seconds.
-    assert on[0] < found[0].completed + 1, (log, found)
+    # Pacemaker of Debian 11 reports whole seconds.
+    assert on[0] < fencings[0].completed + 1, (log, fencings)
     readings = [entry for entry in log if entry.what == "read off" and entry.when < on[0]]
     assert len(readings) >= 2 and readings[-1].when - readings[0].when >= 0.5, log
 
 
 def topology(lab: Lab) -> str:
-    """Return examples/fencing/topology.crm as the laboratory can load it."""
+    """Return examples/fencing/topology.crm, adapted to the lab."""
     text = configuration.adapt((EXAMPLES / "fencing/topology.crm").read_text(), lab.plan)
     return text + "".join(f"location fence_{node}_not_on_{node} fence_{node} -inf: {node}\n"
                           for node in lab.plan.nodes)
@@ -186,16 +187,15 @@ def topology(lab: Lab) -> str:
 
 @pytest.mark.parametrize("agent", [
     "fence_ipmi", pytest.param("fence_racadm", marks=pytest.mark.matrix)])
-def test_stonith_admin_finds_the_agent_reads_its_metadata_and_validates(
-        lab: Lab, agent: str) -> None:
+def test_stonith_admin_lists_describes_and_validates_agent(lab: Lab, agent: str) -> None:
     assert agent in crm(lab, "stonith_admin", "--list-installed")
     described = crm(lab, "stonith_admin", "--metadata", "--agent", agent)
     root = ElementTree.fromstring(described[described.index("<resource-agent"):])
     assert root.get("name") == agent
     assert {"ip", "node", "password_script"} <= {
-        str(each.get("name")) for each in root.iter("parameter")}
+        str(element.get("name")) for element in root.iter("parameter")}
     assert {"on", "off", "reboot", "status", "monitor"} <= {
-        str(each.get("name")) for each in root.iter("action")}
+        str(element.get("name")) for element in root.iter("action")}
 
     def verdict(*options: str) -> int:
         words = [word for option in options for word in ("--option", option)]
@@ -210,8 +210,7 @@ def test_stonith_admin_finds_the_agent_reads_its_metadata_and_validates(
 
 
 @pytest.mark.matrix
-def test_the_example_with_two_levels_loads_and_both_agents_are_well_where_they_belong(
-        empty: Lab) -> None:
+def test_two_level_example_starts_all_devices(empty: Lab) -> None:
     load(empty, topology(empty))
     wait_for("all devices", lambda: started(empty) == {
         "fence_bob": "alice", "fence_bob_ssh": "alice",
@@ -235,25 +234,24 @@ def test_pcs_creates_a_device_that_works(empty: Lab, agent: str) -> None:
 
 
 @pytest.mark.matrix
-def test_without_node_and_list_pacemaker_believes_that_any_device_can_fence_any_node(
-        empty: Lab) -> None:
-    """And with `node` it does not: its status check is then a question about that node."""
+def test_device_without_node_or_list_matches_any_target(empty: Lab) -> None:
+    """With `node`, the device's status check applies to that node only."""
     load(empty, "\n".join([device(empty, "peer", "fence_ipmilan", "bob"),
                            device(empty, "open", "fence_ipmi", "bob"),
                            device(empty, "closed", "fence_ipmi", "bob", node="bob"),
                            device(empty, "closed_ssh", "fence_racadm", "bob", node="bob")]))
-    everybody = {"peer", "open", "closed", "closed_ssh"}
-    wait_for("all devices", lambda: set(started(empty)) == everybody)
+    all_devices = {"peer", "open", "closed", "closed_ssh"}
+    wait_for("all devices", lambda: set(started(empty)) == all_devices)
     begin = time.time()
-    assert can_fence(empty, "bob", asked="alice") == everybody
+    assert can_fence(empty, "bob", asked="alice") == all_devices
     assert can_fence(empty, "alice", asked="bob") == {"peer", "open"}
-    # All of them really asked bob's controller, or refused to.
+    # Each device has queried bob's BMC, or has refused to.
     assert {entry.who for entry in empty.chassis_log("bob", begin)} == {IPMI, IDRAC}
     assert empty.chassis_log("alice", begin) == []
 
 
-def test_a_device_under_the_wrong_list_kills_nobody(empty: Lab) -> None:
-    """Bob's controller, said to be alice's: fence_ipmilan would kill bob and report alice dead."""
+def test_device_with_wrong_host_list_fences_no_node(empty: Lab) -> None:
+    """Bob's BMC is listed for alice. fence_ipmilan would power off bob and report alice as off."""
     load(empty, device(empty, "mistyped", "fence_ipmi", "bob", node="bob",
                        pcmk_host_list="alice") + "\nlocation away mistyped -inf: alice")
     wait_for("the device", lambda: started(empty) == {"mistyped": "bob"})
@@ -261,8 +259,8 @@ def test_a_device_under_the_wrong_list_kills_nobody(empty: Lab) -> None:
     failed = empty.execute("bob", ["stonith_admin", "--reboot", "alice"], timeout=FENCING_LIMIT,
                            check=False)
     assert failed.returncode != 0
-    assert [each.status for each in history(empty, "alice", "bob")
-            if each.completed >= begin - 1] == ["failed"]
+    assert [fencing.status for fencing in history(empty, "alice", "bob")
+            if fencing.completed >= begin - 1] == ["failed"]
     journal = crm(empty, "journalctl", "--no-pager", "-o", "cat", f"--since=@{int(begin)}",
                   node="bob")
     assert re.search(r"requested for node alice, but the BMC at \S+ belongs to node bob",
@@ -273,8 +271,7 @@ def test_a_device_under_the_wrong_list_kills_nobody(empty: Lab) -> None:
     assert empty.online("alice") == {"alice", "bob"}
 
 
-def test_a_reboot_goes_as_pacemaker_says_and_only_the_right_node_loses_its_power(
-        empty: Lab) -> None:
+def test_reboot_affects_only_the_target(empty: Lab) -> None:
     load(empty, topology(empty))
     wait_for("all devices", lambda: len(started(empty)) == 4)
     begin = time.time()
@@ -282,11 +279,10 @@ def test_a_reboot_goes_as_pacemaker_says_and_only_the_right_node_loses_its_power
     assert orders(empty, "alice", begin) == [
         (IPMI, "power off"), (POWER, "off"), (IPMI, "power on"), (POWER, "on")]
     assert orders(empty, "bob", begin) == []
-    agrees(empty, "alice", "bob", begin)
+    assert_one_reboot(empty, "alice", "bob", begin)
 
 
-def test_where_the_first_level_s_controller_is_silent_the_second_level_does_it(
-        empty: Lab) -> None:
+def test_second_level_fences_if_ipmi_is_unresponsive(empty: Lab) -> None:
     load(empty, topology(empty))
     wait_for("all devices", lambda: len(started(empty)) == 4)
     empty.mute_ipmi("bob")
@@ -295,8 +291,8 @@ def test_where_the_first_level_s_controller_is_silent_the_second_level_does_it(
     assert orders(empty, "bob", begin) == [
         (IDRAC, "power off"), (POWER, "off"), (IDRAC, "power on"), (POWER, "on")]
     assert orders(empty, "alice", begin) == []
-    agrees(empty, "bob", "alice", begin)
-    # Nothing that level 1 sent may come to pass when its controller is heard again.
+    assert_one_reboot(empty, "bob", "alice", begin)
+    # No command of level 1 may take effect when IPMI responds again.
     empty.unmute_ipmi("bob")
     wait_for("IPMI", lambda: "is on" in empty.ipmitool("bob", "power", "status",
                                                        check=False).stdout)
@@ -304,8 +300,8 @@ def test_where_the_first_level_s_controller_is_silent_the_second_level_does_it(
 
 
 @pytest.mark.matrix
-def test_two_feeds_of_one_level_are_both_off_before_either_is_on_again(empty: Lab) -> None:
-    """As examples/fencing/power-feeds has it; the strips are played by two devices for one BMC."""
+def test_both_feeds_are_off_before_either_is_on(empty: Lab) -> None:
+    """As in examples/fencing/power-feeds. Two devices for one BMC simulate the power strips."""
     feeds = [device(empty, name, "fence_ipmi", "bob", node="bob", pcmk_host_list="bob")
              for name in ("feed_a", "feed_b")]
     load(empty, "\n".join([*feeds, "location a feed_a -inf: bob", "location b feed_b -inf: bob",
@@ -315,46 +311,46 @@ def test_two_feeds_of_one_level_are_both_off_before_either_is_on_again(empty: La
     crm(empty, "stonith_admin", "--reboot", "bob")
     assert orders(empty, "bob", begin) == [
         (IPMI, "power off"), (POWER, "off"), (IPMI, "power on"), (POWER, "on")]
-    # The second one's order to a node that is off already is an order all the same.
+    # The second device also logs success, although the node is already off.
     journal = crm(empty, "journalctl", "--no-pager", "-o", "cat", f"--since=@{int(begin)}")
     assert re.findall(r"^action=(off|on) node=bob .*result=ok ", journal, re.MULTILINE) == [
         "off", "off", "on", "on"]
-    assert [each.status for each in history(empty, "bob", "alice")
-            if each.completed >= begin - 1] == ["success"]
+    assert [fencing.status for fencing in history(empty, "bob", "alice")
+            if fencing.completed >= begin - 1] == ["success"]
 
 
 @pytest.fixture(scope="module")
 def redfish(lab: Lab) -> Iterator[Dict[str, "subprocess.Popen[bytes]"]]:
-    """Let every controller speak Redfish, too; return the process that does."""
+    """Add Redfish to every BMC; return the server processes by node."""
     lab.client("sh", "-ec", MAKE_CERTIFICATE)
     lab.client("tee", "/redfish/service.py", input=Path(redfish_service.__file__).read_text())
     lab.client("tee", "/redfish/manners",
                input=json.dumps({"user": BMC_USER, "password": BMC_PASSWORD}))
     with lab.door("outside") as door:
-        found = {node: door.popen(
+        services = {node: door.popen(
             ["/usr/bin/python3", "-IS", "/redfish/service.py", "--address", lab.bmc(node).address,
              "--port", "443", "--certificate", "/redfish/both", "--manners", "/redfish/manners",
              "--chassis", f"{bmc.DIRECTORY}/{node}/chassis {REDFISH}"],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) for node in lab.plan.nodes}
-    for service in found.values():
+    for service in services.values():
         assert service.stdout is not None and service.stdout.readline() == b"ready\n"
-    yield found
-    for service in found.values():
+    yield services
+    for service in services.values():
         service.kill()
         service.wait()
 
 
 def fingerprint(lab: Lab, node: str) -> str:
-    """Return the fingerprint of a controller's certificate, as the manual says to find it."""
-    said = crm(lab, "fence_bmc_redfish", "-o", "status", "-a", lab.bmc(node).address, "-l",
-               BMC_USER, check=False)
-    found = re.search(r"SHA-256 fingerprint ([0-9A-F:]{95})", said)
-    assert found, said
-    return found[1]
+    """Return the fingerprint of a BMC's certificate, by the method in the manual."""
+    output = crm(lab, "fence_bmc_redfish", "-o", "status", "-a", lab.bmc(node).address, "-l",
+                 BMC_USER, check=False)
+    match = re.search(r"SHA-256 fingerprint ([0-9A-F:]{95})", output)
+    assert match, output
+    return match[1]
 
 
 @pytest.mark.slow
-def test_redfish_fences_and_where_it_is_gone_ipmi_does(
+def test_redfish_fences_and_ipmi_is_the_fallback(
         empty: Lab, redfish: Dict[str, "subprocess.Popen[bytes]"]) -> None:
     text = (EXAMPLES / "fencing/redfish.crm").read_text().replace(
         "username=fencing password_script", f"username={BMC_USER} password_script")
@@ -370,6 +366,6 @@ def test_redfish_fences_and_where_it_is_gone_ipmi_does(
         assert orders(empty, "bob", begin) == [
             (who, "power off"), (POWER, "off"), (who, "power on"), (POWER, "on")]
         assert orders(empty, "alice", begin) == []
-        agrees(empty, "bob", "alice", begin)
+        assert_one_reboot(empty, "bob", "alice", begin)
         redfish["bob"].kill()
         empty.wait_online()

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Does the fencer of tests/unit answer as Pacemaker's own does, and does the guard understand it?
+"""The simulated fencer of tests/unit and the guard agree with Pacemaker's real fencer.
 
-Each configuration is put into the CIB of a running cluster in maintenance mode, where nothing is
-started. The fencer follows a change of the CIB after a moment, so its answer is waited for.
+Each configuration is loaded into a running cluster in maintenance mode, so nothing starts. The
+fencer applies a CIB change with a delay, so the test waits for its answer.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ GUARD = "/usr/lib/ocf/resource.d/mailha/fencing-guard"
 
 @pytest.fixture(scope="module")
 def lab(make_lab: Callable[..., Lab]) -> Lab:
-    """Return a lab with nothing but its cluster, and with the newest schema for its CIB."""
-    made = make_lab()
-    made.execute("alice", ["cibadmin", "--upgrade", "--force"], timeout=90)
-    made.execute("alice", ["crm_attribute", "--name", "maintenance-mode", "--update", "true"],
-                 timeout=90)
-    return made
+    """Return a lab with an empty cluster and the newest CIB schema."""
+    lab = make_lab()
+    lab.execute("alice", ["cibadmin", "--upgrade", "--force"], timeout=90)
+    lab.execute("alice", ["crm_attribute", "--name", "maintenance-mode", "--update", "true"],
+                timeout=90)
+    return lab
 
 
 def configure(lab: Lab, *sections: ElementTree.Element) -> None:
@@ -56,7 +56,7 @@ def fences(lab: Lab, asked: str, target: str) -> Set[str]:
 
 
 @pytest.mark.parametrize("name", [name for name in FENCER if FENCER[name]])
-def test_the_fencer_names_these_devices_and_the_guard_goes_by_it(lab: Lab, name: str) -> None:
+def test_fencer_and_guard_agree_on_devices(lab: Lab, name: str) -> None:
     configure(lab, ElementTree.Element("resources"), ElementTree.Element("constraints"))
     for asked, target in (("alice", "bob"), ("bob", "alice")):
         wait_for(f"{asked} to have forgotten all devices", lambda: not fences(lab, asked, target))

@@ -34,7 +34,7 @@ def lab(make_lab: Callable[..., Lab]) -> Lab:
 
 
 def crm(lab: Lab, *words: str) -> str:
-    """Give an order to the cluster."""
+    """Run a cluster command on alice."""
     return lab.execute("alice", list(words), timeout=90).stdout
 
 
@@ -64,7 +64,7 @@ def refusals(lab: Lab) -> List[str]:
 
 
 def logged(lab: Lab, pattern: str) -> bool:
-    """Say whether alice's journal has a line that fits."""
+    """Return True if a line of alice's journal matches the pattern."""
     return lab.execute("alice", ["journalctl", "--quiet", "--grep", pattern], timeout=90,
                        check=False).returncode == 0
 
@@ -76,23 +76,23 @@ def set_manual_node(lab: Lab, node: str) -> None:
 
 
 @pytest.mark.matrix
-def test_manual_changeover_from_the_first_refusal_to_the_other_node(lab: Lab) -> None:
-    # Nothing is named: no node may.
+def test_manual_failover_from_refusal_to_other_node(lab: Lab) -> None:
+    # manual_node is not set, so no node may start.
     wait_for("both refusals", lambda: len(refusals(lab)) == 2)
     assert places(lab) == []
     for refusal in refusals(lab):
         assert "ot installed: STONITH is off" in refusal
-    # Pacemaker keeps 128 characters of a reason; what to do stands in the log.
+    # Pacemaker keeps 128 characters of a reason; the remedy is in the log.
     wait_for("the remedy in the log", lambda: logged(
         lab, "STONITH is off.*set manual_node to the one node that may run the resource"))
 
-    # A name, and a cleanup as the meta-data tell: it starts there and nowhere else.
+    # Set the name and clean up, as the meta-data describe. The guard starts on that node only.
     set_manual_node(lab, "alice")
     crm(lab, "crm_resource", "--cleanup", "--resource", "guard")
     wait_for("the guard on alice", lambda: places(lab) == ["alice"])
-    crm(lab, "crm_resource", "--wait")      # a start that is under way is shown as a place
+    crm(lab, "crm_resource", "--wait")      # crm_mon shows a starting resource as running
 
-    # Running, it is not disturbed by another name, but reports it.
+    # Another name does not stop the running guard, but the monitor reports it.
     written = ["stat", "--format=%y", MARK]
     before = crm(lab, *written)
     set_manual_node(lab, "bob")
@@ -104,7 +104,7 @@ def test_manual_changeover_from_the_first_refusal_to_the_other_node(lab: Lab) ->
     assert places(lab) == ["alice"]
     set_manual_node(lab, "alice")
 
-    # It does not go elsewhere by itself, not even when its node cannot have it.
+    # The guard does not fail over by itself, even if its node goes into standby.
     crm(lab, "crm_standby", "--node", "alice", "--update", "on")
     wait_for("bob's refusal", lambda: any(
         refusal.startswith("bob") and "failover is manual" in refusal
@@ -112,7 +112,7 @@ def test_manual_changeover_from_the_first_refusal_to_the_other_node(lab: Lab) ->
     assert places(lab) == []
     assert lab.execute("alice", ["test", "-e", MARK], timeout=90, check=False).returncode == 1
 
-    # It does when the administrator changes the name.
+    # It starts on the other node after the administrator changes the name.
     set_manual_node(lab, "bob")
     crm(lab, "crm_resource", "--cleanup", "--resource", "guard")
     wait_for("the guard on bob", lambda: places(lab) == ["bob"])
@@ -129,12 +129,13 @@ group mail mail_guard mail_disk meta target-role=Stopped
 
 NAMESPACE = ["systemd-run", "--quiet", "--unit=container", "unshare", "--mount",
              "--propagation=private"]
-"""What "docker run --volume=/:/rootfs:ro" does: a process with its own copy of all mounts."""
+"""Starts a process with a private copy of all mounts, as "docker run --volume=/:/rootfs:ro"
+does."""
 
 
 @pytest.fixture(scope="module")
 def mail(lab: Lab) -> Lab:
-    """Return the same nodes with a group that has a disk which both of them see."""
+    """Return the same nodes with a group that has a shared disk."""
     lab.execute("alice", ["crm_standby", "--node", "alice", "--delete"], timeout=90, check=False)
     lab.execute("alice", ["mkfs.ext4", "-q", "-F", "/dev/san-kopano"], timeout=90)
     for node in ("alice", "bob"):
@@ -157,12 +158,12 @@ def set_role(lab: Lab, role: str) -> None:
 
 def stop_mail(lab: Lab) -> None:
     set_role(lab, "Stopped")
-    crm(lab, "crm_resource", "--wait")      # a cleanup lets nothing seem active for a moment
+    crm(lab, "crm_resource", "--wait")      # after a cleanup, resources briefly appear stopped
     wait_for("the group to stop", lambda: not active(lab, "mail_guard"))
 
 
 def start_mail(lab: Lab, node: str) -> None:
-    """Start the group on a node, by hand as everything in this cluster."""
+    """Start the group on a node, by manual failover."""
     crm(lab, "crm_resource", "--resource", "mail_guard", "--set-parameter", "manual_node",
         "--parameter-value", node)
     crm(lab, "crm_resource", "--cleanup", "--resource", "mail")
@@ -171,25 +172,24 @@ def start_mail(lab: Lab, node: str) -> None:
     crm(lab, "crm_resource", "--wait")
 
 
-def deliver(lab: Lab, node: str, letters: str) -> None:
+def deliver(lab: Lab, node: str, prefix: str) -> None:
     """Write twenty files on the disk."""
     lab.execute(node, ["sh", "-ec", "for n in $(seq 20); do echo $n > /srv/mail/$1$n; done; sync",
-                       "sh", letters], timeout=90)
+                       "sh", prefix], timeout=90)
 
 
-def letters(lab: Lab, node: str) -> int:
+def count_files(lab: Lab, node: str) -> int:
     """Return how many whole files are on the disk."""
     return int(lab.execute(node, ["sh", "-c", "cat /srv/mail/[a-c]* | wc -w"], timeout=90).stdout)
 
 
 def is_clean(lab: Lab) -> bool:
-    """Say whether the file system is whole; it must be mounted nowhere."""
+    """Return True if the file system has no errors. It must not be mounted."""
     return lab.execute("alice", ["e2fsck", "-fn", "/dev/san-kopano"], timeout=90,
                        check=False).returncode == 0
 
 
-def test_a_container_keeps_the_disk_and_no_mail_is_lost_on_the_way_there_and_back(
-        mail: Lab) -> None:
+def test_mount_copy_in_container_loses_no_mail(mail: Lab) -> None:
     start_mail(mail, "alice")
     deliver(mail, "alice", "a")
     mail.execute("alice", [*NAMESPACE, "sleep", "infinity"], timeout=90)
@@ -198,18 +198,18 @@ def test_a_container_keeps_the_disk_and_no_mail_is_lost_on_the_way_there_and_bac
     deliver(mail, "bob", "b")
     stop_mail(mail)
     start_mail(mail, "alice")
-    assert letters(mail, "alice") == 40
+    assert count_files(mail, "alice") == 40
     mail.execute("alice", ["systemctl", "stop", "container"], timeout=90)
     stop_mail(mail)
     assert is_clean(mail)
 
 
 def test_a_stop_fails_while_a_container_uses_the_disk(mail: Lab) -> None:
-    """With fencing the node is switched off now; without it Pacemaker waits for a person."""
+    """With fencing, the node would be powered off. Without it, the administrator must act."""
     start_mail(mail, "alice")
     mail.execute("alice", [*NAMESPACE, "sh", "-c", "cd /srv/mail && exec sleep infinity"],
                  timeout=90)
-    wait_for("the container to be there", lambda: mail.execute(
+    wait_for("the container to use the disk", lambda: mail.execute(
         "alice", ["sh", "-c", "ls -l /proc/*/cwd | grep /srv/mail"], timeout=90,
         check=False).returncode == 0)
     set_role(mail, "Stopped")
@@ -222,7 +222,7 @@ def test_a_stop_fails_while_a_container_uses_the_disk(mail: Lab) -> None:
     assert is_clean(mail)
 
 
-def test_a_disk_that_was_mounted_by_hand_on_the_passive_node_and_forgotten(mail: Lab) -> None:
+def test_forgotten_mount_on_standby_is_removed_at_start(mail: Lab) -> None:
     mail.execute("bob", ["mount", "/dev/san-kopano", "/mnt/old"], timeout=90)
     start_mail(mail, "bob")
     mounted = mail.execute("bob", ["grep", "san-kopano", "/proc/mounts"], timeout=90).stdout

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Letters that Kopano has acknowledged and not synced, when the power goes."""
+"""A power loss after Kopano has acknowledged messages without syncing them."""
 
 from __future__ import annotations
 
@@ -15,8 +15,7 @@ from mailha.services import synchronous
 
 
 @pytest.mark.parametrize("flagged", [False, True])
-def test_letters_of_the_last_seconds_are_whole_after_a_power_loss(tmp_path: Path,
-                                                                  flagged: bool) -> None:
+def test_recent_messages_survive_power_loss(tmp_path: Path, flagged: bool) -> None:
     disk, after, place = tmp_path / "disk", tmp_path / "after", tmp_path / "mnt"
     place.mkdir()
     disk.touch()
@@ -24,22 +23,22 @@ def test_letters_of_the_last_seconds_are_whole_after_a_power_loss(tmp_path: Path
     subprocess.run(["mkfs.ext4", "-q", disk], check=True)
     subprocess.run(["mount", "-o", "loop", disk, place], check=True)
     try:
-        letters = Attachments(place / "attachments")
+        attachments = Attachments(place / "attachments")
         for number in range(200):
-            letters.path(number).parent.mkdir(parents=True, exist_ok=True)
+            attachments.path(number).parent.mkdir(parents=True, exist_ok=True)
         subprocess.run(["sync", "-f", place], check=True)
         if flagged:
             assert synchronous.enable(Machine(), str(place / "attachments"), 2, 60)
         for number in range(20):
-            letters.store(number, b"%d" % number * 5000)
-        # What has reached the disk by now is all that a power loss leaves.
+            attachments.store(number, b"%d" % number * 5000)
+        # The copy has only the data that has reached the disk, as after a power loss.
         shutil.copyfile(disk, after)
     finally:
         subprocess.run(["umount", place], check=True)
     subprocess.run(["mount", "-o", "loop", after, place], check=True)
     try:
-        whole = [number for number in range(20) if letters.path(number).exists()
-                 and letters.fetch(number) == b"%d" % number * 5000]
+        whole = [number for number in range(20) if attachments.path(number).exists()
+                 and attachments.fetch(number) == b"%d" % number * 5000]
     finally:
         subprocess.run(["umount", place], check=True)
     assert len(whole) == (20 if flagged else 0)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How the agent of Kopano asks a real MariaDB whether it answers.
+"""How the Kopano agent probes a real MariaDB.
 
-Each test sends a few lines of Python to the machine, which run there with mailha's library and
-print what they found as JSON.
+Each test sends a few lines of Python to the machine. They run with mailha's library, and print the
+result as JSON.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ def reach(timeout=30.0):
     server = configuration.load(machine, "server", "/etc/kopano", version)
     database.probe(machine, server.database, timeout)
 
-def tell(found):
-    print(json.dumps(found))
+def report(value):
+    print(json.dumps(value))
 
 def outcome(function, *arguments):
     begin = time.monotonic()
@@ -67,35 +67,35 @@ def fresh(node: Machine) -> None:
 
 
 def ask(node: Machine, code: str) -> Any:
-    """Run code on the machine and return what it told."""
-    returned, text = node.answer("python3", "-I", "-c", PRELUDE + textwrap.dedent(code),
-                                 timeout=90)
-    assert returned == 0, text
+    """Run code on the machine and return the value that it reports."""
+    exit_code, text = node.answer("python3", "-I", "-c", PRELUDE + textwrap.dedent(code),
+                                  timeout=90)
+    assert exit_code == 0, text
     return json.loads(text)
 
 
-def test_the_database_answers_or_says_why_not(node: Machine) -> None:
-    assert ask(node, "tell(outcome(reach))")[:2] == ["", "None"]
+def test_probe_reports_why_database_is_unreachable(node: Machine) -> None:
+    assert ask(node, "report(outcome(reach))")[:2] == ["", "None"]
     node.run("pkill -STOP -x mariadbd")
-    kind, text, seconds = ask(node, "tell(outcome(reach, 1.0))")
+    kind, text, seconds = ask(node, "report(outcome(reach, 1.0))")
     assert kind == "DatabaseUnreachable" and "timed out (" in text and seconds < 30
     node.run("pkill -CONT -x mariadbd")
     node.kill_database()
-    kind, text, _ = ask(node, "tell(outcome(reach))")
+    kind, text, _ = ask(node, "report(outcome(reach))")
     assert kind == "DatabaseUnreachable"
     assert text.startswith(f"database 'kopano' at {MYSQL_IP}:3306 cannot be reached: ")
     assert "Connection refused" in text
 
 
-def test_too_many_connections_are_the_databases_own_words(node: Machine) -> None:
+def test_probe_quotes_too_many_connections(node: Machine) -> None:
     before = node.sql("SELECT @@max_connections")
     node.sql("SET GLOBAL max_connections = 10")
     try:
         kind, text, _ = ask(node, f"""
             held = [socket.create_connection(("{MYSQL_IP}", 3306)) for _ in range(20)]
-            for each in held[:11]:
-                each.recv(1)
-            tell(outcome(reach))
+            for connection in held[:11]:
+                connection.recv(1)
+            report(outcome(reach))
             """)
         assert kind == "DatabaseUnreachable"
         assert "it replies 'Too many connections'; raise max_connections" in text
@@ -113,8 +113,7 @@ def monitor(node: Machine, level: int) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("dead", [1, pytest.param(6, marks=pytest.mark.matrix)])
-def test_all_was_green_after_the_database_had_refused_some_threads(node: Machine, dead: int
-                                                                   ) -> None:
+def test_monitor_detects_threads_without_database(node: Machine, dead: int) -> None:
     node.serve("server")
     assert monitor(node, 10)[0] == 0
     node.run(refuse(dead))
@@ -123,10 +122,11 @@ def test_all_was_green_after_the_database_had_refused_some_threads(node: Machine
         assert code == 190 and "cannot use database 'kopano'" in text, text
 
 
-def test_the_database_says_which_of_its_settings_lose_mail(node: Machine) -> None:
+def test_settings_that_lose_mail_are_found(node: Machine) -> None:
     settings = """
         settings = durability.running(machine, "/run/mysqld/mysqld.sock", 30.0)
-        tell([danger.setting for danger in durability.find_dangers(machine, settings, [])])
+        dangers = durability.find_dangers(machine, settings, [])
+        report([danger.setting for danger in dangers])
         """
     assert ask(node, settings) == []
     node.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
@@ -136,10 +136,10 @@ def test_the_database_says_which_of_its_settings_lose_mail(node: Machine) -> Non
 
 @pytest.fixture
 def strict(node: Machine) -> Iterator[None]:
-    """A MariaDB that bans at the third error, as it does by default at the hundredth."""
+    """Start a MariaDB that blocks a host after 3 errors, in place of the default 100."""
     hosts = node.path("/etc/hosts")
     text = hosts.read_text()
-    # It counts only for clients whose address has a name.
+    # MariaDB counts errors only for clients whose address resolves to a name.
     hosts.write_text(f"{text}{MYSQL_IP} node\n")
     node.kill_database()
     node.run("setsid mariadbd --user=mysql --skip-name-resolve=0 --performance-schema=ON"
@@ -150,8 +150,7 @@ def strict(node: Machine) -> Iterator[None]:
     node.kill_database()
 
 
-def test_the_probe_never_gets_the_node_banned_from_its_database(node: Machine, strict: None
-                                                                ) -> None:
+def test_probe_never_gets_the_node_blocked(node: Machine, strict: None) -> None:
     kopano = """
         import pymysql
         with open("/etc/kopano/server.cfg") as file:
@@ -164,27 +163,27 @@ def test_the_probe_never_gets_the_node_banned_from_its_database(node: Machine, s
             except pymysql.MySQLError:
                 return False
         """
-    found = ask(node, kopano + """
+    result = ask(node, kopano + """
         before = kopano_can_log_in()
         for _ in range(20):
             reach()
-        tell([before, kopano_can_log_in()])
+        report([before, kopano_can_log_in()])
         """)
-    assert found == [True, True]
+    assert result == [True, True]
     assert node.sql("SELECT SUM_CONNECT_ERRORS, COUNT_HOST_BLOCKED_ERRORS FROM"
                     " performance_schema.host_cache").split() == ["0", "0"]
-    # The same without taking leave: this is what a port check does.
-    found = ask(node, kopano + f"""
+    # A plain port check disconnects without a login, and gets the node blocked.
+    result = ask(node, kopano + f"""
         for _ in range(20):
             with socket.create_connection(("{MYSQL_IP}", 3306)) as connection:
                 connection.recv(1000)
         deadline = time.monotonic() + 60
         while kopano_can_log_in() and time.monotonic() < deadline:
             time.sleep(0.1)
-        tell([kopano_can_log_in(), *outcome(reach)])
+        report([kopano_can_log_in(), *outcome(reach)])
         """)
-    assert found[:2] == [False, "DatabaseUnreachable"]
-    assert "is blocked because of many connection errors" in found[2]
-    assert "unblock this node with 'mariadb-admin flush-hosts'" in found[2]
+    assert result[:2] == [False, "DatabaseUnreachable"]
+    assert "is blocked because of many connection errors" in result[2]
+    assert "unblock this node with 'mariadb-admin flush-hosts'" in result[2]
     node.run("mariadb-admin flush-hosts")
-    assert ask(node, "tell(outcome(reach))")[:2] == ["", "None"]
+    assert ask(node, "report(outcome(reach))")[:2] == ["", "None"]

@@ -38,10 +38,10 @@ inet_protocols = ipv4
 maillog_file = /var/log/mail.log
 """
 
-# The dagent cannot reach the server while 20 clients connect, and says 421 to each.
+# The dagent cannot reach the server while 20 clients connect, and replies 421 to each.
 TWENTY_REFUSALS = f"""
 chmod 0 /run/kopano/server.sock
-for each in $(seq 20); do
+for n in $(seq 20); do
     timeout 3 head -n 1 </dev/tcp/{KOPANO_ADDRESS}/{LMTP_PORT} || break
 done
 chmod 666 /run/kopano/server.sock
@@ -139,7 +139,7 @@ def test_a_dagent_without_threads_is_restarted_alone(site, mail):
     assert site.fail_count(KOPANO, node) == 0
 
 
-def test_mail_stayed_down_after_the_database_had_refused_connections_for_5_s(site, mail):
+def test_mail_resumes_after_database_refused_connections(site, mail):
     node = site.active
     before = site.processes(node)
     begin = time.monotonic()

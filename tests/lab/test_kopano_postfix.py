@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A real Postfix with the lines of the example, before a Kopano whose server dies."""
+"""A real Postfix with the example's settings, in front of a Kopano whose server dies."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def fresh(node: Machine) -> Iterator[None]:
 
 
 def send(node: Machine, name: str, recipient: str = "test1@example.com") -> None:
-    """Give Postfix a letter; it is accepted on return."""
+    """Submit a message to Postfix."""
     with smtplib.SMTP() as client:
         client.sock = node.connect(25, "127.0.0.1")
         client.getreply()
@@ -71,11 +71,11 @@ def log(node: Machine) -> str:
 
 
 def test_accepted_mail_is_delivered_when_kopano_is_back(node: Machine) -> None:
-    """Without lmtp_reply_filter Postfix returns it: a dying Kopano calls its users unknown."""
+    """Without lmtp_reply_filter the mail bounces, because a dying Kopano reports unknown users."""
     start_postfix(node)
     server = node.serve("server", "dagent")["server"]
     send(node, "one@test")
-    wait_for("the first letter", lambda: has(node, "one@test"))
+    wait_for("the first message", lambda: has(node, "one@test"))
     server.kill("KILL")
     server.code()
     send(node, "two@test")
@@ -83,16 +83,15 @@ def test_accepted_mail_is_delivered_when_kopano_is_back(node: Machine) -> None:
     assert "said: 450 4.1.1 Connection error: 0x80040115" in log(node)
     node.run("rm /var/log/kopano/server.log")
     node.serve("server")
-    # The connection that this test has made last so long ends with a reload.
+    # The reload closes the connection that this test's settings keep in the cache.
     node.run("postfix reload; postqueue -f")
-    wait_for("the letter", lambda: has(node, "two@test"))
+    wait_for("the message", lambda: has(node, "two@test"))
     assert "status=bounced" not in log(node)
 
 
 @pytest.mark.parametrize("awaited", ["new@test", pytest.param("0@test", marks=pytest.mark.matrix)])
-def test_postfix_delivered_nothing_for_five_minutes_after_kopano_was_away(
-        node: Machine, awaited: str) -> None:
-    """With Postfix's defaults a few refused connections hold back all letters, new ones too."""
+def test_delivery_resumes_promptly_after_kopano_outage(node: Machine, awaited: str) -> None:
+    """With Postfix's defaults, a few refused connections delay all mail for five minutes."""
     start_postfix(node)
     for number in range(10):
         send(node, f"{number}@test")
@@ -100,10 +99,10 @@ def test_postfix_delivered_nothing_for_five_minutes_after_kopano_was_away(
     assert "delivery temporarily suspended" not in log(node)
     node.serve("server", "dagent")
     send(node, "new@test")
-    wait_for("the letter, without 'postqueue -f'", lambda: has(node, awaited), timeout=150)
+    wait_for("the message, without 'postqueue -f'", lambda: has(node, awaited), timeout=150)
 
 
-def test_postfix_itself_refuses_users_who_do_not_exist(node: Machine) -> None:
+def test_postfix_rejects_unknown_users(node: Machine) -> None:
     start_postfix(node)
     with pytest.raises(smtplib.SMTPRecipientsRefused, match="550.*User unknown in virtual mailbox"):
         send(node, "one@test", "nobody@example.com")

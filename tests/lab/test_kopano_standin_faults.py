@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The vices that are switched on by a file: each one really is what it says."""
+"""Each fault of the Kopano stand-in, enabled through a file, behaves as its name promises."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def fresh(node: Machine) -> None:
     node.reset()
 
 
-def test_dead_but_exit_0_ends_at_once_with_0_and_without_a_word(node: Machine) -> None:
+def test_dead_but_exit_0_exits_at_once_without_output(node: Machine) -> None:
     node.vices("ical: dead_but_exit_0")
     process = node.daemon("ical")
     assert process.code() == 0
     assert process.output == "" and node.log("ical") == ""
 
 
-def test_mute_falls_silent_and_recovers_while_the_service_runs(node: Machine) -> None:
+def test_mute_suppresses_banner_until_disabled(node: Machine) -> None:
     node.serve("server", "dagent")
     node.vices("dagent: mute")
     with node.connect(2003, timeout=1) as connection:
@@ -71,7 +71,7 @@ def test_ignore_term_child_leaves_a_process_of_the_same_executable(
     assert node.pids(service) == left
 
 
-def test_slow_stop_takes_its_time_between_sigterm_and_the_end(node: Machine) -> None:
+def test_slow_stop_delays_exit_after_sigterm(node: Machine) -> None:
     node.vices("ical: slow_stop=2")
     process = node.serve("ical")["ical"]
     before = time.monotonic()
@@ -97,8 +97,7 @@ def test_crash_after_dies_of_a_segmentation_fault(node: Machine) -> None:
     assert node.daemon("gateway").code() == -11
 
 
-def test_send_for_leaves_a_spooler_child_that_delivers_on_after_its_parent_was_killed(
-        node: Machine) -> None:
+def test_send_for_leaves_child_after_parent_is_killed(node: Machine) -> None:
     node.vices("spooler: send_for=600")
     process = node.serve("spooler")["spooler"]
     wait_for("three processes", lambda: len(node.pids("spooler")) == 3)
@@ -109,7 +108,7 @@ def test_send_for_leaves_a_spooler_child_that_delivers_on_after_its_parent_was_k
     assert node.pids("spooler") == left
 
 
-def test_whoever_comes_when_all_lmtp_threads_are_busy_gets_no_greeting(node: Machine) -> None:
+def test_no_banner_while_all_lmtp_threads_are_busy(node: Machine) -> None:
     with open(node.path("/etc/kopano/dagent.cfg"), "a", encoding="ascii") as file:
         file.write("lmtp_max_threads = 1\n")
     node.serve("server", "dagent")
@@ -139,17 +138,17 @@ def test_only_refused_threads_stay_without_the_database(node: Machine, dead: int
     assert int(node.run(COUNT_DEAD_THREADS)) == dead
 
 
-def test_with_dead_threads_some_banners_are_good_and_nothing_is_delivered(node: Machine) -> None:
+def test_dead_threads_allow_some_banners_but_no_delivery(node: Machine) -> None:
     node.serve("server", "dagent", "gateway")
     node.run(refuse(6))
     message = ("RCPT TO:<test1@example.com>", "DATA", "Subject: x", "", ".")
-    said = ""
+    replies = ""
     for _ in range(16):
-        said += dialogue(node, 2003, "LHLO test", *message * 3, "QUIT")
-        said += dialogue(node, 143, "a LOGIN test1 test1", "b LOGOUT")
+        replies += dialogue(node, 2003, "LHLO test", *message * 3, "QUIT")
+        replies += dialogue(node, 143, "a LOGIN test1 test1", "b LOGOUT")
     for answer in ("220 2.1.5", "421 internal error", "503 5.1.1 User does not exist",
                    "a NO LOGIN wrong username or password"):
-        assert answer in said
+        assert answer in replies
     assert node.sql("SELECT COUNT(*) FROM kopano.messages") == "0"
 
 
@@ -181,7 +180,7 @@ def test_each_421_costs_a_thread_but_no_process(node: Machine, version: str, set
     assert not dagent.ended()
 
 
-def test_a_server_does_not_end_while_its_database_hangs(node: Machine) -> None:
+def test_server_does_not_exit_while_database_hangs(node: Machine) -> None:
     server = node.serve("server")["server"]
     node.run("pkill -STOP -x mariadbd")
     server.kill("TERM")
@@ -192,7 +191,7 @@ def test_a_server_does_not_end_while_its_database_hangs(node: Machine) -> None:
     assert server.code() == 0
 
 
-def test_a_misspelt_vice_is_no_silent_success(node: Machine) -> None:
+def test_misspelt_fault_is_an_error(node: Machine) -> None:
     node.vices("ical: ignore_trem")
     process = node.daemon("ical")
     assert process.code() == 1

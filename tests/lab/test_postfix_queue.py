@@ -17,7 +17,7 @@ from waiting import wait_for
 
 pytestmark = pytest.mark.releases
 
-OWN, SHARED = "/var/spool/postfix", "/srv/mail/postfix"
+LOCAL, SHARED = "/var/spool/postfix", "/srv/mail/postfix"
 
 PREPARE = """
 cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf
@@ -34,7 +34,7 @@ from mailha.node.machine import Machine
 from mailha.products.postfix import listeners, queue
 from mailha.services import banners
 from mailha.services.service import Service
-machine, places = Machine(), ("{SHARED}", "{OWN}", 60)
+machine, places = Machine(), ("{SHARED}", "{LOCAL}", 60)
 """
 
 LISTEN = "python3 -c 'import socket, sys; socket.socket(socket.AF_UNIX).bind(sys.argv[1])'"
@@ -47,10 +47,10 @@ class Node:
         self._sandbox = sandbox
 
     def sh(self, script):
-        done = self._sandbox.run(["sh", "-euc", script], timeout=120)
+        result = self._sandbox.run(["sh", "-euc", script], timeout=120)
         log = self._sandbox.path("/var/log/mail.log")
-        assert done.returncode == 0, done.stderr + log.read_text()
-        return done.stdout.strip()
+        assert result.returncode == 0, result.stderr + log.read_text()
+        return result.stdout.strip()
 
     def python(self, code):
         return self.sh(f"PYTHONPATH=/opt/lib python3 - <<'END'\n{IMPORTS}{code}\nEND")
@@ -69,16 +69,16 @@ class Node:
         wait_for("the end of Postfix", lambda: not self.sh("pgrep -r RSD -u postfix || :"))
 
     def change_ids(self, uid):
-        """Be the other node, on which the package has taken other ids."""
+        """Simulate the other node, on which the package has chosen a different uid and gid."""
         self.sh(f"""user=$(id -u postfix); group=$(getent group postdrop | cut -d : -f 3)
 usermod --non-unique --uid {uid} postfix; groupmod --gid {uid} postdrop
-find {OWN} /var/lib/postfix -user $user -exec chown postfix {{}} +
-find {OWN} /usr/sbin -group $group -exec chgrp postdrop {{}} +
+find {LOCAL} /var/lib/postfix -user $user -exec chown postfix {{}} +
+find {LOCAL} /usr/sbin -group $group -exec chgrp postdrop {{}} +
 chmod 2555 /usr/sbin/postdrop /usr/sbin/postqueue""")
 
     def wait_for_deferred(self, count):
         wait_for("the deferred messages", lambda: self.sh(
-            f"find {OWN}/deferred -type f | wc -l") == str(count))
+            f"find {LOCAL}/deferred -type f | wc -l") == str(count))
 
 
 @pytest.fixture
@@ -86,9 +86,9 @@ def node(image):
     packages = layer.ensure(SUITE, DOVECOT, lambda line: print(line, file=sys.stderr))
     with BareSandbox(image, layers=[packages]) as sandbox:
         shutil.copytree(Path(__file__).resolve().parents[2] / "lib", sandbox.path("/opt/lib"))
-        made = Node(sandbox)
-        made.sh(PREPARE)
-        yield made
+        machine = Node(sandbox)
+        machine.sh(PREPARE)
+        yield machine
 
 
 def test_postfix_starts_with_another_uid_after_a_message_was_deferred(node):
@@ -137,16 +137,17 @@ def test_an_interrupted_adoption_is_finished_by_the_next_start(node, next_node):
 
 
 MOUNTS = f"""
-mkdir -p /run/saslauthd/inner {OWN}/var/run/saslauthd {OWN}/etc {OWN}/out /run/out {OWN}/linked
-mount --bind /run/saslauthd {OWN}/var/run/saslauthd
-mount -t tmpfs inner {OWN}/var/run/saslauthd/inner; touch {OWN}/var/run/saslauthd/inner/file
-echo node >/run/hosts; touch {OWN}/etc/hosts; mount --bind /run/hosts {OWN}/etc/hosts
-mount --bind {OWN}/out /run/out
-ln -s {OWN}/linked /run/linked; {LISTEN} /run/linked/mux
+mkdir -p /run/saslauthd/inner {LOCAL}/var/run/saslauthd {LOCAL}/etc {LOCAL}/out /run/out
+mkdir -p {LOCAL}/linked
+mount --bind /run/saslauthd {LOCAL}/var/run/saslauthd
+mount -t tmpfs inner {LOCAL}/var/run/saslauthd/inner; touch {LOCAL}/var/run/saslauthd/inner/file
+echo node >/run/hosts; touch {LOCAL}/etc/hosts; mount --bind /run/hosts {LOCAL}/etc/hosts
+mount --bind {LOCAL}/out /run/out
+ln -s {LOCAL}/linked /run/linked; {LISTEN} /run/linked/mux
 mkdir -p {SHARED}/etc; ln -s /etc/hosts {SHARED}/etc/hosts
 """
 
-# A service with a mount namespace of its own, as with PrivateTmp=.
+# A service with a private mount namespace, as with PrivateTmp=.
 SERVICE = "unshare --mount --propagation slave sh -c 'echo $$; exec sleep 600 >/dev/null 2>&1' &"
 
 
@@ -157,9 +158,9 @@ def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propaga
     before, services = node.mounts(), [node.sh(SERVICE)]
     node.mount()
     services.append(node.sh(SERVICE))
-    node.sh(f"{LISTEN} /run/saslauthd/mux; {LISTEN} /run/out/mux; cd {OWN}\n"
+    node.sh(f"{LISTEN} /run/saslauthd/mux; {LISTEN} /run/out/mux; cd {LOCAL}\n"
             "ls var/run/saslauthd/mux var/run/saslauthd/inner/file out/mux linked/mux")
-    assert node.sh(f"cat {OWN}/etc/hosts") == "node" != node.sh("cat /etc/hosts")
+    assert node.sh(f"cat {LOCAL}/etc/hosts") == "node" != node.sh("cat /etc/hosts")
     node.unmount()
     assert node.mounts() == before
     node.sh("umount /srv/mail")
@@ -173,34 +174,34 @@ def test_mounts_that_a_killed_start_has_left_are_removed(node):
     before = node.mounts()
     for _ in range(2):
         node.mount()
-        node.sh(f"umount --lazy {OWN}")
+        node.sh(f"umount --lazy {LOCAL}")
     node.unmount()
     assert node.mounts() == before
 
 
 @pytest.mark.matrix
 def test_a_mount_whose_source_was_replaced_does_not_fail_the_start(node):
-    node.sh(f"{MOUNTS}\nrm /run/hosts; mkdir /run/gone {OWN}/gone; "
-            f"mount --bind /run/gone {OWN}/gone; rmdir /run/gone")
+    node.sh(f"{MOUNTS}\nrm /run/hosts; mkdir /run/gone {LOCAL}/gone; "
+            f"mount --bind /run/gone {LOCAL}/gone; rmdir /run/gone")
     before = node.mounts()
     node.mount()
-    assert node.sh(f"findmnt --noheadings --output SOURCE {OWN}") == "mail[/postfix]"
+    assert node.sh(f"findmnt --noheadings --output SOURCE {LOCAL}") == "mail[/postfix]"
     node.unmount()
     assert node.mounts() == before
 
 
 @pytest.mark.matrix
-def test_a_mount_that_was_added_on_the_active_node_is_there_after_the_stop(node):
+def test_mount_added_on_active_node_survives_stop(node):
     node.mount()
-    node.sh(f"mkdir -p /run/late {OWN}/run/late; touch /run/late/mux\n"
-            f"echo '/run/late {OWN}/run/late none bind' >>/etc/fstab; mount {OWN}/run/late")
+    node.sh(f"mkdir -p /run/late {LOCAL}/run/late; touch /run/late/mux\n"
+            f"echo '/run/late {LOCAL}/run/late none bind' >>/etc/fstab; mount {LOCAL}/run/late")
     node.unmount()
-    node.sh(f"ls {OWN}/run/late/mux; umount /srv/mail")
+    node.sh(f"ls {LOCAL}/run/late/mux; umount /srv/mail")
 
 
 @pytest.mark.matrix
 def test_the_stop_leaves_the_administrators_file_system_mounted(node):
-    node.sh(f"mkdir {SHARED} /srv/mail/other; mount --bind /srv/mail/other {OWN}")
+    node.sh(f"mkdir {SHARED} /srv/mail/other; mount --bind /srv/mail/other {LOCAL}")
     before = node.mounts()
     node.unmount()
     assert node.mounts() == before

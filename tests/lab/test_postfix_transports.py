@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Letters go on as soon as the mail server has restarted, however main.cf names its transport."""
+"""Delivery resumes as soon as the mail server is back, with any transport in main.cf."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mailha.products import programs
 from twonode.bare import BareSandbox
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_setup_cyrus shows letters with mailbox_transport
+pytestmark = pytest.mark.matrix     # test_setup_cyrus covers mailbox_transport
 
 MAIN_CF = """\
 compatibility_level = 3.6
@@ -23,7 +23,7 @@ mydestination = {}
 virtual_mailbox_domains = {}
 """
 
-# Counts the letters that it takes at a time.
+# An LMTP server that records the highest number of concurrent sessions.
 SERVER = r"""
 import socketserver, threading, time
 lock, busy = threading.Lock(), [0]
@@ -49,7 +49,7 @@ class Server(socketserver.ThreadingTCPServer):
 Server(("127.0.0.1", 2003), Session).serve_forever()
 """
 
-LETTERS = 40
+MESSAGES = 40
 
 SEND = """
 import smtplib, sys
@@ -61,8 +61,8 @@ for number in range(int(sys.argv[1])):
 
 @pytest.fixture(scope="module")
 def machine(image, mail_layer):
-    with BareSandbox(image, layers=[mail_layer]) as made:
-        yield made
+    with BareSandbox(image, layers=[mail_layer]) as sandbox:
+        yield sandbox
 
 
 @pytest.mark.parametrize("own, others, transport", [
@@ -70,8 +70,8 @@ def machine(image, mail_layer):
     ("town.example", "", "local_transport = lmtp:127.0.0.1:2003"),
     ("", "town.example", "virtual_transport = lmtp:127.0.0.1:2003"),
     ("", "town.example", "virtual_transport = kopano:127.0.0.1:2003")])
-def test_new_letters_do_not_wait_for_those_that_were_refused(machine, own, others, transport):
-    """By default all of them wait for five minutes, and then as many as 20 come at a time."""
+def test_new_mail_does_not_wait_for_deferred_mail(machine, own, others, transport):
+    """By default, all mail waits five minutes, and then arrives in up to 20 parallel sessions."""
     def run(script):
         return machine.run(["sh", "-euc", script], timeout=120, check=True).stdout
 
@@ -88,8 +88,8 @@ def test_new_letters_do_not_wait_for_those_that_were_refused(machine, own, other
         run("python3 /tmp/send.py 3")
         wait_for("the refusals", lambda: log().count("status=deferred") == 3)
         run("setsid python3 /tmp/server.py >/dev/null 2>&1 </dev/null & echo $! >/tmp/server.pid\n"
-            f"until ss -Hltn | grep -q :2003; do :; done; python3 /tmp/send.py {LETTERS}")
-        wait_for("the letters", lambda: log().count("status=sent") >= LETTERS
+            f"until ss -Hltn | grep -q :2003; do :; done; python3 /tmp/send.py {MESSAGES}")
+        wait_for("the messages", lambda: log().count("status=sent") >= MESSAGES
                  or "suspended" in log())
         assert "suspended" not in log()
         assert int(machine.path("/tmp/most").read_text()) <= 8

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha prove`` beside the cluster that it speaks of: the same fault, and the same course.
+"""The predictions of ``mailha prove`` match the behaviour of a real cluster.
 
-Foretold by the command on the running cluster, then done to it. What two resources in a group go
-through is written down by their agent in the words in which the command foretells it.
+The command predicts the effect of a fault on the running cluster, and the test then injects that
+fault. The agent of two grouped resources logs their events in the words of the prediction.
 """
 
 from __future__ import annotations
@@ -75,27 +75,27 @@ primitive fence_{node} stonith:fence_ipmi params ip={address} username={user} \\
     password_script=/etc/mailha/bmc-password node={node} pcmk_host_list={node} {more}
 """
 
-Do = Callable[[Lab], object]
+Injection = Callable[[Lab], object]
 
 
-def hurt(resource: str, *, how: str = "", dies: bool = True) -> Do:
-    """Return what lets a resource on alice die or hang, and what it does from then on."""
+def break_resource(resource: str, *, how: str = "", dies: bool = True) -> Injection:
+    """Return a function that crashes or hangs a resource on alice. how: its later behaviour."""
     state = f"/run/thing-{resource}"
     command = (f"touch {state}.{how}; " if how else "") + (f"rm {state}" if dies else ":")
     return lambda lab: lab.execute("alice", ["sh", "-c", command], timeout=LIMIT)
 
 
 def reboot(lab: Lab) -> None:
-    """Let alice shut down in good order, and come back."""
+    """Shut alice down cleanly, and power it on again."""
     lab.shutdown("alice")
     lab.poweron("alice")
 
 
-FAULTS: Dict[str, Do] = {
-    "crash:db@alice": hurt("db"),
-    "crash:disk@alice": hurt("disk"),
-    "broken:db@alice": hurt("db", how="broken"),
-    "hang:db@alice": hurt("db", how="stuck", dies=False),
+FAULTS: Dict[str, Injection] = {
+    "crash:db@alice": break_resource("db"),
+    "crash:disk@alice": break_resource("disk"),
+    "broken:db@alice": break_resource("db", how="broken"),
+    "hang:db@alice": break_resource("db", how="stuck", dies=False),
     "power:alice": lambda lab: lab.poweroff("alice"),
     "power:bob": lambda lab: lab.poweroff("bob"),
     "cut:alice": lambda lab: lab.cut("alice"),
@@ -103,10 +103,10 @@ FAULTS: Dict[str, Do] = {
     "power+bmc:alice": lambda lab: lab.pull_plug("alice"),
     "device:fence_alice,power:alice": lambda lab: lab.pull_plug("alice"),
 }
-"""What is foretold, and how it is done."""
+"""The faults, each with the function that injects it."""
 
-LIKE_ANOTHER = ("crash:disk@alice", "power:bob", "reboot:alice", "device:fence_alice,power:alice")
-"""Those of which another one has the whole way of the cluster, on the other node or resource."""
+VARIANTS = ("crash:disk@alice", "power:bob", "reboot:alice", "device:fence_alice,power:alice")
+"""Faults that take the same path as another fault, but on the other node or resource."""
 
 
 @pytest.fixture(scope="module")
@@ -116,7 +116,7 @@ def shared(make_lab: Callable[..., Lab]) -> Lab:
     for node in ("alice", "bob"):
         lab.execute(node, ["mkdir", "-p", "/usr/lib/ocf/resource.d/test"], timeout=LIMIT)
         lab.copy_in(node, "/usr/lib/ocf/resource.d/test/thing", AGENT.encode(), 0o755)
-    # Who is alone shoots alice at once, and bob 8 s later.
+    # In a split, alice is fenced at once, and bob after 8 s.
     devices = "".join(DEVICE.format(node=node, address=lab.bmc(node).address, user=BMC_USER,
                                     more=more)
                       for node, more in (("alice", ""), ("bob", "pcmk_delay_base=8s")))
@@ -127,9 +127,9 @@ def shared(make_lab: Callable[..., Lab]) -> Lab:
 
 @pytest.fixture
 def lab(shared: Lab) -> Iterator[Lab]:
-    """Return it healthy, with the group on alice and nothing noted yet."""
+    """Return the healthy cluster, with the group on alice and empty logs."""
     lab = shared
-    # First forgiven, or alice would not get back what has failed to start there.
+    # Clean up first, because a resource does not return to a node where its start has failed.
     run(lab, "crm_resource --cleanup; crm_standby -N bob -v on; crm_resource --wait; "
         "crm_standby -N bob -D; crm_resource --wait")
     wait_for("the group on alice", lambda: "alice" in run(
@@ -140,16 +140,16 @@ def lab(shared: Lab) -> Iterator[Lab]:
     lab.heal("alice")
     if lab.status()["nodes"]["alice"]["power"] == "off":
         lab.plug_in("alice")
-        # Nobody has been able to fence her yet. That has to succeed once, and it powers her on.
+        # Alice is not fenced yet. One fencing must succeed, and that powers the node on.
         wait_for("a fencing that succeeds", lambda: lab.execute(
             "bob", ["stonith_admin", "--reboot", "alice"], timeout=LIMIT, check=False
         ).returncode == 0)
-    wait_for("both nodes", lambda: is_whole(lab))
+    wait_for("both nodes", lambda: all_online(lab))
     run(lab, "rm -f /run/thing-*.broken /run/thing-*.stuck")
 
 
-def is_whole(lab: Lab) -> bool:
-    """Tell whether every node sees every node online; one that is just fenced again sees none."""
+def all_online(lab: Lab) -> bool:
+    """Return True if every node sees all nodes online. A node that is being fenced sees none."""
     try:
         return all(lab.online(node) == set(lab.plan.nodes) for node in lab.plan.nodes)
     except (LabError, CommandFailed, subprocess.TimeoutExpired):
@@ -161,15 +161,16 @@ def run(lab: Lab, command: str, node: str = "alice") -> str:
     return lab.execute(node, ["sh", "-c", command], timeout=LIMIT).stdout
 
 
-def foretold(lab: Lab, fault: str) -> List[str]:
-    """Return what the command says that the two resources will go through."""
-    said = run(lab, f"mailha prove --trace {fault}")
-    assert "=> " in said, said
-    return re.findall(r"^ +((?:db|disk) (?:starts|stops|fails to \w+) on \w+)$", said, re.MULTILINE)
+def predicted(lab: Lab, fault: str) -> List[str]:
+    """Return the events that `mailha prove` predicts for the two resources."""
+    output = run(lab, f"mailha prove --trace {fault}")
+    assert "=> " in output, output
+    return re.findall(r"^ +((?:db|disk) (?:starts|stops|fails to \w+) on \w+)$", output,
+                      re.MULTILINE)
 
 
-def seen(lab: Lab) -> Optional[List[str]]:
-    """Return what they have gone through; nothing while a node that has power cannot say it."""
+def observed(lab: Lab) -> Optional[List[str]]:
+    """Return the logged events; None while a node with power does not respond."""
     lines: List[Tuple[float, str]] = []
     for node, facts in lab.status()["nodes"].items():
         if facts["power"] != "off":
@@ -184,14 +185,14 @@ def seen(lab: Lab) -> Optional[List[str]]:
 
 
 @pytest.mark.parametrize("fault", [
-    pytest.param(fault, marks=[pytest.mark.matrix] if fault in LIKE_ANOTHER else [])
+    pytest.param(fault, marks=[pytest.mark.matrix] if fault in VARIANTS else [])
     for fault in FAULTS])
-def test_the_cluster_does_what_was_foretold(lab: Lab, fault: str) -> None:
-    expected = foretold(lab, fault)
+def test_cluster_behaves_as_predicted(lab: Lab, fault: str) -> None:
+    expected = predicted(lab, fault)
     began = time.time()
     FAULTS[fault](lab)
     if expected:
-        wait_for(f"{expected}", lambda: seen(lab) == expected)
+        wait_for(f"{expected}", lambda: observed(lab) == expected)
         run(lab, "crm_resource --wait", expected[-1].rpartition(" ")[2])
     elif fault == "power:bob":
         wait_for("bob to be fenced", lambda: any(
@@ -199,13 +200,13 @@ def test_the_cluster_does_what_was_foretold(lab: Lab, fault: str) -> None:
     else:
         wait_for("a fencing that fails", lambda: 'status="failed"' in run(
             lab, "stonith_admin --history alice --verbose --output-as=xml", "bob"))
-    assert wait_for("the nodes", lambda: [seen(lab)] if seen(lab) is not None else None) \
+    assert wait_for("the nodes", lambda: [observed(lab)] if observed(lab) is not None else None) \
         == [expected]
 
 
-def test_a_check_names_the_fault_after_which_something_stays_down(lab: Lab) -> None:
+def test_check_names_fault_that_leaves_service_down(lab: Lab) -> None:
     document = json.loads(run(lab, "mailha check --json || true"))
-    played = [(each["level"], each["found"]) for each in document["findings"]
-              if each["check"] in ("fault", "faults-not-played")]
-    assert played == [("note", "after this failure a service stays down: alice and its BMC lose "
+    faults = [(finding["level"], finding["found"]) for finding in document["findings"]
+              if finding["check"] in ("fault", "faults-not-played")]
+    assert faults == [("note", "after this failure a service stays down: alice and its BMC lose "
                        "power (if the BMCs have no separate power supply)")]

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ways in which lsyncd, csync2, incron and rsync were seen to lose or spoil a file.
+"""Situations in which lsyncd, csync2, incron and rsync were seen to lose or damage a file.
 
-Here are those that need root, a real OpenSSH or a cable; tests/contract and tests/unit have the
-others. What is asked for is always the same: when everything is acknowledged, both sides are
-identical, and what was there on the way was the old file or the new one.
+The cases here need root, a real OpenSSH or a network link; tests/contract and tests/unit have the
+others. All tests require the same: both sides are identical once everything is acknowledged, and
+until then the peer has either the old file or the new one.
 """
 
 from __future__ import annotations
@@ -36,22 +36,22 @@ FS_IMMUTABLE_FL = 0x00000010
 def pair_of_nodes(image: Path) -> Generator[SyncNodes, None, None]:
     """Return two nodes that are paired; they end with the module."""
     with Pair(image) as pair:
-        made = SyncNodes(pair)
-        yield made
-        made.end()
+        nodes = SyncNodes(pair)
+        yield nodes
+        nodes.end()
 
 
 @pytest.fixture
 def nodes(pair_of_nodes: SyncNodes) -> SyncNodes:
-    """Return the same, with empty directories and a sender on alice."""
+    """Return the nodes with empty directories and a sender on alice."""
     pair_of_nodes.fresh()
     return pair_of_nodes
 
 
 # content
 
-def test_whoever_reads_sees_the_old_file_or_the_new_one(nodes: SyncNodes) -> None:
-    contents = [letter * 300_000 for letter in "abc"]
+def test_reader_sees_old_or_new_file(nodes: SyncNodes) -> None:
+    contents = [character * 300_000 for character in "abc"]
     nodes.alice.write(f"{APP}/large", contents[0])
     nodes.acknowledged()
     with _watched(lambda: nodes.bob.read(f"{APP}/large")) as seen:
@@ -61,14 +61,14 @@ def test_whoever_reads_sees_the_old_file_or_the_new_one(nodes: SyncNodes) -> Non
     assert seen <= set(contents)
 
 
-def test_a_key_is_never_readable_by_others_for_a_moment(nodes: SyncNodes) -> None:
-    # csync2 gives owner and mode after the content.
+def test_key_is_never_readable_by_others(nodes: SyncNodes) -> None:
+    # csync2 sets owner and mode after it has written the content.
     def facts() -> object:
         try:
-            found = os.stat(nodes.bob.path(f"{APP}/key"))
+            status = os.stat(nodes.bob.path(f"{APP}/key"))
         except FileNotFoundError:
             return None
-        return found.st_mode & 0o7777, found.st_uid, found.st_gid
+        return status.st_mode & 0o7777, status.st_uid, status.st_gid
 
     with _watched(facts) as seen:
         for number in range(5):
@@ -79,27 +79,27 @@ def test_a_key_is_never_readable_by_others_for_a_moment(nodes: SyncNodes) -> Non
     assert seen - {None} == {(0o440, 33, 8)}
 
 
-def test_mode_owner_attributes_and_lists_of_access_arrive(nodes: SyncNodes) -> None:
-    # lsyncd without archive, and csync2 with attributes: never.
+def test_mode_owner_xattrs_and_acls_are_replicated(nodes: SyncNodes) -> None:
+    # lsyncd without "archive" copies none of these, and csync2 does not copy the attributes.
     nodes.alice.write(f"{APP}/file", "text")
     nodes.acknowledged()
     nodes.alice.sh(f"chmod 4750 {APP}/file; chown 33:8 {APP}/file; chmod 4750 {APP}/file")
     nodes.acknowledged()
     os.setxattr(nodes.alice.path(f"{APP}/file"), "user.origin", b"here")
     nodes.acknowledged()
-    # An access control list by hand: user 33 may read; the mask lets it.
+    # A binary ACL: uid 33 may read, and the mask allows that.
     entries = [(1, 7, -1), (2, 4, 33), (4, 5, -1), (16, 5, -1), (32, 0, -1)]
-    value = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *each) for each in entries)
+    value = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
     os.setxattr(nodes.alice.path(f"{APP}/file"), "system.posix_acl_access", value)
     nodes.acknowledged()
-    there = nodes.bob.path(f"{APP}/file")
-    assert os.getxattr(there, "user.origin") == b"here"
-    assert os.getxattr(there, "system.posix_acl_access") == value
+    copy = nodes.bob.path(f"{APP}/file")
+    assert os.getxattr(copy, "user.origin") == b"here"
+    assert os.getxattr(copy, "system.posix_acl_access") == value
     os.removexattr(nodes.alice.path(f"{APP}/file"), "user.origin")
     nodes.acknowledged()
 
 
-def test_an_owner_gets_the_number_that_he_has_there(nodes: SyncNodes) -> None:
+def test_owner_is_mapped_to_uid_on_peer(nodes: SyncNodes) -> None:
     add = "useradd --system --no-create-home --uid"
     nodes.alice.sh(f"{add} 841 private; {add} 842 only-here")
     nodes.bob.sh(f"{add} 4711 private")
@@ -111,26 +111,27 @@ def test_an_owner_gets_the_number_that_he_has_there(nodes: SyncNodes) -> None:
         os.setxattr(place, "security.capability", bind)
         entries = [(1, 7, -1), (2, 4, 841), (4, 5, -1), (16, 5, -1), (32, 0, -1)]
         os.setxattr(place, "system.posix_acl_access", struct.pack("<I", 2) + b"".join(
-            struct.pack("<HHi", *each) for each in entries))
+            struct.pack("<HHi", *entry) for entry in entries))
         # A file that is sent between its creation and chown has another problem for a moment.
-        wait_for("the other one to be told", lambda: any(
-            each["path"] == f"{APP}/other" and "user 'only-here' does not exist" in each["reason"]
-            for each in nodes.alice.peer_state()["problems"]))
-        there = nodes.bob.path(f"{APP}/file")
+        wait_for("the report of the unknown owner", lambda: any(
+            problem["path"] == f"{APP}/other"
+            and "user 'only-here' does not exist" in problem["reason"]
+            for problem in nodes.alice.peer_state()["problems"]))
+        copy = nodes.bob.path(f"{APP}/file")
         wait_for("the file", lambda: nodes.bob.read(f"{APP}/file") == "1\n" and (4711).to_bytes(
-            4, "little") in os.getxattr(there, "system.posix_acl_access"))
-        assert (there.stat().st_uid, there.stat().st_mode & 0o7777) == (4711, 0o6750)
-        assert os.getxattr(there, "security.capability") == bind
+            4, "little") in os.getxattr(copy, "system.posix_acl_access"))
+        assert (copy.stat().st_uid, copy.stat().st_mode & 0o7777) == (4711, 0o6750)
+        assert os.getxattr(copy, "security.capability") == bind
         nodes.alice.sh(f"rm {APP}/other")
-        wait_for("the end of the trouble", lambda: not nodes.alice.peer_state()["problems"])
+        wait_for("the problem to clear", lambda: not nodes.alice.peer_state()["problems"])
     finally:
         nodes.alice.sh("userdel private; userdel only-here")
         nodes.bob.sh("userdel private")
 
 
-# what a path is
+# file types
 
-def test_a_directory_that_became_a_link_deletes_nothing_behind_it(nodes: SyncNodes) -> None:
+def test_directory_replaced_by_link_keeps_link_target(nodes: SyncNodes) -> None:
     # lsyncd deletes the real files on the target (its issue 290).
     for node in (nodes.alice, nodes.bob):
         node.sh("mkdir -p /var/precious; echo mail > /var/precious/file")
@@ -145,8 +146,8 @@ def test_a_directory_that_became_a_link_deletes_nothing_behind_it(nodes: SyncNod
     assert nodes.bob.read("/var/precious/file") == "mail\n"
 
 
-def test_what_is_moved_within_out_and_in_is_where_it_belongs(nodes: SyncNodes) -> None:
-    # lsyncd: a directory that is moved out stays, a move of what the target lacks fails.
+def test_moves_within_out_and_in_are_replicated(nodes: SyncNodes) -> None:
+    # lsyncd keeps a directory that was moved out, and fails to move a path that the target lacks.
     nodes.alice.sh(f"mkdir -p {APP}/a/b /etc/aside; echo 1 > {APP}/a/b/file; rm -rf /etc/aside/*; "
                    f"echo 1 > {APP}/stays")
     nodes.acknowledged()
@@ -165,8 +166,8 @@ def test_what_is_moved_within_out_and_in_is_where_it_belongs(nodes: SyncNodes) -
     assert nodes.bob.read(f"{APP}/back/b/file") == "4\n"
 
 
-def test_sockets_fifos_and_devices_stay_where_they_are(nodes: SyncNodes) -> None:
-    # lsyncd copies a FIFO, and whoever opens the copy waits for ever.
+def test_special_files_are_not_replicated(nodes: SyncNodes) -> None:
+    # lsyncd copies a FIFO, and a process that opens the copy hangs.
     nodes.alice.sh(f"mkfifo {APP}/fifo")
     with socket.socket(socket.AF_UNIX) as listener:
         place = os.open(nodes.alice.path(APP), os.O_PATH)
@@ -180,23 +181,23 @@ def test_sockets_fifos_and_devices_stay_where_they_are(nodes: SyncNodes) -> None
         assert nodes.alice.ask("push")["equal"]
 
 
-# trouble on the target
+# problems on the target
 
-def test_an_immutable_target_is_told_and_put_right_later(nodes: SyncNodes) -> None:
-    # lsyncd takes rsync's "partial transfer" for success and never looks again.
+def test_immutable_target_is_reported_and_retried(nodes: SyncNodes) -> None:
+    # lsyncd treats rsync's "partial transfer" as success, and never retries.
     nodes.alice.sh(f"mkdir {APP}/d; echo 1 > {APP}/d/file; echo 1 > {APP}/d/other")
     nodes.acknowledged()
     with _immutable(nodes.bob.path(f"{APP}/d")):
         nodes.alice.sh(f"echo 2 > {APP}/d/file; echo 2 > {APP}/d/other; echo 2 > {APP}/free")
-        wait_for("the one that can", lambda: nodes.bob.read(f"{APP}/free") == "2\n")
-        found = wait_for("the others to be told", lambda: [
-            each["path"] for each in nodes.alice.peer_state()["problems"]])
-        assert f"{APP}/d/file" in found
+        wait_for("the writable file", lambda: nodes.bob.read(f"{APP}/free") == "2\n")
+        paths = wait_for("the report of the other files", lambda: [
+            problem["path"] for problem in nodes.alice.peer_state()["problems"]])
+        assert f"{APP}/d/file" in paths
         assert not nodes.alice.ask("push")["equal"]
     nodes.acknowledged()
 
 
-def test_a_full_disk_on_the_target_is_told_and_put_right_later(nodes: SyncNodes) -> None:
+def test_full_disk_on_target_is_reported_and_retried(nodes: SyncNodes) -> None:
     # lsyncd issue 57: never sent again.
     nodes.fresh()
     nodes.end()
@@ -208,9 +209,9 @@ def test_a_full_disk_on_the_target_is_told_and_put_right_later(nodes: SyncNodes)
         nodes.alice.write(f"{APP}/large", "2" * 400_000)
         nodes.alice.write(f"{APP}/small", "2" * 1000)
         wait_for("the small one", lambda: nodes.bob.read(f"{APP}/small") == "2" * 1000)
-        found = wait_for("the large one to be told", lambda: {
-            each["path"]: each["reason"] for each in nodes.alice.peer_state()["problems"]})
-        assert "No space left" in found[f"{APP}/large"]
+        reasons = wait_for("the report of the large file", lambda: {
+            problem["path"]: problem["reason"] for problem in nodes.alice.peer_state()["problems"]})
+        assert "No space left" in reasons[f"{APP}/large"]
         assert nodes.bob.read(f"{APP}/large") is None
         nodes.bob.sh(f"mount -o remount,size=4m {APP}")
         nodes.acknowledged()
@@ -219,8 +220,8 @@ def test_a_full_disk_on_the_target_is_told_and_put_right_later(nodes: SyncNodes)
         nodes.bob.sh(f"umount {APP}")
 
 
-def test_a_missing_parent_on_the_target_is_made(nodes: SyncNodes) -> None:
-    # csync2 says "updated" though the directory is missing (its issue 30); lsyncd issue 720.
+def test_missing_parent_on_target_is_created(nodes: SyncNodes) -> None:
+    # csync2 reports "updated" although the directory is missing (its issue 30); lsyncd issue 720.
     nodes.alice.sh(f"mkdir -p {APP}/a/b; echo 1 > {APP}/a/b/file")
     nodes.acknowledged()
     nodes.bob.sh(f"rm -r {APP}/a")
@@ -228,9 +229,9 @@ def test_a_missing_parent_on_the_target_is_made(nodes: SyncNodes) -> None:
     nodes.acknowledged()
 
 
-# trouble on the way
+# problems in transit
 
-def test_a_cut_cable_is_noticed_and_mended_by_itself(nodes: SyncNodes) -> None:
+def test_cut_link_is_detected_and_sync_resumes(nodes: SyncNodes) -> None:
     nodes.alice.write(f"{APP}/file", "1\n")
     nodes.acknowledged()
     nodes.pair.cut()
@@ -242,7 +243,7 @@ def test_a_cut_cable_is_noticed_and_mended_by_itself(nodes: SyncNodes) -> None:
     nodes.acknowledged()
 
 
-def test_a_sender_killed_in_a_burst_leaves_nothing_half_done(nodes: SyncNodes) -> None:
+def test_sender_killed_in_burst_leaves_no_partial_file(nodes: SyncNodes) -> None:
     _burst_and(nodes, nodes.alice.kill)
     short = [path for path in nodes.bob.path(APP).rglob("*") if path.is_file()
              and path.stat().st_size != 4000 and not path.name.startswith(".mailha-sync-")]
@@ -252,7 +253,7 @@ def test_a_sender_killed_in_a_burst_leaves_nothing_half_done(nodes: SyncNodes) -
     assert not list(nodes.bob.path(APP).rglob(".mailha-sync-*"))
 
 
-def test_a_receiver_killed_in_a_burst_leaves_nothing_half_done(nodes: SyncNodes) -> None:
+def test_receiver_killed_in_burst_leaves_no_partial_file(nodes: SyncNodes) -> None:
     _burst_and(nodes, lambda: nodes.bob.sandbox.run(
         ["kill", "-KILL", *map(str, wait_for(
             "a receiver", lambda: nodes.bob.programs("receive")))], timeout=60))
@@ -260,7 +261,7 @@ def test_a_receiver_killed_in_a_burst_leaves_nothing_half_done(nodes: SyncNodes)
     assert not list(nodes.bob.path(APP).rglob(".mailha-sync-*"))
 
 
-def test_what_changes_during_the_first_comparison_is_not_lost(nodes: SyncNodes) -> None:
+def test_changes_during_first_comparison_are_not_lost(nodes: SyncNodes) -> None:
     # lsyncd issues 161 and 226.
     nodes.alice.kill()
     nodes.alice.sh(f"for n in $(seq 300); do echo 1 > {APP}/$n; done")
@@ -273,7 +274,7 @@ def test_what_changes_during_the_first_comparison_is_not_lost(nodes: SyncNodes) 
             number += 1
             (nodes.alice.path(APP) / str(number % 300 + 1)).write_text(f"{number}\n")
             written.append(number)
-            time.sleep(0.001)       # not all of the machine is ours
+            time.sleep(0.001)       # leave CPU time for the other processes
 
     thread = threading.Thread(target=write)
     thread.start()
@@ -287,38 +288,38 @@ def test_what_changes_during_the_first_comparison_is_not_lost(nodes: SyncNodes) 
     nodes.acknowledged()
 
 
-def test_a_key_that_is_rejected_is_told_with_what_to_do(nodes: SyncNodes) -> None:
+def test_rejected_key_is_reported_with_remedy(nodes: SyncNodes) -> None:
     allowed = nodes.bob.read("/root/.ssh/authorized_keys") or ""
     nodes.bob.write("/root/.ssh/authorized_keys", "".join(
         line + "\n" for line in allowed.splitlines() if "mailha-sync@" not in line), 0o600)
     nodes.bob.peer.stop_ssh()
     nodes.bob.peer.start_ssh()
     nodes.alice.write(f"{APP}/file", "1\n")
-    said = wait_for("the rejection", lambda: "refuses the login of root" in
-                    nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
-    assert "mailha sync pair bob" in said["remedy"]
+    state = wait_for("the rejection", lambda: "refuses the login of root" in
+                     nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
+    assert "mailha sync pair bob" in state["remedy"]
     assert nodes.alice.call("pair", "bob").returncode == 0
     nodes.acknowledged()
 
 
-def test_a_host_key_that_has_changed_is_told_and_never_trusted(nodes: SyncNodes) -> None:
+def test_changed_host_key_is_reported_and_not_trusted(nodes: SyncNodes) -> None:
     nodes.bob.peer.stop_ssh()
     nodes.bob.sh("cd /etc/ssh; rm ssh_host_ed25519_key*; "
                  "ssh-keygen -q -t ed25519 -N '' -f ssh_host_ed25519_key")
     nodes.bob.peer.start_ssh()
     nodes.alice.write(f"{APP}/file", "1\n")
-    said = wait_for("the refusal", lambda: "has changed since the pairing" in
-                    nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
-    assert "mailha sync pair bob" in said["remedy"]
+    state = wait_for("the refusal", lambda: "has changed since the pairing" in
+                     nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
+    assert "mailha sync pair bob" in state["remedy"]
     assert nodes.bob.read(f"{APP}/file") is None
-    # The node was replaced, and the administrator says so.
+    # The administrator confirms that the node was replaced.
     nodes.alice.sh("ssh-keygen -R bob")
     assert nodes.alice.call("pair", "bob", "--ssh-option=StrictHostKeyChecking=no").returncode == 0
     nodes.acknowledged()
 
 
 def _burst_and(nodes: SyncNodes, kill: Callable[[], object]) -> None:
-    """Begin a burst of 3,000 files, and do something violent when a few have arrived."""
+    """Write a burst of 3,000 files, and call `kill` when a few have arrived."""
     ended = threading.Event()
 
     def write() -> None:
@@ -339,14 +340,14 @@ def _burst_and(nodes: SyncNodes, kill: Callable[[], object]) -> None:
 
 
 @contextlib.contextmanager
-def _watched(look: Callable[[], object]) -> Iterator[Set[object]]:
-    """Look at something all the time while the block runs; gives the set of what was seen."""
+def _watched(sample: Callable[[], object]) -> Iterator[Set[object]]:
+    """Call `sample` repeatedly while the block runs; yield the set of its results."""
     seen: Set[object] = set()
     ended = threading.Event()
 
     def watch() -> None:
         while not ended.is_set():
-            seen.add(look())
+            seen.add(sample())
             time.sleep(0.0002)
 
     thread = threading.Thread(target=watch)
@@ -360,7 +361,7 @@ def _watched(look: Callable[[], object]) -> Iterator[Set[object]]:
 
 @contextlib.contextmanager
 def _immutable(directory: Path) -> Iterator[None]:
-    """Let a directory take no change for a while, as `chattr +i` does."""
+    """Make a directory immutable during the block, as `chattr +i` does."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         flags = struct.unpack("i", fcntl.ioctl(descriptor, FS_IOC_GETFLAGS, b"\0" * 4))[0]

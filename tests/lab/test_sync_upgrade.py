@@ -31,7 +31,10 @@ from twonode.plan import BMC_USER
 
 
 class Release(NamedTuple):
-    """agent: what runs Cyrus in its example. modern: it has protocol 2 and `mailha check`."""
+    """An earlier release.
+
+    agent: the agent for Cyrus in its example. modern: True if it has protocol 2 and `mailha check`.
+    """
 
     commit: str
     version: str
@@ -77,13 +80,14 @@ chown cyrus /etc/ssl/mail.key
 """
 
 
-def install(node: Node, made: Path) -> None:
-    shutil.copy(made, node.path("/root"))
-    node.sandbox.run([*package.INSTALL, f"/root/{made.name}"], timeout=package.LIMIT, check=True)
+def install(node: Node, package_file: Path) -> None:
+    shutil.copy(package_file, node.path("/root"))
+    node.sandbox.run([*package.INSTALL, f"/root/{package_file.name}"], timeout=package.LIMIT,
+                     check=True)
 
 
 @pytest.mark.matrix     # test_sync_protocol has the messages of each release
-def test_configuration_follows_in_both_directions_between_releases(image: Path) -> None:
+def test_sync_works_both_ways_between_releases(image: Path) -> None:
     old = package.ensure(SUITE, commit=FIRST_OF_PROTOCOL_2.commit)
     with Pair(image) as sandboxes:
         nodes = SyncNodes(sandboxes, lambda node: node.sh(f"mkdir -p {APP}"))
@@ -109,8 +113,8 @@ def test_configuration_follows_in_both_directions_between_releases(image: Path) 
         bob.kill()
         alice.start(3)
         alice.wait_state("behind")
-        said = " ".join(alice.call("push").stdout.split())
-        assert "main.cf: the peer's file" in said and "nodes.cidr: only the peer has" in said
+        output = " ".join(alice.call("push").stdout.split())
+        assert "main.cf: the peer's file" in output and "nodes.cidr: only the peer has" in output
         assert bob.read(f"{APP}/main.cf") == bob.read(f"{APP}/nodes.cidr") == own
         nodes.end()
 
@@ -155,9 +159,9 @@ class ServingPair:
         self.postman.start()
         self.serves("alice")
 
-    def install(self, node: str, made: Path, version: str) -> None:
-        arrived = f"{package.ARRIVED}/{made.name}"
-        self.lab.copy_in(node, arrived, made.read_bytes())
+    def install(self, node: str, package_file: Path, version: str) -> None:
+        arrived = f"{package.ARRIVED}/{package_file.name}"
+        self.lab.copy_in(node, arrived, package_file.read_bytes())
         self.lab.execute(node, [*package.INSTALL, arrived], timeout=package.LIMIT)
         assert self.mailha(node, "--version").stdout == f"mailha {version}\n"
 
@@ -168,14 +172,15 @@ class ServingPair:
         return self.lab.execute(node, ["/bin/sh", "-euc", script], timeout=120).stdout
 
     def mailha(self, node: str, *argv: str) -> subprocess.CompletedProcess[str]:
-        """Call the tool. Whatever it finds, it must not report a defect."""
-        done = self.lab.execute(node, ["mailha", *argv], timeout=120, check=False)
-        said = done.stdout + done.stderr
-        assert "Traceback" not in said and "internal error" not in said, said
-        return done
+        """Run mailha, and assert that it reports no internal error."""
+        result = self.lab.execute(node, ["mailha", *argv], timeout=120, check=False)
+        output = result.stdout + result.stderr
+        # Earlier releases call an internal error a "defect".
+        assert not re.search("Traceback|internal error|defect", output), output
+        return result
 
     def reports(self, node: str, text: str) -> None:
-        """Wait until `mailha sync status` has a text."""
+        """Wait until the output of `mailha sync status` contains a text."""
         self.cluster.wait_until(f"{node} reports '{text}'", lambda: text in " ".join(
             self.mailha(node, "sync", "status").stdout.split()))
 
@@ -186,7 +191,7 @@ class ServingPair:
         self.cluster.wait_until("mail is accepted", lambda: len(self.postman.receipts) > before)
 
     def replicates(self, active: str, standby: str) -> None:
-        """Change a file, and wait until it is on the standby and the sender has no complaint."""
+        """Change a file, and wait until the standby has it and the sender reports no problem."""
         self._changes += 1
         self.sh(active, f"echo {self._changes} >{SHARED}")
         self.cluster.wait_until(f"{standby} has the change of {active}", lambda: (
@@ -194,26 +199,26 @@ class ServingPair:
             and self.sh(standby, f"cat {SHARED} || :") == f"{self._changes}\n"))
 
     def check(self, node: str) -> str:
-        """Return what `mailha check` says."""
-        done = self.mailha(node, "check")
-        assert done.stdout and done.returncode in (0, 1, 2, 3), done.stderr
-        return " ".join((done.stdout + done.stderr).split())
+        """Return the output of `mailha check`."""
+        result = self.mailha(node, "check")
+        assert result.stdout and result.returncode in (0, 1, 2, 3), result.stderr
+        return " ".join((result.stdout + result.stderr).split())
 
 
 @pytest.fixture(params=RELEASES, ids=lambda release: release.commit)
 def pair(image: Path, request: pytest.FixtureRequest) -> Iterator[ServingPair]:
-    made = ServingPair(request.param)
-    with keep(made.lab):
+    serving = ServingPair(request.param)
+    with keep(serving.lab):
         try:
-            made.up()
-            yield made
+            serving.up()
+            yield serving
         finally:
-            if made.postman.is_alive():
-                made.postman.finish(0)
+            if serving.postman.is_alive():
+                serving.postman.finish(0)
 
 
 @pytest.mark.matrix
-def test_update_of_a_serving_pair_with_a_failover_between_the_releases(pair: ServingPair) -> None:
+def test_rolling_update_with_failover_between_releases(pair: ServingPair) -> None:
     old = pair.release
     both_releases = f"alice has mailha {old.version} and bob has {mailha.__version__}"
     pair.replicates("alice", "bob")
@@ -225,15 +230,15 @@ def test_update_of_a_serving_pair_with_a_failover_between_the_releases(pair: Ser
         pair.sh("bob", "systemctl kill --signal=KILL ssh; systemctl restart ssh")
         pair.reports("alice", "upgrade mailha on the node that is behind")
 
-    # The fencing switches alice on again.
+    # The fencing powers alice on again.
     pair.sh("alice", "sync")
     pair.lab.poweroff("alice")
     pair.serves("bob")
     if old.modern:
         pair.replicates("bob", "alice")
         for node in ("alice", "bob"):
-            said = pair.check(node)
-            assert not re.search(r"not-compared|-differs?\]", said), said
+            output = pair.check(node)
+            assert not re.search(r"not-compared|-differs?\]", output), output
     else:
         pair.mailha("bob", "sync", "push")
         pair.reports("bob", both_releases)
@@ -246,7 +251,7 @@ def test_update_of_a_serving_pair_with_a_failover_between_the_releases(pair: Ser
     if old.modern:
         pair.reports("alice", f"{OWN}: only the peer has the file")
 
-    # The old sender runs on, and the new tool talks to it.
+    # The old sender keeps running, and the new tool queries it.
     pair.update("alice")
     pair.reports("alice", "crm_resource --restart -r config")
     pair.sh("alice", "crm_resource --restart -r config")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """mailha's client of systemd against real systemd, on a node of the lab.
 
-Each test sends a few lines of Python to the node, which run there with the installed library and
-print what they found as JSON.
+Each test sends a few lines of Python to the node. They run with the installed library, and print
+the result as JSON.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ def until(condition):
     while not condition():
         assert time.monotonic() < deadline, "it did not happen"
         time.sleep(0.05)
-def settled(job):
+def wait_for_job(job):
     until(lambda: not manager.job_state(job))
-def tell(value):
+def report(value):
     print(json.dumps(value))
 """
 
@@ -64,22 +64,22 @@ def lab(make_lab: Callable[..., Lab]) -> Lab:
 
 @pytest.fixture
 def ask(lab: Lab) -> Callable[[str], Any]:
-    """Return a function that runs code on alice and returns what it tells."""
+    """Return a function that runs code on alice and returns the value that it reports."""
     def run(code: str) -> Any:
-        said = lab.execute("alice", ["python3", "-I", "-c", PRELUDE + textwrap.dedent(code)],
-                           timeout=240)
-        return json.loads(said.stdout)
+        result = lab.execute("alice", ["python3", "-I", "-c", PRELUDE + textwrap.dedent(code)],
+                             timeout=240)
+        return json.loads(result.stdout)
     return run
 
 
-def test_every_kind_of_unit_comes_out_right(ask: Callable[[str], Any]) -> None:
-    found = ask("""
-        settled(manager.start("other-name.service"))
-        tell([see(name) for name in ["steady.service", "other-name.service", "hidden.service",
+def test_state_of_every_kind_of_unit(ask: Callable[[str], Any]) -> None:
+    states = ask("""
+        wait_for_job(manager.start("other-name.service"))
+        report([see(name) for name in ["steady.service", "other-name.service", "hidden.service",
               "missing.service", "template@.service", "template@1.service", "no name.service",
               "basic.target"]])
     """)
-    assert found == [
+    assert states == [
         ["steady.service", "loaded", "active", "running", ""],
         ["steady.service", "loaded", "active", "running", ""],
         ["hidden.service", "masked", "inactive", "dead", ""],
@@ -93,9 +93,9 @@ def test_every_kind_of_unit_comes_out_right(ask: Callable[[str], Any]) -> None:
 def test_control_groups_and_commands(ask: Callable[[str], Any]) -> None:
     steady, sliced, members, guessed = ask("""
         for name in ("steady.service", "sliced.service"):
-            settled(manager.start(name))
+            wait_for_job(manager.start(name))
         steady, sliced = manager.units(["steady.service", "sliced.service"]).values()
-        tell([[steady.control_group, steady.commands, steady.files, steady.outdated,
+        report([[steady.control_group, steady.commands, steady.files, steady.outdated,
                steady.enabled], sliced.control_group,
               machine.cgroups.processes(sliced.control_group),
               machine.cgroups.populated(cgroups.default_path("sliced.service"))])
@@ -106,19 +106,19 @@ def test_control_groups_and_commands(ask: Callable[[str], Any]) -> None:
     assert len(members) == 1 and guessed is False
 
 
-def test_active_units_are_listed_under_their_own_names(ask: Callable[[str], Any]) -> None:
+def test_active_units_are_listed_by_real_name(ask: Callable[[str], Any]) -> None:
     assert ask("""
-        settled(manager.start("steady.service"))
-        settled(manager.start("template@a\\\\x2db.service"))
-        settled(manager.stop("sliced.service"))
-        tell(sorted(unit[:4] for unit in manager.active([
+        wait_for_job(manager.start("steady.service"))
+        wait_for_job(manager.start("template@a\\\\x2db.service"))
+        wait_for_job(manager.stop("sliced.service"))
+        report(sorted(unit[:4] for unit in manager.active([
             "other-name.service", "steady.service", "template@a\\\\x2db.service", "sliced.service",
             "hidden.service", "missing.service"]).values()))
     """) == [["steady.service", "loaded", "active", "running"],
              ["template@a\\x2db.service", "loaded", "active", "running"]]
 
 
-def test_refusals_have_their_names(ask: Callable[[str], Any]) -> None:
+def test_refusals_raise_specific_errors(ask: Callable[[str], Any]) -> None:
     assert ask("""
         def refusal(call):
             try:
@@ -126,7 +126,7 @@ def test_refusals_have_their_names(ask: Callable[[str], Any]) -> None:
             except systemd.UnitError as error:
                 return type(error).__name__
         manager.reset_failed("missing.service")
-        tell([refusal(lambda: manager.start("hidden.service")),
+        report([refusal(lambda: manager.start("hidden.service")),
               refusal(lambda: manager.start("missing.service")),
               refusal(lambda: manager.kill("missing.service")),
               refusal(lambda: manager.kill("hidden.service"))])
@@ -134,7 +134,7 @@ def test_refusals_have_their_names(ask: Callable[[str], Any]) -> None:
 
 
 def test_job_that_waits_for_another_can_be_cancelled(ask: Callable[[str], Any]) -> None:
-    found = ask("""
+    states = ask("""
         first = manager.start("notifying.service")
         until(lambda: manager.job_state(first) == "running")
         second = manager.start("waiting.service")
@@ -142,38 +142,37 @@ def test_job_that_waits_for_another_can_be_cancelled(ask: Callable[[str], Any]) 
         for job in (second, first, second):
             manager.cancel(job)
         seen.append([manager.job_state(first), manager.job_state(second)])
-        settled(manager.stop("notifying.service"))
-        tell(seen)
+        wait_for_job(manager.stop("notifying.service"))
+        report(seen)
     """)
-    assert found == [["notifying.service", "loaded", "activating", "start", "start"],
-                     ["waiting.service", "loaded", "inactive", "dead", "start"], "waiting",
-                     ["", ""]]
+    assert states == [["notifying.service", "loaded", "activating", "start", "start"],
+                      ["waiting.service", "loaded", "inactive", "dead", "start"], "waiting",
+                      ["", ""]]
 
 
-def test_systemd_lies_where_the_control_group_does_not(ask: Callable[[str], Any]) -> None:
+def test_cgroup_shows_processes_when_unit_state_is_wrong(ask: Callable[[str], Any]) -> None:
     lying, empty, leaving, left = ask("""
-        settled(manager.start("lying.service"))
-        settled(manager.start("leaving.service"))
+        wait_for_job(manager.start("lying.service"))
+        wait_for_job(manager.start("leaving.service"))
         group = manager.units(["leaving.service"])["leaving.service"].control_group
         until(lambda: len(machine.cgroups.processes(group)) == 2)
-        settled(manager.stop("leaving.service"))
-        told = [see("lying.service")[2:4],
+        wait_for_job(manager.stop("leaving.service"))
+        seen = [see("lying.service")[2:4],
                 machine.cgroups.populated(cgroups.default_path("lying.service")),
                 see("leaving.service")[2:4], machine.cgroups.populated(group)]
         for pid in machine.cgroups.processes(group):
             machine.processes.signal(machine.processes.read(pid), 9)
         until(lambda: not machine.cgroups.populated(group))
-        settled(manager.stop("lying.service"))
-        tell(told)
+        wait_for_job(manager.stop("lying.service"))
+        report(seen)
     """)
     assert (lying, empty) == (["active", "exited"], False)
     assert (leaving, left) == (["inactive", "dead"], True)
 
 
-def test_reexec_and_reload_never_make_a_running_unit_look_stopped(
-        ask: Callable[[str], Any]) -> None:
+def test_running_unit_stays_active_during_reexec_and_reload(ask: Callable[[str], Any]) -> None:
     assert ask("""
-        settled(manager.start("steady.service"))
+        wait_for_job(manager.start("steady.service"))
         seen_enough = threading.Event()
         def disturb():
             while not seen_enough.is_set():
@@ -186,5 +185,5 @@ def test_reexec_and_reload_never_make_a_running_unit_look_stopped(
         finally:
             seen_enough.set()
             thread.join()
-        tell(list(seen))
+        report(list(seen))
     """) == [["steady.service", "loaded", "active", "running", ""]]
