@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The pages of docs/ that are made of the manual pages and of what the agents declare."""
+"""Generate the pages of docs/ that come from the manual pages and the agents' declarations."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ HEAD = """\
 
 RUNBOOKS = """\
 # Runbooks
-Most tasks have [one command](operations.md); this page has the rest. bob is the node in question,
+Most tasks have [one command](operations.md); this page has the rest. bob is the affected node,
 and alice the other one. All commands need root, and work on either node unless one is named. The
-names are those of Cyrus. For another mail server replace them, or read its page:
+resource names are those of Cyrus. For another mail server, replace them or read its manual page:
 
 | mail server | resource | group | page |
 |---|---|---|---|
@@ -32,7 +32,7 @@ PARAMETERS = """\
 # Parameters
 `man ocf_mailha_cyrus`, `man fence_ipmi` and so on explain each of them. So do
 `crm ra info ocf:mailha:cyrus` and `pcs resource describe ocf:mailha:cyrus`. Defaults are in
-brackets.
+parentheses.
 """
 
 
@@ -42,21 +42,21 @@ def render() -> Dict[str, str]:
 
 
 def runbooks() -> str:
-    """Return all runbooks: those of Cyrus, and what only other mail servers have."""
-    names = sorted((f"mailha-{each.agent.name}" for each in MAIL_SERVERS),
+    """Return all runbooks: those of Cyrus, then those that only other mail servers have."""
+    names = sorted((f"mailha-{server.agent.name}" for server in MAIL_SERVERS),
                    key=lambda name: name != "mailha-cyrus")
-    found: Dict[str, str] = {}
+    chapters: Dict[str, str] = {}
     for name in names:
-        found = {**markdown.chapters(page.render(f"{name}.7")), **found}
+        chapters = {**markdown.chapters(page.render(f"{name}.7")), **chapters}
     order = list(markdown.chapters(page.render(f"{names[0]}.7")))
-    titles = order + [title for title in found if title not in order]
+    titles = order + [title for title in chapters if title not in order]
     links = {title: f"[{title}](#{markdown.anchor(title)})" for title in titles}
     text = RUNBOOKS.format(names="".join(
-        f"| {each.name} | `{each.resource}` | `{each.agent.name}` "
-        f"| `man mailha-{each.agent.name}` |\n" for each in MAIL_SERVERS))
+        f"| {server.name} | `{server.resource}` | `{server.agent.name}` "
+        f"| `man mailha-{server.agent.name}` |\n" for server in MAIL_SERVERS))
     text += "".join(f"- {link}\n" for link in links.values())
     for title in titles:
-        chapter = found[title]
+        chapter = chapters[title]
         for name, link in links.items():
             chapter = chapter.replace(f"`{name}`", link)
         text += f"\n## {title}\n{chapter}\n"
@@ -69,13 +69,16 @@ def parameters() -> str:
     for name in _names("agents"):
         agent: Agent = loading.declaration(name)
         text += f"\n## ocf:mailha:{name}\n" + _list(
-            (each.name, "required" if each.required else each.default, each.short)
-            for each in agent.parameters)
+            (parameter.name, "required" if parameter.required else parameter.default,
+             parameter.short)
+            for parameter in agent.parameters)
     agents: List[FenceAgent] = [loading.declaration(name) for name in _names("fence")]
-    common = [each for each in agents[0].options if all(each in other.options for other in agents)]
+    common = [option
+              for option in agents[0].options if all(option in other.options for other in agents)]
     text += f"\n## All fence agents\n{_options(common)}"
-    for each in agents:
-        text += f"\n## {each.name}\n{_options([own for own in each.options if own not in common])}"
+    for fence_agent in agents:
+        specific = [option for option in fence_agent.options if option not in common]
+        text += f"\n## {fence_agent.name}\n{_options(specific)}"
     return text
 
 
@@ -86,13 +89,13 @@ def _names(folder: str) -> List[str]:
 
 def _options(options: Sequence[FenceOption]) -> str:
     """Return a list of the options of a fence agent, and the names of those without effect."""
-    idle = ", ".join(f"`{each.name}`" for each in options if each.why_ignored)
-    return _list((each.name, each.default or "", each.short) for each in options
-                 if not each.why_ignored) + (f"\nAccepted without effect: {idle}.\n" if idle
-                                             else "")
+    ignored = ", ".join(f"`{option.name}`" for option in options if option.why_ignored)
+    return _list((option.name, option.default or "", option.short) for option in options
+                 if not option.why_ignored) + (f"\nAccepted without effect: {ignored}.\n" if ignored
+                                               else "")
 
 
 def _list(parameters: Iterable[Tuple[str, str, str]]) -> str:
-    """Return a list of names, defaults and what they are."""
+    """Return a Markdown list of parameters, given as (name, default, description)."""
     return "".join(f"- `{name}`{f' ({default})' if default else ''}: {text}\n"
                    for name, default, text in parameters)

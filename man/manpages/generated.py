@@ -28,7 +28,8 @@ def parameters(agent: Declared) -> List[str]:
     if isinstance(agent, FenceAgent):
         for option in agent.options:
             lines += _option(option) if not option.why_ignored else []
-        lines += [".SS Accepted without effect", "So that a definition for another agent works."]
+        lines += [".SS Accepted without effect",
+                  "These options let a device definition for another agent work unchanged."]
         for option in agent.options:
             lines += _option(option) if option.why_ignored else []
     else:
@@ -45,7 +46,7 @@ def _parameter(parameter: Parameter) -> List[str]:
     elif parameter.default:
         remarks.append(f"default {parameter.default}")
     if parameter.unique_group:
-        remarks.append("no two resources may have the same")
+        remarks.append("must differ between resources")
     if parameter.reloadable:
         remarks.append("can be changed while the resource runs")
     return roff.item(roff.bold(parameter.name),
@@ -76,7 +77,7 @@ def _option(option: FenceOption) -> List[str]:
 
 
 def actions(agent: Agent) -> List[str]:
-    """Return the list of actions, with the times that the agent advises."""
+    """Return the list of actions, with the recommended intervals and timeouts."""
     lines: List[str] = []
     for action in agent.actions:
         text = f"timeout {action.timeout} s"

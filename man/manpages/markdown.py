@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Chapters of a manual page as Markdown. It knows the requests that the runbooks use."""
+"""Convert sections of a manual page to Markdown. Only the requests of the runbooks are
+supported."""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ _ESCAPES = {"\\-": "-", "\\(aq": "'", "\\(at": "@", "\\(lq": '"', "\\(rq": '"', 
 _WORD = re.compile(r'"([^"]*)"|(\S+)')
 
 _SENTENCE = re.compile(r"[.?,]$|^\d\. ")
-"""Bold words that are emphasized. All others are names and commands."""
+"""Matches bold text that is emphasis. All other bold text is a name or a command."""
 
 _ITEM = re.compile(r"- |\d\. ")
 
@@ -36,19 +37,19 @@ def _joined(blocks: List[str]) -> str:
 
 
 def anchor(title: str) -> str:
-    """Return the name by which GitHub lets a link lead to a heading."""
+    """Return GitHub's link anchor for a heading."""
     return re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-")
 
 
 def plain(text: str) -> str:
     """Return a text without the escapes of roff."""
-    return re.sub(r"\\(?:\(..|.)", lambda found: _ESCAPES[found.group()], text)
+    return re.sub(r"\\(?:\(..|.)", lambda match: _ESCAPES[match.group()], text)
 
 
 def _blocks(lines: List[str]) -> Iterator[str]:
     """Yield paragraphs, items of lists, and commands."""
     words: List[str] = []       # of the paragraph so far
-    mark = ""                   # what stands before it in a list
+    mark = ""                   # its bullet or number in a list
     commands: List[str] = []
     is_command = False
     for line in [*lines, ".PP"]:
@@ -71,19 +72,19 @@ def _blocks(lines: List[str]) -> Iterator[str]:
 
 
 def _paragraph(text: str, mark: str) -> str:
-    """Return a text in lines. A command stays on one line, so that it is copied whole."""
+    """Wrap a paragraph. A command stays on one line, so that it can be copied."""
     text = re.sub("`[^`]*`", lambda command: command.group().replace(" ", "\0"), text)
     return textwrap.fill(text, WIDTH, initial_indent=mark, subsequent_indent=" " * len(mark),
                          break_long_words=False, break_on_hyphens=False).replace("\0", " ")
 
 
 def _in_fonts(request: str, rest: str) -> str:
-    """Return the words of a request such as .B, or .BR, which has its fonts in turn."""
+    """Convert a font request such as .B, or .BR, which alternates between two fonts."""
     if len(request) == 1:
         return _marked(plain(rest.replace('"', "")))
     spans: List[List[str]] = []
-    for number, found in enumerate(_WORD.finditer(rest)):
-        font, text = request[number % 2], plain(found[1] if found[2] is None else found[2])
+    for number, match in enumerate(_WORD.finditer(rest)):
+        font, text = request[number % 2], plain(match[1] if match[2] is None else match[2])
         if spans and "R" not in (font, spans[-1][0]):
             spans[-1][1] += text
         else:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From a page's source to the page."""
+"""Render a manual page from its source."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ _MARKER = re.compile(r"@([A-Z]+)(?: ([^@]+))?@")
 _NAME = re.compile(r"@([a-z]+)@")
 
 _INDENTED = {".EX": [".RS 4", ".EX"], ".EE": [".EE", ".RE"]}
-"""Commands among prose."""
+"""Example blocks are indented."""
 
 
 class PageWrong(Exception):
-    """A page's source asks for what there is not; the text names the file and the line."""
+    """A page's source refers to something that does not exist. The text names the file and line."""
 
 
 def sources() -> Dict[str, Path]:
     """Return the source of each page by its name, as in "mailha.8".
 
-    An agent or a mail server without a source of its own has a common one.
+    Agents and mail servers without their own source use agent.in and mailserver.in.
     """
     agents = [path.name for path in (CHECKOUT / "agents").iterdir() if path.is_file()]
     return {**{f"ocf_mailha_{name}.7": MAN / "agent.in" for name in agents},
-            **{f"mailha-{each.agent.name}.7": MAN / "mailserver.in" for each in MAIL_SERVERS},
+            **{f"mailha-{server.agent.name}.7": MAN / "mailserver.in" for server in MAIL_SERVERS},
             **{path.name[:-len(".in")]: path for path in MAN.glob("*.[78].in")}}
 
 
@@ -44,30 +44,31 @@ def render(page: str) -> str:
     heading = "Resource agents" if name.startswith("ocf_") else "mailha"
     title = f'.TH {name.upper()} {section} "" "mailha {mailha.__version__}" "{heading}"'
     comment = '.\\" SPDX-License-Identifier: GPL-2.0-or-later'
-    # No hyphens and no stretched blanks, at the end of a sentence neither: commands and names are
-    # copied from these pages.
+    # No hyphenation and no extra spaces, not even after a sentence, because readers copy commands
+    # and names from these pages.
     return "\n".join([comment, ".nr HY 0", title, ".ad l", ".ss 12 0",
                       *_filled(sources()[page], name, _names(name))]) + "\n"
 
 
 def _names(page: str) -> Dict[str, str]:
-    """Return what a page about a product calls by a name: the resources that mailha setup makes."""
-    for each in PRODUCTS:
-        group = each.agent.name
+    """Return the @name@ values of a product's page: the resource names that mailha setup uses."""
+    for product in PRODUCTS:
+        group = product.agent.name
         if page in (f"mailha-{group}", f"ocf_mailha_{group}"):
             return {name: roff.escape(text) for name, text in {
-                "server": each.name, "group": group, "groups": group, "service": each.resource,
-                "agent": f"ocf_mailha_{group}", "manual": f"{each.resource} {group}_guard",
-                "ours": f"{each.resource} {group}_guard", "type": each.type,
-                "guards": f"mailha guards on {each.resource}",
-                "short": each.agent.short[:1].lower() + each.agent.short[1:]}.items()}
+                "server": product.name, "group": group, "groups": group,
+                "service": product.resource,
+                "agent": f"ocf_mailha_{group}", "manual": f"{product.resource} {group}_guard",
+                "ours": f"{product.resource} {group}_guard", "type": product.type,
+                "guards": f"mailha guards on {product.resource}",
+                "short": product.agent.short[:1].lower() + product.agent.short[1:]}.items()}
     return {}
 
 
 def _filled(source: Path, name: str, names: Dict[str, str]) -> List[str]:
     """Return the lines of a source or a fragment with its markers replaced.
 
-    names: what the page calls by a name so far.
+    names: the @name@ values defined so far.
     """
     lines: List[str] = []
     wanted = True
@@ -79,7 +80,7 @@ def _filled(source: Path, name: str, names: Dict[str, str]) -> List[str]:
         if not wanted:
             continue
         try:
-            line = _NAME.sub(lambda found: names[found.group(1)], line)
+            line = _NAME.sub(lambda match: names[match.group(1)], line)
             if marker is not None:
                 lines += _replacement(marker.group(1), marker.group(2) or "", name, names)
             elif not line.startswith('.\\" SPDX'):
@@ -90,7 +91,7 @@ def _filled(source: Path, name: str, names: Dict[str, str]) -> List[str]:
 
 
 def _replacement(word: str, argument: str, name: str, names: Dict[str, str]) -> List[str]:
-    """Return what stands for a marker."""
+    """Return the lines that replace a marker."""
     if word == "NAME":
         key, _, names[key] = argument.partition(" ")
         return []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Text as roff: what may stand in a manual page without being taken for a request."""
+"""Format text as roff, escaped so that it is not read as a request."""
 
 from __future__ import annotations
 
@@ -8,28 +8,25 @@ import textwrap
 from typing import List
 
 WIDTH = 73
-"""Columns of an example: on a terminal with 80, man leaves seven in front."""
+"""The width of an example. On a terminal of 80 columns, man indents by seven."""
 
 _COMMENT = re.compile(r" *# *")
 _ITEM = re.compile(r"# \S+(?:,? \S+)*  \S")
-"""A comment that begins with the name of what it is about, and two blanks behind it."""
+"""Matches a comment that begins with a parameter name and two spaces."""
 
 _BELOW_ITEM = "#" + 14 * " "
-"""How such a comment goes on."""
+"""The prefix of the continuation lines of that comment."""
 
 _BLANK_OR_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\ | """)
 
 PLACEHOLDER = re.compile(r"\b(?!STONITH\b|IPMI\b|NOT_INSTALLED\b)[A-Z]{3,}\b")
-"""A word that stands for another one in a message."""
+"""Matches a placeholder in a message."""
 
 PLACEHOLDER_OR_TEXT = re.compile(rf"{PLACEHOLDER.pattern}|(?:(?!{PLACEHOLDER.pattern}).)+")
 
 
 def escape(text: str) -> str:
-    """Return a line of text so that it is shown as it is.
-
-    A hyphen stays a minus sign, so that what is copied from the page works in a shell.
-    """
+    """Escape a line of text. A hyphen becomes a minus sign, so that copied commands work."""
     text = text.replace("\\", "\\e").replace("-", "\\-")
     return "\\&" + text if text[:1] in (".", "'") else text
 
@@ -37,13 +34,13 @@ def escape(text: str) -> str:
 def literal(text: str) -> List[str]:
     """Return the lines of an example for crmsh or a shell, shown in a fixed width.
 
-    What is longer than WIDTH goes on in the next line, in the way in which both know it.
+    Lines longer than WIDTH are continued with a backslash, which crmsh and the shell both accept.
     """
     return [".PP", ".EX", *map(escape, fitted(text)), ".EE"]
 
 
 def fitted(text: str) -> List[str]:
-    """Return a configuration as lines that fit; comments that go on in the next line are filled."""
+    """Wrap a configuration to WIDTH. Comments of several lines are refilled."""
     lines: List[str] = []
     rest = ""
     source = text.rstrip("\n").split("\n")
@@ -57,21 +54,21 @@ def fitted(text: str) -> List[str]:
         indent = _BELOW_ITEM if _ITEM.match(line) else comment.group()
         parts = textwrap.wrap(line, WIDTH, subsequent_indent=indent, break_on_hyphens=False,
                               break_long_words=False)
-        rest = parts.pop()[len(indent):] if len(parts) > 1 and _goes_on(line, following, indent) \
+        rest = parts.pop()[len(indent):] if len(parts) > 1 and _continues(line, following, indent) \
             else ""
         lines += parts
     return lines
 
 
-def _goes_on(line: str, following: str, indent: str) -> bool:
-    """Tell whether a comment goes on in the following line, which is no item of its own."""
+def _continues(line: str, following: str, indent: str) -> bool:
+    """Return True if the following line continues this comment, and is not a new item."""
     comment = _COMMENT.match(following)
     return comment is not None and comment.group() == indent and len(following) > len(indent) \
         and not _ITEM.match(following) and line[-1] not in ".:"
 
 
 def folded(line: str) -> List[str]:
-    """Return a line of code as lines that fit; none is broken between quotes."""
+    """Wrap a line of code to WIDTH, but never inside quotes."""
     if len(line) <= WIDTH:
         return [line]
     blanks = [match.start() for match in _BLANK_OR_QUOTED.finditer(line) if match.group() == " "]
@@ -84,7 +81,7 @@ def folded(line: str) -> List[str]:
 
 
 def paragraphs(text: str, request: str = ".PP") -> List[str]:
-    """Return prose, whose paragraphs are parted by empty lines; request: what stands between."""
+    """Convert text with empty lines between paragraphs. request: the roff separator."""
     lines: List[str] = []
     for number, paragraph in enumerate(re.split(r"\n\s*\n", text.strip())):
         if number:
@@ -99,7 +96,7 @@ def item(head: str, body: List[str]) -> List[str]:
 
 
 def message(text: str) -> str:
-    """Return a message in bold, with the words in capitals, which stand for others, in italics."""
+    """Return a message in bold, with its placeholders in italics."""
     return "".join(f"\\fI{escape(part)}\\fR" if PLACEHOLDER.fullmatch(part) else bold(part)
                    for part in PLACEHOLDER_OR_TEXT.findall(text))
 
