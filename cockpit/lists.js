@@ -17,7 +17,7 @@ const TEST_NAMES = {
 /** Incidents that are shown without a click. */
 const LATEST = 4;
 
-/** With the time zone, because the times in the texts are those of the node. */
+/** With the time zone, because the times in the texts are in the zone of the node. */
 const DATE = new Intl.DateTimeFormat("en-GB", {
     weekday: "short", day: "numeric", month: "short", hour: "2-digit", minute: "2-digit",
     timeZoneName: "short",
@@ -49,7 +49,7 @@ export function findings(report) {
                         " ", element("code", "", `[${finding.check}]`)),
                 finding.remedy && remedy(finding.remedy, finding.node))));
     items.push(...report.unknown.map(text => element(
-        "li", "unknown", stateIcon("unknown"), element("p", "", `Not found out: ${text}`))));
+        "li", "unknown", stateIcon("unknown"), element("p", "", `Cannot check: ${text}`))));
     return items.length ? element("ul", "", ...items) : element("p", "muted", "No findings.");
 }
 

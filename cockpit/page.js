@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0-or-later
-// Calls mailha and shows what it prints. The page judges nothing and changes nothing.
+// Runs mailha and shows its output. The page evaluates nothing itself and changes nothing.
 
 import { diagram } from "./diagram.js";
 import { ago, element, icon, show, stateClass, stateIcon } from "./elements.js";
@@ -56,12 +56,12 @@ class Command {
     async call() {
         const process = cockpit.spawn(this.argv, { superuser: "require", err: "message" });
         const timer = setTimeout(() => process.close("timeout"), 1000 * this.timeout);
-        // An exit code other than 0 comes with a document, too: it only repeats the state.
+        // The command prints a document with any exit code; the code only repeats the state.
         const [text, failure] = await new Promise(resolve => process.then(
             text => resolve([text, null]), (failure, text) => resolve([text, failure])));
         clearTimeout(timer);
         if (failure?.problem === "timeout")
-            throw new Error(`'${this.argv.join(" ")}' did not answer within ${this.timeout} s`);
+            throw new Error(`'${this.argv.join(" ")}' did not finish within ${this.timeout} s`);
         let output;
         try {
             output = JSON.parse(text);

@@ -2,22 +2,22 @@
 # BlueMind on two nodes with shared storage, for pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# Best into a file first, so that nothing starts before its constraints are there:
+# Write to a file first, so that nothing starts before its constraints exist:
 #     pcs cluster cib new.xml
 #     sh cluster.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# cluster.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# cluster.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
 
-# The whole cluster. No no-quorum-policy=ignore: corosync.conf says two_node.
+# Cluster-wide settings. No no-quorum-policy=ignore: corosync.conf sets two_node.
 cluster property set stonith-enabled=true stonith-timeout=120s
 cluster resource defaults update resource-stickiness=200 migration-threshold=3 \
     failure-timeout=10min multiple-active=stop_unexpected
@@ -85,7 +85,7 @@ cluster resource create --no-default-ops bluemind_services ocf:mailha:bluemind \
     --group bluemind
 cluster constraint location bluemind prefers bob=50
 
-# The mail's network: where it is dead, the mail moves away
+# Client network: the mail fails over if a node loses it
 cluster resource create --no-default-ops network ocf:pacemaker:ping \
     host_list=203.0.113.1 attempts=2 timeout=2 dampen=20s \
     op start interval=0s timeout=60s stop interval=0s timeout=20s on-fail=ignore \

@@ -1,13 +1,13 @@
 #!/bin/sh
-# BlueMind's configuration on the other node at every change: over cluster.pcs.sh, for pcs.
+# Replicates BlueMind's configuration to the standby. An addition to cluster.pcs.sh, for pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# sh config-sync.pcs.sh [-f FILE], as with cluster.pcs.sh. Before, pair the nodes: on either of them, once,
-# with the name of the other one: mailha sync pair NODE
-# The same for crmsh is config-sync.crm; the reason of every value stands there.
+# Run it like cluster.pcs.sh: sh config-sync.pcs.sh [-f FILE]
+# First pair the nodes. Run once, on either node, with the name of the other: mailha sync pair NODE
+# The same for crmsh is config-sync.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;

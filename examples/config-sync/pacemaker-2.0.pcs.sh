@@ -3,10 +3,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after cluster.pcs.sh of kopano-shared-storage or kopano-drbd, in the same way. The same
-# configuration for crmsh is pacemaker-2.0.crm; why it is as it is stands there.
+# configuration for crmsh is pacemaker-2.0.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;

@@ -1,23 +1,23 @@
 #!/bin/sh
-# Cyrus on four nodes in a ring: instance n is at home on node n, its buddy is node n+1. For pcs.
+# Cyrus on four nodes in a ring: instance n has the home node n and the buddy n+1. For pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# Best into a file first, so that nothing starts before its constraints are there:
+# Write to a file first, so that nothing starts before its constraints exist:
 #     pcs cluster cib new.xml
 #     sh ring.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# ring.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# ring.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
 
-# The whole cluster. Two nodes lost at once need a qdevice: docs/cyrus-buddies.md.
+# Cluster-wide settings. Two nodes lost at once need a qdevice: docs/cyrus-buddies.md.
 cluster property set stonith-enabled=true stonith-timeout=120s
 cluster resource defaults update resource-stickiness=200 migration-threshold=3 \
     failure-timeout=10min multiple-active=stop_unexpected
@@ -48,7 +48,7 @@ cluster constraint location fence_bob avoids bob
 cluster constraint location fence_carol avoids carol
 cluster constraint location fence_dave avoids dave
 
-# server1: at home on alice, its buddy is bob
+# server1: home node alice, buddy bob
 cluster resource create --no-default-ops server1_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=20s \
@@ -79,7 +79,7 @@ cluster resource create --no-default-ops server1_cyrus ocf:mailha:cyrus \
     --group server1
 cluster constraint location server1 prefers alice=100 bob=50
 
-# server2: at home on bob, its buddy is carol
+# server2: home node bob, buddy carol
 cluster resource create --no-default-ops server2_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=20s \
@@ -110,7 +110,7 @@ cluster resource create --no-default-ops server2_cyrus ocf:mailha:cyrus \
     --group server2
 cluster constraint location server2 prefers bob=100 carol=50
 
-# server3: at home on carol, its buddy is dave
+# server3: home node carol, buddy dave
 cluster resource create --no-default-ops server3_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=20s \
@@ -141,7 +141,7 @@ cluster resource create --no-default-ops server3_cyrus ocf:mailha:cyrus \
     --group server3
 cluster constraint location server3 prefers carol=100 dave=50
 
-# server4: at home on dave, its buddy is alice
+# server4: home node dave, buddy alice
 cluster resource create --no-default-ops server4_guard ocf:mailha:fencing-guard \
     op start interval=0s timeout=60s stop interval=0s timeout=20s \
        monitor interval=30s timeout=20s \
@@ -172,7 +172,7 @@ cluster resource create --no-default-ops server4_cyrus ocf:mailha:cyrus \
     --group server4
 cluster constraint location server4 prefers dave=100 alice=50
 
-# The mail's network: where it is dead, the mail moves away
+# Client network: the mail fails over if a node loses it
 cluster resource create --no-default-ops network ocf:pacemaker:ping \
     host_list=203.0.113.1 attempts=2 timeout=2 dampen=20s \
     op start interval=0s timeout=60s stop interval=0s timeout=20s on-fail=ignore \

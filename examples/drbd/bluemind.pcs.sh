@@ -1,15 +1,15 @@
 #!/bin/sh
-# BlueMind on disks that DRBD mirrors, for pcs: run after ../bluemind-shared-storage/cluster.pcs.sh.
+# BlueMind on DRBD, for pcs: run after ../bluemind-shared-storage/cluster.pcs.sh.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 #     pcs cluster cib new.xml
 #     sh ../bluemind-shared-storage/cluster.pcs.sh -f new.xml
 #     sh bluemind.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# The same configuration for crmsh is bluemind.crm; the reason of every value stands there.
+# The same configuration for crmsh is bluemind.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;

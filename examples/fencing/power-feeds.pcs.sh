@@ -1,16 +1,16 @@
 #!/bin/sh
-# BMC first, and where that has no power either, both power feeds of the node. For pcs.
+# The BMC first; if it has no power, both power feeds of the node. For pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after cluster.pcs.sh of any example with a pair of nodes, whose two devices it keeps:
 #     pcs cluster cib new.xml
 #     sh power-feeds.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# power-feeds.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# power-feeds.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
@@ -37,7 +37,7 @@ cluster stonith create fence_feed_b fence_apc_snmp \
     op start interval=0s timeout=60s monitor interval=300s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min
 
-# Which first
+# Order of the levels
 cluster stonith level add 1 bob fence_bob
 cluster stonith level add 2 bob fence_feed_a fence_feed_b
 cluster stonith level add 1 alice fence_alice

@@ -6,11 +6,11 @@
 #     pcs cluster cib new.xml
 #     sh proxmox.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# proxmox.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# proxmox.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
@@ -32,5 +32,5 @@ cluster stonith create fence_alice fence_pve \
 cluster constraint location fence_bob avoids bob
 cluster constraint location fence_alice avoids alice
 
-# The race between two living nodes
+# The fence race between two running nodes
 cluster property set priority-fencing-delay=8s

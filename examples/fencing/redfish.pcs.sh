@@ -1,16 +1,16 @@
 #!/bin/sh
-# Redfish first, and where that fails IPMI, at the same controllers. For pcs.
+# Redfish first, then IPMI at the same BMCs. For pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after cluster.pcs.sh of any example with a pair of nodes, whose two devices it replaces:
 #     pcs cluster cib new.xml
 #     sh redfish.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# redfish.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# redfish.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
@@ -50,7 +50,7 @@ cluster stonith create fence_alice_ipmi fence_ipmi \
 cluster constraint location fence_bob_ipmi avoids bob
 cluster constraint location fence_alice_ipmi avoids alice
 
-# Which first
+# Order of the levels
 cluster stonith level add 1 bob fence_bob
 cluster stonith level add 2 bob fence_bob_ipmi
 cluster stonith level add 1 alice fence_alice

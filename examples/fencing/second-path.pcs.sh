@@ -6,11 +6,11 @@
 #     pcs cluster cib new.xml
 #     sh second-path.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# second-path.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# second-path.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
@@ -35,7 +35,7 @@ cluster stonith create fence_alice_second fence_ipmi \
 cluster constraint location fence_bob_second avoids bob
 cluster constraint location fence_alice_second avoids alice
 
-# Which first
+# Order of the levels
 cluster stonith level add 1 bob fence_bob
 cluster stonith level add 2 bob fence_bob_second
 cluster stonith level add 1 alice fence_alice

@@ -1,16 +1,16 @@
 #!/bin/sh
-# Guests of KVM, switched off by the host with libvirt. For pcs.
+# Guests of KVM, powered off through libvirt. For pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
 # Run it after cluster.pcs.sh of any example with a pair of nodes, whose two devices it replaces:
 #     pcs cluster cib new.xml
 #     sh virsh.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# virsh.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# virsh.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
@@ -32,5 +32,5 @@ cluster stonith create fence_alice fence_libvirt \
 cluster constraint location fence_bob avoids bob
 cluster constraint location fence_alice avoids alice
 
-# The race between two living nodes
+# The fence race between two running nodes
 cluster property set priority-fencing-delay=8s

@@ -6,11 +6,11 @@
 #     pcs cluster cib new.xml
 #     sh witness.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
-# witness.crm; the reason of every value stands there.
+# Without -f every command changes the running cluster directly. The same configuration for crmsh is
+# witness.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
@@ -23,7 +23,7 @@ cluster stonith update fence_alice race_delay= pcmk_reboot_retries=1 pcmk_off_re
 cluster stonith level add 1 bob fence_bob
 cluster stonith level add 1 alice fence_alice
 
-# Level 2. Forced, because "watchdog" is no resource.
+# Level 2. Forced, because "watchdog" is not a resource.
 cluster stonith level add 2 bob watchdog --force
 cluster stonith level add 2 alice watchdog --force
 

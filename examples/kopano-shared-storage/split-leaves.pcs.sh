@@ -1,18 +1,18 @@
 #!/bin/sh
-# Gateway and ical as resources of their own, for pcs: run it after cluster.pcs.sh, in the same way.
+# Gateway and ical as separate resources, for pcs. Run it after cluster.pcs.sh, in the same way.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# The same configuration for crmsh is split-leaves.crm; what it is good for stands there.
+# The same configuration for crmsh is split-leaves.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
 
-# Two resources never share a service: what a leaf runs leaves kopano_services first.
+# Two resources never share a service, so first remove the services of the leaves from kopano_services.
 cluster resource update kopano_services services="server spooler dagent monitor"
 for leaf in gateway ical; do
     cluster resource create --no-default-ops "kopano_$leaf" ocf:mailha:kopano \

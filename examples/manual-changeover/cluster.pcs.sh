@@ -1,23 +1,23 @@
 #!/bin/sh
-# Kopano on two nodes with shared storage and no fencing: an administrator changes over. For pcs.
+# Kopano on two nodes with shared storage and no fencing: an administrator fails over. For pcs.
 # SPDX-License-Identifier: GPL-2.0-or-later
 #
-# Read docs/by-hand.md first: whoever changes over takes the place of the fence device.
-# Best into a file first, so that nothing starts before its constraints are there:
+# Read docs/by-hand.md first, because the administrator acts as the fence device.
+# Write to a file first, so that nothing starts before its constraints exist:
 #     pcs cluster cib new.xml
 #     sh cluster.pcs.sh -f new.xml
 #     pcs cluster cib-push new.xml
-# The same configuration for crmsh is cluster.crm; the reason of every value stands there.
+# The same configuration for crmsh is cluster.crm, which explains the values.
 set -eu
 
-# One place decides between the file of -f and the running cluster.
+# Run pcs on the file of -f, or on the running cluster.
 case $#:${1-} in
     0:) cluster() { pcs "$@"; } ;;
     2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
     *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
 esac
 
-# The whole cluster: without fencing, only the guards stand between a lost node and a second mount.
+# Cluster-wide settings. Without fencing, only the guards prevent a second mount after a node is lost.
 cluster property set stonith-enabled=false
 cluster resource defaults update resource-stickiness=200 migration-threshold=3 \
     failure-timeout=10min multiple-active=stop_unexpected

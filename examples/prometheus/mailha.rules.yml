@@ -2,8 +2,8 @@
 # Alert rules for the metrics of 'mailha status --prometheus'. Scrape both nodes in one job.
 # With several pairs, give the two targets of each pair the same label "cluster".
 #
-# "max by (job, cluster)" makes one alert of what both nodes report. "and on (job, instance)" leaves
-# out the file of a dead timer, which node_exporter serves for ever.
+# "max by (job, cluster)" merges the reports of both nodes into one alert. "and on (job, instance)" ignores the
+# file of a dead timer, which node_exporter would serve indefinitely.
 groups:
   - name: mailha
     rules:
@@ -60,7 +60,7 @@ groups:
           summary: A certificate of the mail server expires soon, or has expired.
           description: Run 'mailha check' to see the file, and renew the certificate.
 
-      # Without the findings that the rules above report, and without a standby that boots.
+      # Excludes the findings that the rules above report, and a standby that is booting.
       - alert: MailhaCriticalFinding
         expr: |
           max by (job, cluster, check) (
@@ -100,7 +100,7 @@ groups:
           summary: The active node does not probe whether mail flows.
           description: Run 'journalctl -u mailha-watch' and 'mailha status' on the active node.
 
-      # The standby's file does not say whether mail flows. A pair is forgotten after a week.
+      # The standby's metrics do not show whether mail flows. A pair is forgotten after a week.
       - alert: MailhaMetricsAbsent
         expr: |
           (

@@ -1,13 +1,13 @@
-# /etc/drbd.d/mail.res, the same on both nodes, beside global_common.conf.
+# /etc/drbd.d/mail.res, the same on both nodes, next to global_common.conf.
 # SPDX-License-Identifier: GPL-2.0-or-later
 resource mail {
-    # One resource for both disks: what Cyrus writes to one after the other arrives in this order.
+    # One resource for both disks, so that the order of Cyrus's writes is kept across them.
     volume 0 {
         device /dev/drbd0 minor 0;
         disk /dev/sdb1;
         meta-disk internal;
     }
-    # For BlueMind, and for a Cyrus with one disk, leave out this one.
+    # Omit this volume for BlueMind, and for Cyrus with one disk.
     volume 1 {
         device /dev/drbd1 minor 1;
         disk /dev/sdb2;
