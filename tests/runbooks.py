@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The commands of the runbooks in the manual, to be played in a cluster word by word.
+"""Extract the commands of the runbooks from the manual, so that tests run them verbatim.
 
-In the sources of the manual each block of commands stands behind a comment that names it::
+In the sources of the manual, a comment names each block of commands::
 
     .\\" PLAYED night.fencing
     .EX
     stonith_admin ...
     .EE
 
-A command within a sentence is a line of .B or .BR behind such a comment.
+A command within a sentence is a .B or .BR line after the comment.
 
-Tests play it by that name, and tests/unit/test_runbooks.py proves that none is left out. A block
-that is CHECKED instead is played by none: only the names in it are known to be right.
+Tests run a PLAYED block by its name, and tests/unit/test_runbooks.py checks that none is left out.
+No test runs a CHECKED block; only its syntax and resource names are checked.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from manpages import page as manual  # noqa: E402
 
 PAGES = ("mailha-kopano", "mailha-bluemind", "mailha-cyrus", "mailha-cyrus-buddies",
          "mailha-dovecot")
-"""A page for each mail server; what several of them have is played with the names of the first."""
+"""One page for each mail server. A block that several pages have is taken from the first."""
 
 LIMIT = 240.0
-"""Seconds for one block; a changeover that it waits for is part of it."""
+"""Timeout in seconds for one block, including a failover that it waits for."""
 
 _BLOCK = re.compile(r'(?:^\.\\" (PLAYED|CHECKED) (\S+)\n)?^\.RS 4\n\.EX\n(.*?)^\.EE$',
                     re.MULTILINE | re.DOTALL)
@@ -40,7 +40,7 @@ _INLINE = re.compile(r'^\.\\" (PLAYED|CHECKED) (\S+)\n\.(?:B (.*)|BR "(.*)" \S+)
 
 
 class Block(NamedTuple):
-    """Commands of a page. name: "" for none. played: whether a test has to play them."""
+    """Commands of a page. name: "" if unnamed. played: True if a test must run them."""
 
     name: str
     text: str
@@ -48,7 +48,7 @@ class Block(NamedTuple):
 
 
 def blocks(page: str) -> List[Block]:
-    """Return the commands of a page, which is in section 7 unless its name says otherwise."""
+    """Return the commands of a page. A name without a section means section 7."""
     text = manual.render(page if "." in page else f"{page}.7")
     inline = [(word, name, f"{bold or quoted}\n")
               for word, name, bold, quoted in _INLINE.findall(text)]
@@ -64,26 +64,26 @@ def plain(roff: str) -> str:
 
 
 def script(name: str, page: str = "", **words: str) -> str:
-    """Return the commands of a block as a script of the shell.
+    """Return the commands of a block as a shell script.
 
-    page: one of PAGES; without it, the first that has the block. words: what stands for a word of
+    page: one of PAGES; by default the first that has the block. words: replacements for words of
     the manual, as in bob="alice", kopano_services="mail".
     """
-    found = next(each.text for place in ([page] if page else PAGES) for each in blocks(place)
-                 if each.name == name)
+    text = next(block.text for place in ([page] if page else PAGES) for block in blocks(place)
+                if block.name == name)
     known = _pattern(words)
-    return known.sub(lambda match: words[match.group()], found) if words else found
+    return known.sub(lambda match: words[match.group()], text) if words else text
 
 
 def play(lab: Any, node: str, name: str, page: str = "", **words: str) -> str:
-    """Run a block on a node, where each command has to succeed; return what they printed.
+    """Run a block on a node and return its output. Each command must succeed.
 
-    lab: of twonode.lab.Lab. page, words: as of script.
+    lab: a twonode.lab.Lab. page, words: as for script().
     """
-    # Debian's cluster has init scripts as well, and the nodes no runlevels to take them out of.
-    said: str = lab.execute(node, ["env", "SYSTEMCTL_SKIP_SYSV=1", "/bin/sh", "-euc",
-                                   script(name, page, **words)], timeout=LIMIT).stdout
-    return said
+    # Debian's cluster packages also have init scripts, but the nodes have no runlevels to update.
+    output: str = lab.execute(node, ["env", "SYSTEMCTL_SKIP_SYSV=1", "/bin/sh", "-euc",
+                                     script(name, page, **words)], timeout=LIMIT).stdout
+    return output
 
 
 def _pattern(words: Dict[str, str]) -> "re.Pattern[str]":

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What Pacemaker makes of a configuration: the CIB in comparable form, and the scheduler's plan.
+"""Helpers that convert a CIB to a comparable form, and read the scheduler's plan.
 
 Everything runs on a CIB in a file. No cluster is needed, and none is touched.
 """
@@ -26,7 +26,7 @@ Edges = Dict[str, Set[str]]
 def empty_cib(machine: Sandbox, nodes: Sequence[str] = NODES) -> str:
     """Return the newest empty CIB of this Pacemaker, with the nodes online and nothing run yet.
 
-    Without the nodes' states the scheduler takes them for lost, and warns.
+    Without the node states, the scheduler treats the nodes as lost and warns.
     """
     cib = ElementTree.fromstring(machine.run(
         ["cibadmin", "--empty"], timeout=LIMIT, check=True).stdout)
@@ -41,7 +41,7 @@ def empty_cib(machine: Sandbox, nodes: Sequence[str] = NODES) -> str:
 
 
 def meaning(cib: str) -> Dict[str, object]:
-    """Return what a CIB says, without what only its author's tool chose: ids, order, old names."""
+    """Return a CIB's content without tool-specific details: ids, order and old role names."""
     root = ElementTree.fromstring(cib)
     resources = _find(root, "configuration/resources")
     constraints = _find(root, "configuration/constraints")
@@ -63,7 +63,7 @@ def meaning(cib: str) -> Dict[str, object]:
         "levels": {(item.get("target"), item.get("index"), item.get("devices"))
                    for item in root.iter("fencing-level")},
         "alerts": {(item.get("path"), *_values(item, "instance_attributes").items(),
-                    *(each.get("value") for each in item.iter("recipient")))
+                    *(recipient.get("value") for recipient in item.iter("recipient")))
                    for item in root.iter("alert")},
         "properties": _values(_find(root, "configuration/crm_config"), "cluster_property_set"),
         "defaults": _values(_find(root, "configuration/rsc_defaults"), "meta_attributes"),
@@ -92,9 +92,9 @@ class Plan:
 
     def placed(self, action: str, resource: str) -> str:
         """Return the one node on which `resource` gets `action`."""
-        found = self.all_placed(action, resource)
-        assert len(found) == 1, f"{action} of {resource} is planned on {found}"
-        return found.pop()
+        nodes = self.all_placed(action, resource)
+        assert len(nodes) == 1, f"{action} of {resource} is planned on {nodes}"
+        return nodes.pop()
 
     def all_placed(self, action: str, resource: str) -> Set[str]:
         """Return all nodes on which `resource` gets `action`."""
@@ -112,18 +112,18 @@ class Plan:
         return {name.rpartition(" ")[2] for name in self.actions if name.startswith("stonith '")}
 
     def in_order(self, *actions: str) -> bool:
-        """Tell whether each action can begin only after the one named before it."""
+        """Return True if each action can begin only after the previous one."""
         return all(action in self.actions for action in actions) and all(
             later in self._reach(earlier) for earlier, later in zip(actions, actions[1:]))
 
     def _reach(self, start: str) -> Set[str]:
-        found: Set[str] = set()
+        reached: Set[str] = set()
         ahead = [start]
         while ahead:
-            for name in self.before.get(ahead.pop(), set()) - found:
-                found.add(name)
+            for name in self.before.get(ahead.pop(), set()) - reached:
+                reached.add(name)
                 ahead.append(name)
-        return found
+        return reached
 
 
 def plan(machine: Sandbox, cib: str, *event: str) -> Plan:
@@ -170,7 +170,7 @@ def with_meta(cib: str, resource: str, name: str, value: str) -> str:
 
 
 def _graph(dot: str) -> Tuple[Edges, List[str]]:
-    """Read the scheduler's graph; what is drawn dashed will not be done."""
+    """Parse the scheduler's graph. Dashed actions are not executed, and are skipped."""
     edges: Edges = {}
     actions: List[str] = []
     for line in dot.splitlines():
@@ -194,9 +194,10 @@ def _primitive(item: ElementTree.Element) -> Tuple[object, ...]:
 
 
 def _rule(location: ElementTree.Element) -> Tuple[object, ...]:
-    """Return what the rule of a location says, as a score, a word that joins, and conditions."""
+    """Return the rules of a location constraint as (score, boolean-op, conditions)."""
     return tuple((rule.get("score"), rule.get("boolean-op"), frozenset(
-        (each.get("attribute"), each.get("operation"), each.get("value")) for each in rule))
+        (expression.get("attribute"), expression.get("operation"), expression.get("value"))
+        for expression in rule))
         for rule in location.iter("rule"))
 
 
@@ -212,6 +213,6 @@ def _values(item: ElementTree.Element, kind: str) -> Dict[str, str]:
 
 
 def _find(item: ElementTree.Element, path: str) -> ElementTree.Element:
-    found = item.find(path)
-    assert found is not None, f"the CIB has no {path}"
-    return found
+    element = item.find(path)
+    assert element is not None, f"the CIB has no {path}"
+    return element

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The real pcs for scripts of twenty commands, with its modules imported once and not twenty times.
+"""Run the real pcs for a script of many commands, and import its modules only once.
 
-pcs takes a second of a core to import itself, and a tenth of one to do what it is asked. This runs
-on a machine of the tests, in two roles:
+pcs needs a second of CPU time for its imports, and a tenth of a second for a command. This program
+runs on a test machine, in two roles:
 
-    quick_pcs.py serve COMMAND...    import pcs, run the command, and do whatever it asks of pcs, in
-                                     a process of its own each time; end as the command ends
-    quick_pcs.py ask ARGUMENT...     what the command calls in place of pcs: hand these arguments,
-                                     the working directory and the three standard files over, and
-                                     end as pcs ends
+    quick_pcs.py serve COMMAND...    import pcs, run the command, and fork a process for each of
+                                     its pcs calls; exit with the command's exit code
+    quick_pcs.py ask ARGUMENT...     replaces pcs for the command: pass the arguments, the working
+                                     directory and the standard streams to the server, and exit
+                                     with the exit code of pcs
 
-Of the environment pcs sees that of `serve`.
+pcs gets the environment of `serve`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 SOCKET = "/shim/socket"
 
 LONGEST = 1 << 16
-"""Bytes that the arguments of one command may take, with the directory in front of them."""
+"""The maximum size in bytes of a request: the directory and the arguments."""
 
 
 def ask(argv: List[str]) -> int:
@@ -48,7 +48,7 @@ def serve(command: List[str]) -> int:
     import subprocess
 
     pcs = importlib.import_module("pcs.app")
-    gc.freeze()         # or each process would copy what its garbage collector looks at
+    gc.freeze()         # otherwise each child would copy the pages that its collector scans
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
         listener.bind(SOCKET)
         listener.listen()
@@ -68,7 +68,7 @@ def serve(command: List[str]) -> int:
 
 
 def _run(main: Callable[[], object]) -> None:
-    """Run pcs and end this process with its code, without taking all that was imported apart."""
+    """Run pcs and exit with its exit code, skipping the slow interpreter shutdown."""
     code: object = 1
     try:
         code = main()
@@ -84,11 +84,11 @@ def _run(main: Callable[[], object]) -> None:
 
 
 def _become(client: socket.socket) -> None:
-    """Make this process the one that the client asks for: its arguments, directory and files."""
+    """Take over the client's arguments, working directory and standard streams."""
     import socket
 
-    said, files, _, _ = socket.recv_fds(client, LONGEST, 3)
-    directory, *argv = said.decode().split("\0")
+    request, files, _, _ = socket.recv_fds(client, LONGEST, 3)
+    directory, *argv = request.decode().split("\0")
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files that an example puts on the nodes: read by the programs that they are for.
+"""The node files of the examples are accepted by their programs, and their addresses agree.
 
-And the addresses in them: one that is wrong in one file of ten is found by nobody until the first
-changeover.
+A wrong address in one of ten files would go unnoticed until the first failover.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ CLUSTERS = sorted([*EXAMPLES.glob("*/*.crm"), *EXAMPLES.glob("*/*.pcs.sh")])
 LIMIT = 60.0
 """Seconds for one command."""
 
-# The second address of the node's own network is why the kernel answers from the first one.
+# The database's address is secondary in its network, so the kernel uses the node's as the source.
 NETWORK = ("ip address add 203.0.113.25/24 dev lo && ip address add 203.0.113.101/24 dev lo && "
            "ip address add 192.0.2.25/24 dev lo")
 
@@ -40,17 +39,17 @@ def bob(sandbox: Sandbox) -> Sandbox:
 
 def value(name: str, key: str) -> str:
     """Return the value of a key of one of the nodes' files."""
-    found = re.findall(rf"^{re.escape(key)}\s*=\s*(.+)$", (FILES / name).read_text(), re.MULTILINE)
-    assert len(found) == 1, f"{name} has {key} {len(found)} times"
-    return str(found[0])
+    values = re.findall(rf"^{re.escape(key)}\s*=\s*(.+)$", (FILES / name).read_text(), re.MULTILINE)
+    assert len(values) == 1, f"{name} has {key} {len(values)} times"
+    return str(values[0])
 
 
 def address(resource: str) -> str:
     """Return the address that every cluster configuration gives to `resource`."""
-    found = {match.group(1) for cluster in CLUSTERS for match in re.finditer(
+    addresses = {match.group(1) for cluster in CLUSTERS for match in re.finditer(
         rf"{resource} ocf:heartbeat:IPaddr2 \\\n\s+(?:params )?ip=(\S+)", cluster.read_text())}
-    assert len(found) == 1, f"{resource} has the addresses {found}"
-    return found.pop()
+    assert len(addresses) == 1, f"{resource} has the addresses {addresses}"
+    return addresses.pop()
 
 
 def code(path: Path) -> str:
@@ -59,13 +58,13 @@ def code(path: Path) -> str:
                      if not line.lstrip().startswith(("#", "--", "//")))
 
 
-def test_kopano_and_mariadb_speak_of_the_same_address() -> None:
+def test_kopano_and_mariadb_use_the_same_address() -> None:
     database = address("mysql_ip")
     assert value("server.cfg", "mysql_host") == database
     assert value("mariadb.cnf", "bind-address") == database
 
 
-def test_everything_that_talks_to_kopano_uses_its_floating_address() -> None:
+def test_kopano_clients_use_the_floating_address() -> None:
     kopano = address("kopano_ip")
     assert value("server.cfg", "server_listen").split() == [f"{kopano}:236", "127.0.0.1:236"]
     assert value("dagent.cfg", "lmtp_listen") == f"{kopano}:2003"
@@ -79,14 +78,14 @@ def test_everything_that_talks_to_kopano_uses_its_floating_address() -> None:
 
 
 @pytest.mark.parametrize("name", ["server.cfg", "dagent.cfg", "gateway.cfg", "ical.cfg"])
-def test_no_key_of_another_kopano_stands_outside_a_comment(name: str) -> None:
-    """kopano-server 8.7 ends over a server_bind; ical does the same and calls it success."""
+def test_no_option_of_another_kopano_release_is_set(name: str) -> None:
+    """kopano-server 8.7 exits on server_bind. So does ical, but with exit code 0."""
     assert not re.search(r"^\s*(server_bind|server_tcp|lmtp_port|\w+_enable|\w+_port)\b",
                          code(FILES / name).replace("mysql_port", ""), re.MULTILINE)
 
 
 @pytest.mark.parametrize("cluster", CLUSTERS, ids=lambda path: f"{path.parent.name}/{path.name}")
-def test_no_password_stands_in_a_cluster_configuration(cluster: Path) -> None:
+def test_cluster_configuration_has_no_password(cluster: Path) -> None:
     assert not re.search(r"\b(password|passwd|passw)=", code(cluster))
 
 
@@ -100,19 +99,19 @@ DEVICES = re.compile(r"^(?:primitive \S+ stonith:|cluster stonith create \S+ )(\
 """A fence device, for crmsh and for pcs."""
 
 
-def test_a_fence_device_has_the_least_privilege_and_is_never_banned_from_its_nodes() -> None:
+def test_fence_device_has_least_privilege_and_is_never_banned() -> None:
     """A BMC that was busy three times must not take the device off its only node."""
-    found = [match for cluster in CLUSTERS for match in DEVICES.finditer(cluster.read_text())]
-    assert len(found) > 40
-    for device in found:
+    devices = [match for cluster in CLUSTERS for match in DEVICES.finditer(cluster.read_text())]
+    assert len(devices) > 40
+    for device in devices:
         assert "migration-threshold=INFINITY failure-timeout=2min" in device.group(), device.group()
         assert device.group(1) != "fence_ipmi" or " privlvl=operator " in device.group()
 
 
-def test_every_cluster_gives_a_service_as_many_tries() -> None:
+def test_all_clusters_have_the_same_migration_threshold() -> None:
     tries = {str(cluster): re.findall(r"migration-threshold=(\d+)", code(cluster))
              for cluster in CLUSTERS if cluster.name.startswith(("cluster.", "ring."))}
-    assert len(tries) > 10 and all(found == ["3"] for found in tries.values()), tries
+    assert len(tries) > 10 and all(thresholds == ["3"] for thresholds in tries.values()), tries
 
 
 RING = EXAMPLES / "cyrus-buddies/nodes/corosync-ring.conf"
@@ -125,14 +124,14 @@ def test_corosync_accepts_its_file_and_its_quorum(bob: Sandbox, path: Path, quor
     text = path.read_text().replace("to_stderr: no", "to_stderr: yes")
     bob.path("/etc/corosync/corosync.conf").write_text(text)
     bob.run(["corosync-keygen", "-l", "-k", "/etc/corosync/authkey"], timeout=LIMIT, check=True)
-    done = bob.run(["corosync", "-t"], timeout=LIMIT)
-    assert done.returncode == 0, done.stderr
+    result = bob.run(["corosync", "-t"], timeout=LIMIT)
+    assert result.returncode == 0, result.stderr
     assert re.search(rf"^\s+{quorum}$", text, re.MULTILINE)
     bob.path("/etc/corosync/corosync.conf").write_text(text.replace("203.0.113.25", "198.51.100.1"))
     assert bob.run(["corosync", "-t"], timeout=LIMIT).returncode != 0
 
 
-def test_corosync_accepts_both_ways_to_count_the_votes_of_the_ring(bob: Sandbox) -> None:
+def test_corosync_accepts_both_quorum_sections_of_the_ring(bob: Sandbox) -> None:
     page = (DOCS / "cyrus-buddies.md").read_text()
     blocks = re.findall(r"```\n(quorum \{.*?\n\})\n```", page, re.DOTALL)
     assert ["device" in block for block in blocks] == [False, True]
@@ -141,8 +140,8 @@ def test_corosync_accepts_both_ways_to_count_the_votes_of_the_ring(bob: Sandbox)
         bob.path("/etc/corosync/corosync.conf").write_text(
             text.replace("to_stderr: no", "to_stderr: yes"))
         bob.run(["corosync-keygen", "-l", "-k", "/etc/corosync/authkey"], timeout=LIMIT, check=True)
-        done = bob.run(["corosync", "-t"], timeout=LIMIT)
-        assert done.returncode == 0, done.stderr
+        result = bob.run(["corosync", "-t"], timeout=LIMIT)
+        assert result.returncode == 0, result.stderr
 
 
 def test_the_ring_has_the_nodes_of_its_configuration_and_all_links() -> None:
@@ -160,15 +159,16 @@ FOR_DRBD_9 = "sed -i 's/# DRBD 9: //; /# DRBD 8.4$/d' /etc/drbd.d/*"
 
 
 def dry_run(bob: Sandbox, host: str, release: str, *files: Path) -> str:
-    """Return what drbdadm of a release would tell the kernel; the host's name decides its side."""
+    """Return the commands that drbdadm of a release would run on `host`."""
     tool = "/lib/drbd/drbdadm-84" if release == "8.4" else f"{FOR_DRBD_9}; drbdadm"
     names = " ".join(f"/examples/{path.relative_to(EXAMPLES)}" for path in (DRBD, *files))
-    done = bob.run(["unshare", "--uts", "--mount", "sh", "-ec",
-                    f"hostname {host}; mount -t tmpfs none /etc/drbd.d; cp {names} /etc/drbd.d; "
-                    f"{tool} --dry-run adjust all"], timeout=LIMIT)
-    assert done.returncode == 0 and "--fencing=resource-and-stonith" in done.stdout, done.stderr
-    assert "--c-min-rate=20M" in done.stdout
-    return done.stdout
+    result = bob.run(["unshare", "--uts", "--mount", "sh", "-ec",
+                      f"hostname {host}; mount -t tmpfs none /etc/drbd.d; cp {names} /etc/drbd.d; "
+                      f"{tool} --dry-run adjust all"], timeout=LIMIT)
+    assert result.returncode == 0 \
+        and "--fencing=resource-and-stonith" in result.stdout, result.stderr
+    assert "--c-min-rate=20M" in result.stdout
+    return result.stdout
 
 
 @pytest.mark.parametrize("release", ["8.4", "9"])
@@ -188,7 +188,7 @@ def test_drbdadm_reads_the_resource_of_cyrus_and_bluemind(bob: Sandbox, release:
     assert FOR_DRBD_9 in (DOCS / "drbd.md").read_text()
 
 
-def test_the_grants_let_kopano_make_its_own_database_and_no_other(bob: Sandbox) -> None:
+def test_grants_allow_only_the_kopano_database(bob: Sandbox) -> None:
     bob.run(["sh", "-ec", """
         cd /examples/kopano-shared-storage/nodes
         cp mariadb.cnf /etc/mysql/mariadb.conf.d/99-cluster.cnf
@@ -211,16 +211,16 @@ def test_the_grants_let_kopano_make_its_own_database_and_no_other(bob: Sandbox) 
 
 
 def kopano(bob: Sandbox, statement: str) -> List[str]:
-    """Say something to the database as kopano-server would; return the lines of the answer."""
-    done = bob.run(["mariadb", "--batch", "--skip-column-names",
-                    f"--host={value('server.cfg', 'mysql_host')}",
-                    f"--user={value('server.cfg', 'mysql_user')}",
-                    f"--password={value('server.cfg', 'mysql_password')}", "-e", statement],
-                   timeout=LIMIT)
-    return (done.stdout + done.stderr).strip().splitlines()
+    """Run a statement as kopano-server's database user, and return the output lines."""
+    result = bob.run(["mariadb", "--batch", "--skip-column-names",
+                      f"--host={value('server.cfg', 'mysql_host')}",
+                      f"--user={value('server.cfg', 'mysql_user')}",
+                      f"--password={value('server.cfg', 'mysql_password')}", "-e", statement],
+                     timeout=LIMIT)
+    return (result.stdout + result.stderr).strip().splitlines()
 
 
-def test_the_cluster_s_apache_agent_finds_the_status_page(bob: Sandbox) -> None:
+def test_apache_agent_finds_the_status_page(bob: Sandbox) -> None:
     shutil.copy(FILES / "server-status.conf", bob.path("/etc/apache2/conf-enabled"))
     parameters = dict(re.findall(r"(configfile|statusurl)=(\S+)",
                                  (EXAMPLES / "kopano-shared-storage/cluster.crm").read_text()))
@@ -229,20 +229,20 @@ def test_the_cluster_s_apache_agent_finds_the_status_page(bob: Sandbox) -> None:
     bob.path("/run/lock").mkdir(exist_ok=True)      # which a running systemd would have made
     agent = "/usr/lib/ocf/resource.d/heartbeat/apache"
     for action in ("start", "monitor", "stop"):
-        done = bob.run(["sh", "-c", f"exec {agent} {action} </dev/null >/apache.log 2>&1"],
-                       timeout=LIMIT, environment=environment)
-        assert done.returncode == 0, f"{action}: {bob.path('/apache.log').read_text()}"
+        result = bob.run(["sh", "-c", f"exec {agent} {action} </dev/null >/apache.log 2>&1"],
+                         timeout=LIMIT, environment=environment)
+        assert result.returncode == 0, f"{action}: {bob.path('/apache.log').read_text()}"
 
 
-def test_systemd_knows_what_keeps_mariadb_from_an_empty_directory(bob: Sandbox) -> None:
+def test_systemd_accepts_the_mariadb_drop_in(bob: Sandbox) -> None:
     place = bob.path("/etc/systemd/system/mariadb.service.d")
     place.mkdir(parents=True, exist_ok=True)
     shutil.copy(FILES / "mariadb-needs-mount.conf", place)
-    done = bob.run(["systemd-analyze", "verify", "mariadb.service"], timeout=LIMIT)
-    assert "needs-mount.conf" not in done.stdout + done.stderr
+    result = bob.run(["systemd-analyze", "verify", "mariadb.service"], timeout=LIMIT)
+    assert "needs-mount.conf" not in result.stdout + result.stderr
 
 
-def test_every_file_states_its_licence_and_every_link_leads_somewhere() -> None:
+def test_files_have_a_licence_and_links_are_valid() -> None:
     pages = sorted(EXAMPLES.rglob("*.md"))
     assert len(pages) >= 6
     for path in (path for path in EXAMPLES.rglob("*") if path.is_file()):

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Every configuration in examples/, loaded by the real crm and pcs, planned by the real scheduler.
+"""Load every configuration in examples/ with the real crm and pcs, and run the real scheduler.
 
-What a cluster would do is read from the scheduler's graph of actions, not from the order in which
-it happens to list them: "before" means that one action cannot begin until the other is done.
+The order of actions comes from the scheduler's graph, not from the order of its output. "Before"
+means that one action cannot begin until the other has finished.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.releases
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 
 OF_OLD = SUITE == "bullseye"
-"""Whether this is Pacemaker 2.0, to which every resource is critical."""
+"""True for Pacemaker 2.0, which treats every resource as critical."""
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
@@ -36,7 +36,7 @@ QUICK_PCS = Path(__file__).with_name("quick_pcs.py")
 FENCED = ("kopano-shared-storage", "kopano-drbd")
 
 RING = ("alice", "bob", "carol", "dave")
-"""The nodes of the ring: instance n is at home on node n, its buddy is the next one."""
+"""The nodes of the ring: instance n has the home node n, and the next node is its buddy."""
 
 BUDDIES = ("cyrus-buddies", "ring")
 """Cyrus servers that are each other's buddies: a pair, and four in a ring."""
@@ -46,29 +46,29 @@ LEVELS = ("topology", "power-feeds", "second-path", "redfish")
 
 WITHOUT_BMC = {"sbd": "fence_sbd", "virsh": "fence_libvirt", "vmware": "fence_vmware_rest",
                **({} if OF_OLD else {"proxmox": "fence_pve"})}
-"""What fences nodes without a controller, loaded like LEVELS, and the agent in it. The fence_pve of
-Debian 11 cannot find the host of a guest by itself."""
+"""The examples for nodes without a BMC, with their fence agents; loaded like LEVELS. The fence_pve
+of Debian 11 cannot find the host of a guest by itself."""
 
 FOLLOWING = {"follows-kopano": ("config-sync/kopano", "kopano-shared-storage"),
              "follows-cyrus": ("config-sync/cyrus", "cyrus-shared-storage"),
              "follows-2.0": ("config-sync/pacemaker-2.0", "kopano-shared-storage")}
-"""Configuration that follows the active node: the file, and what it is loaded over."""
+"""The config-sync examples: the file, and the example that it extends."""
 
 REPLICATED = {"replicated-cyrus": ("drbd/cyrus", "cyrus-shared-storage"),
               "replicated-bluemind": ("drbd/bluemind", "bluemind-shared-storage")}
-"""On disks that DRBD mirrors: the file, and what it is loaded over."""
+"""The DRBD examples: the file, and the example that it extends."""
 
 OVER = {"config-sync": ("bluemind-shared-storage/config-sync", "bluemind-shared-storage"),
         "split-leaves": ("kopano-shared-storage/split-leaves", "kopano-shared-storage"),
         "witness": ("fencing/witness", "dovecot-shared-storage"), **FOLLOWING, **REPLICATED,
         **{name: (f"fencing/{name}", "kopano-shared-storage") for name in (*LEVELS, *WITHOUT_BMC)}}
-"""What does not stand alone: the file, and what it is loaded over."""
+"""All examples that extend another one: the file, and its base."""
 
 FOLLOWERS = (("follows-2.0", "kopano_services", "kopano_config"),
              *(() if OF_OLD else (("follows-kopano", "kopano_services", "kopano_config"),
                                   ("follows-cyrus", "cyrus_imapd", "cyrus_config"),
                                   ("config-sync", "bluemind_services", "bluemind_config"))))
-"""What keeps its promise that the mail is never moved: all but the first by critical=false."""
+"""The config-sync resources that must never move the mail. All but the first use critical=false."""
 
 EVERY = (*FENCED, "manual-changeover", "split-leaves", "cyrus-shared-storage", *BUDDIES,
          "dovecot-shared-storage", "bluemind-shared-storage", "config-sync", *LEVELS,
@@ -78,19 +78,19 @@ LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "bluemind-shared-storage", "power-feeds", "second-path", "redfish", "virsh",
                 "proxmox", "vmware", "config-sync", "follows-2.0", "follows-kopano",
                 "replicated-bluemind", "witness")
-"""What consists of the same kinds of commands, and goes through the same faults, as another one."""
+"""Examples with the same kinds of commands and faults as another one; they run in the matrix."""
 
 ONE_OF_EACH_KIND = [pytest.param(name, marks=[pytest.mark.matrix] if name in LIKE_ANOTHER else [])
                     for name in EVERY]
 
-# What the tools say of a sound configuration: that there is no cluster here, and what they did.
+# Harmless output for a valid configuration: progress, and notes that no cluster is running.
 SMALL_TALK = re.compile(
     r"INFO: |Adding \S+ \S+ \(kind: |Defaults do not apply|node existence in the cluster"
     r"|Deprecat|-INFINITY' without|unknown attribute 'critical'"     # crmsh before 4.5
-    r"|'(start|stop|monitor)' is not a valid operation name"         # of what it does not know
+    r"|'(start|stop|monitor)' is not a valid operation name"         # for an unknown agent
     r"|Removing (Constraint - |references:|dependant elements?:)|Deleting Resource - ")
 
-# pcs 0.12 has the agents look at the machine, which has neither the disks nor the network.
+# pcs 0.12 runs the agents' validation, and this machine has neither the disks nor the network.
 LOOKS_AROUND = re.compile(r"Validati(ng|on) |^  |Module drbd not found")
 
 PCS = """#!/bin/sh
@@ -105,11 +105,10 @@ SERVICES = {"mysql": "mysqld", "kopano": "kopano_services"}
 
 
 class Loaded(NamedTuple):
-    """A configuration that crm or pcs has loaded: the CIB, and the lines that the tool had to say.
-    """
+    """A configuration that crm or pcs has loaded: the CIB, and the tool's output lines."""
 
     cib: str
-    said: List[str]
+    output: List[str]
 
 
 @pytest.fixture(scope="module")
@@ -121,7 +120,7 @@ def machine() -> Iterator[Sandbox]:
 
 @contextlib.contextmanager
 def machine_with_examples() -> Iterator[Sandbox]:
-    """Make that machine."""
+    """Create a sandbox with the examples and the pcs shim."""
     if os.geteuid():
         pytest.skip("the sandbox needs root")
     with Sandbox(image.ensure(SUITE)) as sandbox:
@@ -137,34 +136,34 @@ def machine_with_examples() -> Iterator[Sandbox]:
 @pytest.fixture(scope="module")
 def pacemaker(machine: Sandbox) -> Tuple[int, ...]:
     """The version of the machine's Pacemaker."""
-    said = machine.run(["pacemakerd", "--version"], timeout=LIMIT, check=True).stdout
-    found = re.search(r"Pacemaker (\d+)\.(\d+)\.(\d+)", said)
-    assert found, said
-    return tuple(int(number) for number in found.groups())
+    output = machine.run(["pacemakerd", "--version"], timeout=LIMIT, check=True).stdout
+    match = re.search(r"Pacemaker (\d+)\.(\d+)\.(\d+)", output)
+    assert match, output
+    return tuple(int(number) for number in match.groups())
 
 
 class Examples:
-    """The examples by name, each loaded when it is first asked for."""
+    """The examples by name, each loaded on first use."""
 
     def __init__(self, machine: Sandbox, pacemaker: Tuple[int, ...]) -> None:
-        """Take the machine to load them on, and its Pacemaker's version."""
+        """Store the machine to load the examples on, and its Pacemaker version."""
         self._machine = machine
         self._pacemaker = pacemaker
-        self._found: Dict[Tuple[str, str], Loaded] = {}
+        self._cache: Dict[Tuple[str, str], Loaded] = {}
 
     def __getitem__(self, name: str) -> str:
         """Return the CIB that crm makes of an example."""
         return self.by("crm", name).cib
 
     def by(self, tool: str, name: str) -> Loaded:
-        """Return what a tool makes of an example, over what crm has made of the one below it."""
-        if (tool, name) not in self._found:
+        """Load an example with a tool. Its base, if it has one, is loaded with crm."""
+        if (tool, name) not in self._cache:
             file, cib = self._place(name)
-            self._found[tool, name] = load(self._machine, tool, file, over=cib)
-        return self._found[tool, name]
+            self._cache[tool, name] = load(self._machine, tool, file, over=cib)
+        return self._cache[tool, name]
 
     def _place(self, name: str) -> Tuple[str, str]:
-        """Return the file of an example, without its ending, and the CIB to load it over."""
+        """Return the file of an example, without its suffix, and the CIB to load it over."""
         if name in OVER:
             file, base = OVER[name]
             if name in REPLICATED:
@@ -177,17 +176,17 @@ class Examples:
         return f"{name}/cluster", clusterplan.empty_cib(self._machine)
 
     def _require_drbd(self, folder: str) -> None:
-        """Skip where DRBD's agent is missing; name the roles of a folder as Pacemaker does."""
+        """Skip if DRBD's agent is missing, and adapt the role names to this Pacemaker."""
         if not self._machine.path("/usr/lib/ocf/resource.d/linbit/drbd").exists():
             pytest.skip("the image has no drbd-utils, which bring DRBD's agent")
         if self._pacemaker < (2, 1):
             self._use_old_role_names(folder)
 
     def _use_old_role_names(self, folder: str) -> None:
-        """Do what docs/drbd.md says for Pacemaker 2.0."""
+        """Run the command that docs/drbd.md gives for Pacemaker 2.0."""
         page = (EXAMPLES.parent / "docs/drbd.md").read_text()
         rename = re.search(r"`(sed -i .*Master.*)`", page)
-        assert rename, "docs/drbd.md no longer tells how to rename the roles"
+        assert rename, "docs/drbd.md no longer has the command that renames the roles"
         self._machine.run(["sh", "-ec", f"cd /examples/{folder}; {rename.group(1)}"],
                           timeout=LIMIT, check=True)
 
@@ -201,22 +200,22 @@ def loaded(machine: Sandbox, pacemaker: Tuple[int, ...]) -> Examples:
 def load(machine: Sandbox, tool: str, name: str, *, over: str) -> Loaded:
     """Load one example over a CIB, with crm or with pcs."""
     clusterplan.write(machine, "/new.xml", over)
-    # Forced, or crm would refuse the whole file for the one resource that it cannot ask about.
+    # Forced, or crm would refuse the whole file because of one agent that it cannot query.
     argv, environment = {
         "crm": (["crm", "-F", "configure", "load", "update", f"/examples/{name}.crm"],
                 {"CIB_file": "/new.xml"}),
         "pcs": (["python3", "-Es", "/shim/quick_pcs.py", "serve",
                  "sh", f"/examples/{name}.pcs.sh", "-f", "/new.xml"],
                 {"PATH": "/shim:/usr/sbin:/usr/bin:/sbin:/bin"})}[tool]
-    done = machine.run(argv, timeout=5 * LIMIT, environment=environment)
-    said = done.stdout + done.stderr
-    assert done.returncode == 0, f"{argv}: {said}"
+    result = machine.run(argv, timeout=5 * LIMIT, environment=environment)
+    output = result.stdout + result.stderr
+    assert result.returncode == 0, f"{argv}: {output}"
     return Loaded(machine.path("/new.xml").read_text(),
-                  re.sub(r"\x1b\[\d+m", "", said).splitlines())
+                  re.sub(r"\x1b\[\d+m", "", output).splitlines())
 
 
 def groups_in_order(form: str, node: str) -> List[List[str]]:
-    """Return what must happen one after the other to bring both groups up on `node`."""
+    """Return the chains of actions that start both groups on `node`."""
     chains = []
     for group, service in SERVICES.items():
         pattern = DRBD_ORDER if form == "kopano-drbd" else SHARED_ORDER
@@ -226,49 +225,49 @@ def groups_in_order(form: str, node: str) -> List[List[str]]:
 
 
 def running(machine: Sandbox, cib: str) -> str:
-    """Return the CIB once the cluster has done what it wants with both nodes up."""
+    """Return the CIB after the cluster has started everything with both nodes up."""
     return clusterplan.plan(machine, ready(cib)).after
 
 
 def ready(cib: str) -> str:
-    """Return the CIB with both sides of DRBD up to date, which its agent says by these scores."""
+    """Return the CIB with the promotion scores that DRBD's agent sets for up-to-date copies."""
     return clusterplan.with_attributes(
         cib, {f"master-drbd_{name}": "10000" for name in (*SERVICES, "mail")})
 
 
 @pytest.mark.parametrize("example", ONE_OF_EACH_KIND)
-def test_crm_loads_every_example_and_nobody_has_anything_against_it(
+def test_crm_loads_example_without_warnings(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     assert complaints(loaded.by("crm", example), example) == []
     clusterplan.write(machine, "/verify.xml", loaded[example])
-    done = machine.run(["crm_verify", "-V", "--xml-file", "/verify.xml"], timeout=LIMIT)
-    assert (done.returncode, done.stdout + done.stderr) == (0, "")
+    result = machine.run(["crm_verify", "-V", "--xml-file", "/verify.xml"], timeout=LIMIT)
+    assert (result.returncode, result.stdout + result.stderr) == (0, "")
 
 
 @pytest.mark.parametrize("example", ONE_OF_EACH_KIND)
-def test_the_form_for_pcs_says_the_same(loaded: Examples, example: str) -> None:
+def test_pcs_form_is_equivalent(loaded: Examples, example: str) -> None:
     by_pcs = loaded.by("pcs", example)
     assert complaints(by_pcs, example) == []
     assert clusterplan.meaning(by_pcs.cib) == clusterplan.meaning(loaded[example])
 
 
 def complaints(loaded: Loaded, example: str) -> List[str]:
-    """Return the lines in which a tool has something against an example."""
-    accounted = []
+    """Return the tool's unexpected warnings and errors for an example."""
+    expected = []
     if example == "manual-changeover":
-        accounted.append("Blind faith: not fencing unseen nodes")     # which is its very point
-    if example == "witness":        # the level is no resource
-        accounted += ["resource watchdog does not exist", "'watchdog' do not exist"]
-    # With the whole group it would take no letters where the mail server does not run.
-    accounted += [f"postfix_with_address: resource {server}_ip is grouped"
-                  for server in ("cyrus", "dovecot") if server in example]
-    return [line for line in loaded.said
+        expected.append("Blind faith: not fencing unseen nodes")     # intended in this example
+    if example == "witness":        # the watchdog level is not a resource
+        expected += ["resource watchdog does not exist", "'watchdog' do not exist"]
+    # Colocated with the whole group, Postfix would accept no mail while the mail server is down.
+    expected += [f"postfix_with_address: resource {server}_ip is grouped"
+                 for server in ("cyrus", "dovecot") if server in example]
+    return [line for line in loaded.output
             if line and not SMALL_TALK.search(line) and not LOOKS_AROUND.search(line)
-            and not any(name in line for name in accounted)]
+            and not any(name in line for name in expected)]
 
 
 @pytest.mark.parametrize("example", FENCED)
-def test_both_groups_come_up_on_one_node_guard_first_and_database_before_kopano(
+def test_start_order_is_guard_then_database_then_kopano(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     plan = clusterplan.plan(machine, ready(loaded[example]))
     for chain in groups_in_order(example, "bob"):
@@ -277,7 +276,7 @@ def test_both_groups_come_up_on_one_node_guard_first_and_database_before_kopano(
 
 
 @pytest.mark.parametrize("away", [False, True], ids=["both nodes up", "bob lost"])
-def test_nothing_of_cyrus_starts_before_its_storage_has_been_found_fit(
+def test_cyrus_starts_after_the_storage_check(
         machine: Sandbox, loaded: Examples, away: bool) -> None:
     cib, node = loaded["cyrus-shared-storage"], "bob"
     plan = clusterplan.plan(machine, cib)
@@ -288,14 +287,14 @@ def test_nothing_of_cyrus_starts_before_its_storage_has_been_found_fit(
         "guard", "lib", "spool", "storage", "ip", "imapd")), f"postfix_start_0 {node}")
 
 
-def test_postfix_goes_on_taking_letters_while_only_cyrus_is_restarted(
+def test_restart_of_cyrus_leaves_postfix_running(
         machine: Sandbox, loaded: Examples) -> None:
     cib = clusterplan.plan(machine, loaded["cyrus-shared-storage"]).after
     plan = clusterplan.plan(machine, cib, "--op-inject", "cyrus_imapd_monitor_30000@bob=1")
     assert plan.changed() == {"cyrus_imapd stop", "cyrus_imapd start"}
 
 
-def test_a_node_whose_storage_is_unfit_is_left_for_the_other_one(
+def test_unsuitable_storage_causes_a_failover(
         machine: Sandbox, loaded: Examples) -> None:
     cib = clusterplan.plan(machine, loaded["cyrus-shared-storage"]).after
     refused = clusterplan.plan(machine, cib, "--op-inject", "cyrus_storage_start_0@bob=5")
@@ -305,45 +304,45 @@ def test_a_node_whose_storage_is_unfit_is_left_for_the_other_one(
 
 
 @pytest.mark.parametrize("example", [
-    each for each in ONE_OF_EACH_KIND if "manual-changeover" not in each.values])
+    param for param in ONE_OF_EACH_KIND if "manual-changeover" not in param.values])
 @pytest.mark.parametrize("faults", [
     pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.matrix)])
-def test_no_fault_and_no_second_one_leaves_anybody_without_mail_or_runs_it_twice(
+def test_faults_cause_no_lasting_outage_and_no_double_start(
         machine: Sandbox, loaded: Examples, example: str, faults: List[str]) -> None:
-    """But where nothing can tell any more whether a node lives: then it is right to wait.
+    """The cluster may wait only if it cannot fence a lost node, with two more exceptions.
 
-    Two of the ring's four nodes that are lost at once leave no majority, as its README says. And
-    where Postfix cannot start, Cyrus goes with it to the other node, though users reach one alone:
-    without the second fault that is where letters arrive.
+    The ring loses quorum if two of its four nodes are lost at once. And if Postfix cannot start,
+    Cyrus moves with it to the other node, even if users cannot reach that node. Without the second
+    fault, that is the node where mail arrives.
     """
     votes = {"ring": "cyrus-buddies/nodes/corosync-ring.conf",
              "witness": "fencing/nodes/quorum.conf"}.get(example)
     options = ("--corosync", f"/examples/{votes}") if votes else ()
-    found = [finding for finding in proved(machine, loaded[example], *faults, *options)
-             if finding["cause"] not in ("cold-start", "minor", "lingers")
-             and {fault.partition("@")[0] for fault in finding["fault"]}
-             != {"users:alice", "broken:postfix"}]
+    findings = [finding for finding in proved(machine, loaded[example], *faults, *options)
+                if finding["cause"] not in ("cold-start", "minor", "lingers")
+                and {fault.partition("@")[0] for fault in finding["fault"]}
+                != {"users:alice", "broken:postfix"}]
     unfenced = ("power+bmc:", "device:", "midway:power+bmc:")
-    assert [(finding["story"], struck) for finding in found
-            for struck in [finding["fault"], *finding["alike"]]
-            if not any(fault.startswith(unfenced) for fault in struck)
-            and not (finding["cause"] == "quorum" and struck[-1].startswith("midway:"))] == []
-    assert {finding["cause"] for finding in found} <= {
+    assert [(finding["story"], sequence) for finding in findings
+            for sequence in [finding["fault"], *finding["alike"]]
+            if not any(fault.startswith(unfenced) for fault in sequence)
+            and not (finding["cause"] == "quorum" and sequence[-1].startswith("midway:"))] == []
+    assert {finding["cause"] for finding in findings} <= {
         "unfenced", "hostage", *(["quorum"] if example == "ring" else [])}
 
 
 @pytest.mark.parametrize("example, nodes", [
     ("cyrus-buddies", RING[:2]), pytest.param("ring", RING, marks=pytest.mark.matrix)])
-def test_a_buddy_takes_over_and_gives_nothing_back_by_itself(
+def test_buddy_takes_over_without_failback(
         machine: Sandbox, loaded: Examples, example: str, nodes: Tuple[str, ...]) -> None:
     first = clusterplan.plan(machine, loaded[example])
     for number, home in enumerate(nodes):
         order = [f"server{number + 1}_{name}_start_0" for name in (
             "guard", "disk", "storage", "ip", "cyrus")]
-        assert first.in_order(*(f"{each} {home}" for each in order))
+        assert first.in_order(*(f"{action} {home}" for action in order))
         buddy = nodes[(number + 1) % len(nodes)]
         lost = clusterplan.plan(machine, first.after, "--node-fail", home, "--quorum=1")
-        assert lost.in_order(f"stonith 'reboot' {home}", *(f"{each} {buddy}" for each in order))
+        assert lost.in_order(f"stonith 'reboot' {home}", *(f"{action} {buddy}" for action in order))
         assert not any(change.startswith("server") and not change.startswith(f"server{number + 1}_")
                        for change in lost.changed())
         back = clusterplan.plan(machine, lost.after, "--node-up", home)
@@ -351,24 +350,24 @@ def test_a_buddy_takes_over_and_gives_nothing_back_by_itself(
 
 
 def test_without_fencing_no_fault_runs_the_mail_twice(machine: Sandbox, loaded: Examples) -> None:
-    """The guards start on bob alone: whatever ends there waits for an administrator."""
-    found = proved(machine, loaded["manual-changeover"])
-    assert {finding["cause"] for finding in found if finding["severity"] != "hint"} == {"manual"}
+    """The guards start only on bob, so every failover waits for an administrator."""
+    findings = proved(machine, loaded["manual-changeover"])
+    assert {finding["cause"] for finding in findings if finding["severity"] != "hint"} == {"manual"}
 
 
 def proved(machine: Sandbox, cib: str, *options: str) -> List[Dict[str, Any]]:
     """Return what `mailha prove` finds."""
     clusterplan.write(machine, "/prove.xml", cib)
-    done = machine.run(["mailha", "prove", "--json", "--limit", "1500", "/prove.xml",
-                        *options], timeout=1800)
-    assert done.returncode in (0, 1), done.stderr
-    found: List[Dict[str, Any]] = json.loads(done.stdout)["findings"]
-    return found
+    result = machine.run(["mailha", "prove", "--json", "--limit", "1500", "/prove.xml",
+                          *options], timeout=1800)
+    assert result.returncode in (0, 1), result.stderr
+    findings: List[Dict[str, Any]] = json.loads(result.stdout)["findings"]
+    return findings
 
 
 @pytest.mark.parametrize("example, group", [("replicated-cyrus", "cyrus"),
                                             ("replicated-bluemind", "bluemind")])
-def test_the_guard_is_asked_before_a_replicated_disk_becomes_primary(
+def test_guard_starts_before_drbd_is_promoted(
         machine: Sandbox, loaded: Examples, example: str, group: str) -> None:
     plan = clusterplan.plan(machine, running(machine, loaded[example]), "--node-fail", "bob")
     assert plan.in_order("stonith 'reboot' bob", "drbd_guard_start_0 alice",
@@ -376,7 +375,7 @@ def test_the_guard_is_asked_before_a_replicated_disk_becomes_primary(
 
 
 @pytest.mark.parametrize("example", FENCED)
-def test_no_node_is_the_one_that_reports_its_own_death(
+def test_no_node_runs_its_own_fence_device(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     plan = clusterplan.plan(machine, ready(loaded[example]))
     assert plan.placed("start", "fence_bob") == "alice"
@@ -386,7 +385,7 @@ def test_no_node_is_the_one_that_reports_its_own_death(
 
 
 @pytest.mark.parametrize("example", FENCED)
-def test_a_node_that_comes_back_takes_nothing_back(
+def test_returning_node_causes_no_failback(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     alone = clusterplan.plan(
         machine, running(machine, loaded[example]), "--node-fail", "bob").after
@@ -395,7 +394,7 @@ def test_a_node_that_comes_back_takes_nothing_back(
     assert {change for change in back if change.endswith((" stop", " demote", " promote"))} == set()
 
 
-def test_a_group_found_active_twice_is_stopped_only_where_it_should_not_be(
+def test_group_active_twice_stops_only_on_the_unexpected_node(
         machine: Sandbox, loaded: Examples, pacemaker: Tuple[int, ...]) -> None:
     cib = running(machine, loaded["kopano-shared-storage"])
     plan = clusterplan.plan(machine, cib, "--op-inject", "kopano_services_monitor_0@alice=0")
@@ -414,7 +413,7 @@ def test_drbd_is_not_promoted_where_the_guard_does_not_run(
     assert "drbd_kopano promote" not in changed
 
 
-def test_an_outdated_side_of_drbd_stays_secondary_when_the_other_is_lost(
+def test_outdated_drbd_copy_is_not_promoted(
         machine: Sandbox, loaded: Examples) -> None:
     """The constraint is the one that crm-fence-peer.9.sh makes."""
     outdated = running(machine, loaded["kopano-drbd"]).replace(
@@ -427,9 +426,9 @@ def test_an_outdated_side_of_drbd_stays_secondary_when_the_other_is_lost(
         plan.changed())
 
 
-# To Pacemaker 2.0 everything is critical.
+# Pacemaker 2.0 treats every resource as critical.
 @pytest.mark.parametrize("critical, moves", [("false", OF_OLD), ("true", True)])
-def test_an_ical_that_keeps_dying_moves_the_mail_only_if_it_is_critical(
+def test_failing_ical_causes_a_failover_only_if_critical(
         machine: Sandbox, loaded: Examples, critical: str, moves: bool) -> None:
     cib = clusterplan.with_meta(running(machine, loaded["split-leaves"]),
                                 "kopano_ical", "critical", critical)
@@ -451,7 +450,7 @@ def test_configuration_follows_the_mail_and_never_moves_it(
                     f"{follower}_start_0@bob=5"):
         after = clusterplan.plan(machine, cib, "--op-inject", failure)
         assert f"{mail} stop" not in after.changed(), failure
-    # However often it dies, it is started again where the mail is.
+    # The sender is always restarted on the active node.
     dying = cib
     for _ in range(5):
         after = clusterplan.plan(machine, dying, "--op-inject", f"{follower}_monitor_30000@bob=1")
@@ -470,7 +469,7 @@ def test_split_leaves_gives_every_service_to_one_resource(loaded: Examples) -> N
 
 
 @pytest.mark.parametrize("example", [*FENCED, *LEVELS])
-def test_every_controller_is_told_its_node_twice(loaded: Examples, example: str) -> None:
+def test_bmc_device_names_its_node_in_both_parameters(loaded: Examples, example: str) -> None:
     """In `node` for the agent, and in pcmk_host_list for Pacemaker."""
     devices = {name: parameters for name, (kind, _, agent, parameters, *_) in
                primitives(loaded[example]).items()
@@ -488,9 +487,9 @@ def test_every_controller_is_told_its_node_twice(loaded: Examples, example: str)
 
 def primitives(cib: str) -> Dict[str, Tuple[Any, ...]]:
     """Return class, provider, type, parameters, meta attributes and operations by name."""
-    found = clusterplan.meaning(cib)["primitives"]
-    assert isinstance(found, dict)
-    return found
+    by_name = clusterplan.meaning(cib)["primitives"]
+    assert isinstance(by_name, dict)
+    return by_name
 
 
 @pytest.mark.parametrize("example", LEVELS)
@@ -500,10 +499,10 @@ def test_each_node_has_two_levels_and_every_device_in_them_exists(
     assert isinstance(levels, set)
     assert {(target, index) for target, index, _ in levels} == {
         (node, index) for node in clusterplan.NODES for index in "12"}
-    found = primitives(loaded[example])
+    resources = primitives(loaded[example])
     for target, index, devices in levels:
         for device in devices.split(","):
-            parameters = found[device][3]
+            parameters = resources[device][3]
             if "pcmk_host_list" in parameters:
                 assert parameters["pcmk_host_list"] == target
             else:
@@ -512,7 +511,7 @@ def test_each_node_has_two_levels_and_every_device_in_them_exists(
 
 
 @pytest.mark.parametrize("example", WITHOUT_BMC)
-def test_a_node_without_a_controller_has_a_device_in_its_place(
+def test_node_without_bmc_has_another_fence_device(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     devices = {name: (agent, parameters) for name, (kind, _, agent, parameters, *_) in
                primitives(loaded[example]).items() if kind == "stonith"}
@@ -526,19 +525,19 @@ def test_a_node_without_a_controller_has_a_device_in_its_place(
 
 
 def test_both_power_feeds_of_a_node_belong_to_one_level(loaded: Examples) -> None:
-    """In two levels the first strip's success would be the whole proof, with the node alive."""
+    """With two levels, the first strip's success would count as fencing while the node runs."""
     levels = clusterplan.meaning(loaded["power-feeds"])["levels"]
     assert isinstance(levels, set)
     assert {devices for _, index, devices in levels if index == "2"} == {
         "fence_feed_a,fence_feed_b"}
-    found = primitives(loaded["power-feeds"])
-    strips = [found[name][3] for name in ("fence_feed_a", "fence_feed_b")]
+    resources = primitives(loaded["power-feeds"])
+    strips = [resources[name][3] for name in ("fence_feed_a", "fence_feed_b")]
     assert strips[0].pop("ip") != strips[1].pop("ip")
     assert strips[0] == strips[1]
 
 
 @pytest.mark.parametrize("example", LEVELS)
-def test_no_second_way_to_a_node_is_on_the_node_itself(
+def test_no_device_of_a_topology_runs_on_its_target(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     plan = clusterplan.plan(machine, ready(loaded[example]))
     for name, (kind, _, _, parameters, *_) in primitives(loaded[example]).items():

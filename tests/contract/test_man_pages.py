@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The manual pages: one for every agent and for the tool, without a warning, at 80 columns.
-
-What they tell of errors is what the code says.
-"""
+"""The manual pages exist, render cleanly at 80 columns, and quote the code's messages."""
 
 from __future__ import annotations
 
@@ -28,11 +25,11 @@ FENCE_AGENTS = sorted(path.name for path in (CHECKOUT / "fence").iterdir() if pa
 PAGES = [*(f"ocf_mailha_{name}.7" for name in OCF_AGENTS),
          *(f"{name}.8" for name in FENCE_AGENTS), "mailha.8", "mailha-alert.8",
          "mailha-drbd.8", "mailha-prove.8", "mailha-status.8", "mailha-vote.8", "mailha-why.8",
-         *sorted({f"mailha-{each.agent.name}.7" for each in MAIL_SERVERS}.union(
+         *sorted({f"mailha-{server.agent.name}.7" for server in MAIL_SERVERS}.union(
              f"{name}.7" for name in runbooks.PAGES))]
 
 FINGERPRINT = "certificate_sha256="
-"""What stands before a word of 64 letters, which fits into no line."""
+"""Precedes a word of 64 characters, which fits into no line."""
 
 ERRORS = re.compile(r"^@ERROR (.*)@$", re.MULTILINE)
 
@@ -50,15 +47,15 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def rendered(pages: Path) -> Iterator[Dict[str, "subprocess.CompletedProcess[str]"]]:
-    """What man shows of each page on a terminal of 80 columns, and what it complains of."""
+    """The output and warnings of man for each page, on a terminal of 80 columns."""
     with BareSandbox(image.ensure(os.environ.get("LAB_SUITE", "bookworm"))) as machine:
-        found = {}
+        results = {}
         for page in pages.iterdir():
             machine.path(f"/tmp/{page.name}").write_text(page.read_text())
-            found[page.name] = machine.run(
+            results[page.name] = machine.run(
                 ["/bin/sh", "-c", f"man --warnings -l /tmp/{page.name} | col -bx"], timeout=LIMIT,
                 environment={"MANWIDTH": "80", "LC_ALL": "C.UTF-8", "MANPAGER": "cat"})
-        yield found
+        yield results
 
 
 def test_there_is_a_page_for_every_agent_and_for_the_tool(pages: Path) -> None:
@@ -66,19 +63,19 @@ def test_there_is_a_page_for_every_agent_and_for_the_tool(pages: Path) -> None:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_a_page_gives_no_warning_and_no_line_of_prose_is_too_long(
+def test_page_renders_in_80_columns_without_warnings(
         rendered: "Dict[str, subprocess.CompletedProcess[str]]", page: str) -> None:
-    said = rendered[page]
-    assert said.returncode == 0 and said.stderr == ""
-    assert [line for line in said.stdout.splitlines()
+    result = rendered[page]
+    assert result.returncode == 0 and result.stderr == ""
+    assert [line for line in result.stdout.splitlines()
             if len(line) > 80 and FINGERPRINT not in line] == []
     synopsis = [] if re.match(r"mailha-.*\.7$", page) else ["SYNOPSIS"]
     for heading in ("NAME", *synopsis, "DESCRIPTION", "SEE ALSO"):
-        assert f"\n{heading}\n" in said.stdout
+        assert f"\n{heading}\n" in result.stdout
 
 
 @pytest.mark.parametrize("agent", OCF_AGENTS)
-def test_a_page_names_every_parameter_that_the_agent_declares(pages: Path, agent: str) -> None:
+def test_page_lists_every_parameter_of_its_agent(pages: Path, agent: str) -> None:
     from mailha.agent import loading
     declared = loading.declaration(agent)
     text = (pages / f"ocf_mailha_{agent}.7").read_text()
@@ -87,13 +84,13 @@ def test_a_page_names_every_parameter_that_the_agent_declares(pages: Path, agent
 
 
 @pytest.mark.parametrize("agent", FENCE_AGENTS)
-def test_what_has_a_default_is_not_called_required(pages: Path, agent: str) -> None:
+def test_option_with_a_default_is_not_shown_as_required(pages: Path, agent: str) -> None:
     text = (pages / f"{agent}.8").read_text()
     assert "default reboot." in text and "Required." not in text
 
 
-def test_a_comment_that_is_too_long_goes_on_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else each of its lines leaves a few words on a line of their own."""
+def test_long_comment_is_refilled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise each wrapped line would leave a few words on an extra line."""
     monkeypatch.syspath_prepend(str(CHECKOUT / "man"))
     from manpages import roff
     words = "word " * 18
@@ -111,7 +108,7 @@ EXAMPLES = [path for path in sorted(CHECKOUT.glob("examples/*/*"))
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda path: f"{path.parent.name}/{path.name}")
-def test_an_example_that_is_folded_to_fit_says_the_same(example: Path) -> None:
+def test_wrapping_does_not_change_an_example(example: Path) -> None:
     sys.path.insert(0, str(CHECKOUT / "man"))
     from manpages import roff
     text = example.read_text()
@@ -129,47 +126,46 @@ def joined(text: str) -> List[List[str]]:
 
 
 def documented() -> List[Tuple[str, str]]:
-    """Return each message that a page tells a remedy for, with the file that has it."""
-    found = [(path.name, message)
-             for path in sorted((CHECKOUT / "man/sections/errors").glob("*.in"))
-             for message in ERRORS.findall(path.read_text())]
-    assert len(found) > 50
+    """Return each message that a page documents, with the name of its file."""
+    messages = [(path.name, message)
+                for path in sorted((CHECKOUT / "man").rglob("*.in"))
+                for message in ERRORS.findall(path.read_text())]
+    assert len(messages) > 50
     page = CHECKOUT / "docs/troubleshooting.md"
     frequent = page.read_text().partition("## Frequent messages")[2].partition("\n## ")[0]
     more = re.findall(r"^\| `([^`]+)` \|", frequent, re.MULTILINE)
     assert more
-    return found + [(page.name, message) for message in more]
+    return messages + [(page.name, message) for message in more]
 
 
 @functools.lru_cache(maxsize=None)
 def strings() -> str:
-    """Return every string of the library, a line each; what is put into one is a NUL."""
-    found = []
+    """Return every string of the library, one per line, with NUL for each f-string field."""
+    texts = []
     for path in (CHECKOUT / "lib/mailha").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.JoinedStr):
-                found.append("".join(str(part.value) if isinstance(part, ast.Constant) else "\0"
+                texts.append("".join(str(part.value) if isinstance(part, ast.Constant) else "\0"
                                      for part in node.values))
             elif isinstance(node, ast.Constant) and isinstance(node.value, str):
-                found.append(node.value)
-    return "\n".join(" ".join(each.split()) for each in found)
+                texts.append(node.value)
+    return "\n".join(" ".join(text.split()) for text in texts)
 
 
 @pytest.mark.parametrize("file, message", documented())
-def test_a_message_of_which_a_page_tells_the_remedy_is_one_of_the_code(file: str,
-                                                                       message: str) -> None:
+def test_documented_message_exists_in_the_code(file: str, message: str) -> None:
     sys.path.insert(0, str(CHECKOUT / "man"))
     from manpages import roff
     parts = [part for part in roff.PLACEHOLDER.split(message) if part.strip(" ':,")]
     assert parts, f"{message} is nothing but placeholders"
-    # Within a message, too, there may stand something that most often is empty.
+    # A message may also contain fields that are usually empty.
     pattern = r"[^\n]*".join(re.escape(part.strip()).replace(r"\ ", "\0? ") for part in parts)
     assert re.search(pattern, strings()), \
-        f"{file}: the code no longer says \"{message}\": write what it says now"
+        f"{file}: the code no longer has the message \"{message}\": quote the current text"
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if not page.startswith("mailha")])
-def test_every_agents_page_tells_of_errors_and_examples(pages: Path, page: str) -> None:
+def test_agent_page_has_errors_and_examples(pages: Path, page: str) -> None:
     text = (pages / page).read_text()
     heads = re.findall(r"^\.S[HS] (.*)$", text, re.MULTILINE)
     assert {"ERRORS", "EXAMPLES", "When not to use it"} <= set(heads)

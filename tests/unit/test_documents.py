@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The pages of docs/ that are made of other sources are as those are now."""
+"""The generated pages of docs/ are up to date, and the documented commands exist."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ from mailha.cli import main
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 COMMANDS = sorted({
-    found.strip() for page in [DOCS.parent / "README.md", *DOCS.glob("*.md")]
-    for found in re.findall(r"(?:^ *|`)mailha ([a-z][^`|>&;#\n]*)", page.read_text(), re.MULTILINE)
-    if found.split()[0] in main.COMMANDS})
+    command.strip() for page in [DOCS.parent / "README.md", *DOCS.glob("*.md")]
+    for command in re.findall(r"(?:^ *|`)mailha ([a-z][^`|>&;#\n]*)", page.read_text(),
+                              re.MULTILINE)
+    if command.split()[0] in main.COMMANDS})
 
 
 @pytest.mark.parametrize("name", ["runbooks.md", "parameters.md"])
-def test_a_page_that_is_made_is_current(name: str) -> None:
+def test_generated_page_is_up_to_date(name: str) -> None:
     assert (DOCS / name).read_text() == documents.render()[name], "call 'make metadata'"
 
 
-def test_a_chapter_of_a_manual_page_is_markdown() -> None:
-    said = markdown.chapters(r""".SH RUNBOOKS
+def test_manual_section_is_converted_to_markdown() -> None:
+    chapters = markdown.chapters(r""".SH RUNBOOKS
 .SS One\(aqs
 .\" PLAYED some.thing
 .B Never use
@@ -46,7 +47,7 @@ First
 .BI "call " NAME
 .SH SEE ALSO
 """)
-    assert said == {"One's": """`Never use` `systemctl`(1) here (`stop`, above):
+    assert chapters == {"One's": """`Never use` `systemctl`(1) here (`stop`, above):
 
 ```sh
 cp -p 'a' \\
@@ -62,10 +63,10 @@ def test_no_command_of_a_runbook_is_split_across_lines() -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_the_tool_knows_each_command_that_a_page_names(command: str) -> None:
-    """A page may name one without what belongs to it."""
+def test_documented_command_is_accepted_by_the_parser(command: str) -> None:
+    """A page may name a command without its required arguments."""
     words = shlex.split(command)
     try:
         main.parser(words)[0].parse_args(words)
-    except main._WrongUsage as wrong:
-        assert re.search("is missing|expected", str(wrong)), wrong
+    except main._WrongUsage as error:
+        assert re.search("is missing|expected", str(error)), error

@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The runbooks of the manual: what tests play in a real cluster, and what is marked as not played.
-
-And each mail server's page has the names of its own cluster.
-"""
+"""The runbooks: tests run their commands, and each page uses the right resource names."""
 
 from __future__ import annotations
 
@@ -23,11 +20,11 @@ EXAMPLES = TESTS.parent / "examples"
 NAMING = re.compile(r"(?:-r|grep|accept-version(?: --restored)?|guards on|mailha storage|"
                     r"resource (?:stop|start|disable|enable)|configure delete|for \w+ in)"
                     r"((?: [\w{},]+)+)")
-"""A command and the resources that it is about."""
+"""Matches a command and the resources that it names."""
 
 
 def example(page: str) -> str:
-    """Return the folder of the example whose names a page has."""
+    """Return the folder of the example whose resource names a page uses."""
     return (runbooks.MANUAL / f"{page}.7.in").read_text().rpartition("examples/")[2].strip() \
         .replace("\\-", "-")
 
@@ -40,19 +37,19 @@ def resources(folder: str) -> Set[str]:
 
 def named(page: str) -> List[str]:
     """Return the resources that the commands of a page name."""
-    words = " ".join(found for block in runbooks.blocks(page)
-                     for found in NAMING.findall(block.text))
+    words = " ".join(names for block in runbooks.blocks(page)
+                     for names in NAMING.findall(block.text))
     return subprocess.run(["bash", "-c", f"echo {words}"], stdout=subprocess.PIPE, text=True,
                           check=True).stdout.split()
 
 
 @pytest.mark.parametrize("page", runbooks.PAGES)
-def test_every_block_of_commands_has_a_name_of_its_own(page: str) -> None:
+def test_block_names_are_unique(page: str) -> None:
     names = [block.name for block in runbooks.blocks(page)]
     assert len(names) > 20 and len(set(names)) == len(names) and all(names)
 
 
-def test_every_block_of_commands_is_played_somewhere() -> None:
+def test_every_played_block_is_run_by_a_test() -> None:
     known = {block.name for page in runbooks.PAGES for block in runbooks.blocks(page)
              if block.played}
     tests = "".join(path.read_text() for folder in ("lab", "contract")
@@ -62,16 +59,16 @@ def test_every_block_of_commands_is_played_somewhere() -> None:
 
 
 @pytest.mark.parametrize("page", runbooks.PAGES)
-def test_the_commands_of_a_page_are_about_resources_of_its_example(page: str) -> None:
-    there = resources(example(page))
-    assert len(named(page)) > 10 and set(named(page)) <= there
-    others = set().union(*map(resources, map(example, runbooks.PAGES))) - there
-    said = re.findall(r"\w+_\w+", " ".join(block.text for block in runbooks.blocks(page)))
-    assert others.intersection(said) == set()
+def test_page_names_only_resources_of_its_example(page: str) -> None:
+    own_resources = resources(example(page))
+    assert len(named(page)) > 10 and set(named(page)) <= own_resources
+    others = set().union(*map(resources, map(example, runbooks.PAGES))) - own_resources
+    mentioned = re.findall(r"\w+_\w+", " ".join(block.text for block in runbooks.blocks(page)))
+    assert others.intersection(mentioned) == set()
 
 
 @pytest.mark.parametrize("server", MAIL_SERVERS, ids=lambda server: str(server.name))
-def test_what_setup_makes_has_the_names_of_the_page(server: Product) -> None:
+def test_page_uses_the_resource_names_of_setup(server: Product) -> None:
     name = server.agent.name
     assert runbooks.script("maintenance.clear", f"mailha-{name}").endswith(f" -r {name}\n")
     assert f"mailha guards on {server.resource};" in runbooks.script("replace.guards",
@@ -84,17 +81,17 @@ def test_every_runbook_is_part_of_the_manual() -> None:
         assert f"@SECTION runbooks/{path.stem}@" in pages
 
 
-def test_a_word_of_the_manual_is_replaced_as_a_whole_and_names_may_be_swapped() -> None:
+def test_script_replaces_whole_words_and_can_swap_names() -> None:
     assert runbooks.script("no-power.confirm", bob="alice", alice="bob") == \
         "stonith_admin --confirm alice\n"
-    said = runbooks.script("night.fencing")
-    assert "\\-" not in said and "\\\n    -t" in said
+    script = runbooks.script("night.fencing")
+    assert "\\-" not in script and "\\\n    -t" in script
     assert runbooks.script("restore.stop.pcs", kopano="x").startswith(
         "pcs resource disable kopano_services;")
 
 
 @pytest.mark.parametrize("page", runbooks.PAGES)
-def test_every_named_command_is_found_and_the_shell_can_read_it(page: str) -> None:
+def test_every_marked_block_is_found_and_is_valid_shell(page: str) -> None:
     blocks = runbooks.blocks(page)
     marks = re.findall(r"(?:PLAYED|CHECKED) (\S+)", runbooks.manual.render(f"{page}.7"))
     assert sorted(marks) == sorted(block.name for block in blocks)
@@ -102,7 +99,7 @@ def test_every_named_command_is_found_and_the_shell_can_read_it(page: str) -> No
                    check=True)
 
 
-def test_every_block_that_a_test_plays_is_in_the_manual() -> None:
+def test_every_block_that_a_test_runs_is_in_the_manual() -> None:
     known = {block.name for page in runbooks.PAGES for block in runbooks.blocks(page)}
     chapters = "|".join({name.partition(".")[0] for name in known if "." in name})
     tests = "".join(path.read_text() for path in (TESTS / "lab").glob("*.py"))
