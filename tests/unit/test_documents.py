@@ -68,5 +68,5 @@ def test_documented_command_is_accepted_by_the_parser(command: str) -> None:
     words = shlex.split(command)
     try:
         main.parser(words)[0].parse_args(words)
-    except main._WrongUsage as error:
+    except main._UsageError as error:
         assert re.search("is missing|expected", str(error)), error
