@@ -54,10 +54,10 @@ OUTAGES = (
            f"rm {_SCANNER}; systemctl restart rspamd", "a test message gets '451 4.7.1"),
     Outage("a lookup table is missing", "mv /etc/postfix/senders.db /root; postfix reload",
            "mv /root/senders.db /etc/postfix; postfix reload",
-           "the table hash:/etc/postfix/senders cannot be read"),
+           "cannot read the table hash:/etc/postfix/senders"),
     Outage("the policy service is dead", *down("postgrey"),
            "the policy service at 127.0.0.1:10023 does not answer"),
     Outage("the disk is 96 % full", _FILL.format(left=4), f"rm {DISK}/ballast",
-           f"the mail's disk {DISK} is 9", code=1),
+           f"the mail disk {DISK} is 9", code=1),
     Outage("the disk is full", _FILL.format(left=0), f"rm {DISK}/ballast", "452 4.3.1"),
 )

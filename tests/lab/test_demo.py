@@ -149,7 +149,7 @@ def test_without_the_right_to_mount_the_failover_is_simulated(image: Path) -> No
         code, said = run("/mailha/lab/demo")
         assert code == 0 and in_order(
             said.splitlines(), "namespaces cannot be used here", "SIMULATED", "loses power",
-            "is switched off by its fence device", "kopano_services starts on",
+            "is powered off by its fence device", "kopano_services starts on",
             "docker run --rm --privileged"), said
         for command in (["CI=yes", "/mailha/lab/demo"], ["CI=yes", "/mailha/tests/run"],
                         ["/mailha/tests/run", "lab"]):
