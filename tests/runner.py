@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run the parts of the suite that argv names; `tests/run` calls this.
+"""Run the parts of the test suite that argv names; `tests/run` calls this.
 
-Each file has a pytest of its own, and several run at a time. With pytest-xdist each worker would
-import every file, and keep the laboratories of its session until the whole run ends.
+Each file runs in a separate pytest process, several at a time. With pytest-xdist each worker would
+import every file, and keep its labs until the whole run ends.
 
-A test that was skipped, or expected to fail, has failed: otherwise a machine on which nothing can
-be tested would pass everything.
+A skipped or xfailed test counts as failed. Otherwise a machine that can test nothing would pass.
 """
 
 from __future__ import annotations
@@ -38,47 +37,51 @@ WAITING = {
     "anywhere": (["tests/contract"], "anywhere"),
     "matrix": (["tests/lab", "tests/contract"], "matrix or releases or slow"),
 }
-"""The parts that mostly wait: their folders, and the marks of their tests (see setup.cfg). What
-takes longest comes first, or it would run alone at the end."""
+"""The parts that mostly wait, with their folders and marks (see setup.cfg).
+
+The slowest part comes first, so that it does not run alone at the end.
+"""
 
 USUAL = os.environ.get("LAB_SUITE", "bookworm")
-"""The release of Debian on which all tests run. On the others the matrix has those alone that may
-come out otherwise there."""
+"""The Debian release for all tests. Other releases run only the tests that depend on the
+release."""
 
 ONE_LABORATORY = ("test_agent_", "test_cluster_")
-"""How the names of files begin that share a laboratory, and so a pytest."""
+"""Files with one of these prefixes share a lab, and therefore a pytest process."""
 
 MOST_AT_A_TIME = 6
-"""Nodes of all laboratories share the 128 inotify instances that Linux gives to root."""
+"""The nodes of all labs share the 128 inotify instances that Linux allows root."""
 
 MEBIBYTES_EACH = 1000
-"""Memory that a laboratory may take."""
+"""The memory that one lab may use."""
 
 UNIT_JOBS = 4
-"""More than cores, since some tests wait; not many more, since each job imports everything anew."""
+"""More jobs than cores, because some tests wait. But each job costs the time for all imports."""
 
 UNIT_OPTIONS = ["--assert=plain", "--showlocals", "--capture=no", *(f"-pno:{name}" for name in (
     "logging", "warnings", "faulthandler", "threadexception", "unraisableexception"))]
-"""Rewriting every assert before the first run takes a fifth of the whole time. What a failed one
-compared is in the local variables; `python3 -m pytest FILE` spells it out. The plugins, and what
-captures output, do something before and after each of thousands of tests, and decide about none."""
+"""Options that save time. Assertion rewriting takes a fifth of the first run.
+
+A failed test shows its local variables instead; `python3 -m pytest FILE` shows the details. The
+plugins and the output capture cost time for each of thousands of tests, and change no result.
+"""
 
 OPTIONS = ["-q", "-pno:cacheprovider", "--continue-on-collection-errors", "--timeout=1200"]
-"""The slowest test takes a quarter of that time."""
+"""The slowest test takes a quarter of that timeout."""
 
 NO_TESTS = 5            # pytest's exit code where no test of a file has the marks
 
 
 class Job(NamedTuple):
-    """One pytest: its arguments, and whether each test is worth a line."""
+    """One pytest process. verbose: print a line for each test."""
 
     arguments: Sequence[str]
     environment: Mapping[str, str] = {}
-    tell: bool = True
+    verbose: bool = True
 
 
 class Run:
-    """What came of the jobs so far."""
+    """The results of the jobs so far."""
 
     def __init__(self) -> None:
         """Begin a run."""
@@ -94,7 +97,7 @@ class Run:
         print(f"{time.monotonic() - self._started:7.1f} s  {text}", flush=True)
 
     def all(self, jobs: Sequence[Job], at_a_time: int) -> None:
-        """Run the jobs in order. At an interrupt each takes down what it has up."""
+        """Run the jobs in order. After an interrupt, each job removes its labs."""
         with ThreadPoolExecutor(at_a_time) as pool:
             waiting = [pool.submit(self.job, job) for job in jobs]
             try:
@@ -119,7 +122,7 @@ class Run:
                     cwd=CHECKOUT, stdin=subprocess.DEVNULL, stdout=stream, stderr=stream,
                     env={**os.environ, "PYTHONPATH": PYTHONPATH,
                          "HYPOTHESIS_STORAGE_DIRECTORY": "/dev/null/none", **job.environment},
-                    start_new_session=True)     # else a terminal interrupts it as well as we do
+                    start_new_session=True)     # or Ctrl-C would interrupt it twice
             self._running.append(process)
             if self._interrupted:
                 process.send_signal(signal.SIGINT)
@@ -130,32 +133,32 @@ class Run:
                      if report.exists() else [])
             good = all([self._count(case, job) for case in cases])
             if good and code not in (0, NO_TESTS):
-                self.failed.append(f"pytest {' '.join(job.arguments)}: ended with code {code}")
+                self.failed.append(f"pytest {' '.join(job.arguments)}: exited with {code}")
             if code not in (0, NO_TESTS) or not good:
                 print(output.read_text(errors="replace"), flush=True)
 
     def _count(self, case: ElementTree.Element, job: Job) -> bool:
-        """Count a test, and return whether it ran to its end and found nothing."""
+        """Count a test. Return True if it passed."""
         file, seconds = case.get("classname", ""), float(case.get("time", 0))
         name = f"{job.environment.get('LAB_SUITE', '')} {file}::{case.get('name')}".lstrip()
-        wrong = [each for each in case if each.tag in ("failure", "error", "skipped")]
+        problems = [element for element in case if element.tag in ("failure", "error", "skipped")]
         self._seconds[file] += seconds
-        if wrong:
-            why = (wrong[0].get("message") or "").partition("\n")[0]
-            self.failed.append(f"{name}: {wrong[0].tag}: {why}")
+        if problems:
+            why = (problems[0].get("message") or "").partition("\n")[0]
+            self.failed.append(f"{name}: {problems[0].tag}: {why}")
         else:
             self.passed.append(name)
-        if wrong or job.tell:
-            self.say(f"{'FAILED' if wrong else 'passed'} {seconds:6.1f} s  {name}")
-        return not wrong
+        if problems or job.verbose:
+            self.say(f"{'FAILED' if problems else 'passed'} {seconds:6.1f} s  {name}")
+        return not problems
 
     def conclude(self) -> bool:
-        """Say what took longest, what failed, and the numbers last; return whether all is well."""
-        print("\nWhat took longest:")
+        """Print the slowest files, the failures and the totals. Return True if all tests passed."""
+        print("\nSlowest files:")
         for file, seconds in Counter(self._seconds).most_common(20):
             print(f"{seconds:7.1f} s  {file}")
-        for each in self.failed:
-            print(f"FAILED {each}")
+        for failure in self.failed:
+            print(f"FAILED {failure}")
         if "LEFT_OUT" in os.environ:
             print(os.environ["LEFT_OUT"])
         print(f"{len(self.passed)} passed, {len(self.failed)} failed", flush=True)
@@ -164,9 +167,9 @@ class Run:
 
 def files(*folders: str) -> List[str]:
     """Return the files of tests in these folders, the largest first."""
-    found = [str(path.relative_to(CHECKOUT))
+    paths = [str(path.relative_to(CHECKOUT))
              for folder in folders for path in (CHECKOUT / folder).glob("test_*.py")]
-    return sorted(found, key=lambda file: (-size(file), file))
+    return sorted(paths, key=lambda file: (-size(file), file))
 
 
 def size(file: str) -> int:
@@ -175,13 +178,13 @@ def size(file: str) -> int:
 
 
 def computing(part: str, directory: str) -> List[Job]:
-    """Return the jobs of unit or lint. directory: for what they write."""
+    """Return the jobs of unit or lint. directory: for their temporary files."""
     if part == "lint":
         return [Job(["tests/lint", "-k", checker]) for checker in ("flake8", "mypy")]
     # argparse looks for a translation on the disk whenever a parser is made.
     environment = {"TMPDIR": directory, "LANGUAGE": "C"}
-    # Dealt out by size, they take about as long as each other.
-    return [Job([*UNIT_OPTIONS, *files("tests/unit")[first::UNIT_JOBS]], environment, tell=False)
+    # The files are distributed by size, so that the jobs take about the same time.
+    return [Job([*UNIT_OPTIONS, *files("tests/unit")[first::UNIT_JOBS]], environment, verbose=False)
             for first in range(UNIT_JOBS)]
 
 
@@ -200,18 +203,18 @@ def waiting(part: str, suite: str) -> List[Job]:
 
 
 def jobs_at_a_time(cores: int, mebibytes: int) -> int:
-    """Return how many jobs run side by side on a machine with so much free memory."""
+    """Return the number of parallel jobs for these cores and this much free memory."""
     return max(2, min(5 * cores // 2, MOST_AT_A_TIME, mebibytes // MEBIBYTES_EACH))
 
 
 def main(parts: Sequence[str]) -> int:
     """Run the parts and return the exit code."""
-    # SIGINT as well: a shell starts what is to run in the background with that one ignored, and
-    # the jobs would inherit it.
+    # Set SIGINT too. A shell starts background jobs with SIGINT ignored, and the pytest processes
+    # would inherit that.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     run = Run()
-    # Thousands of tests make a directory each, and a disk takes a millisecond to remove it.
+    # Thousands of tests create a directory each, and removing one from a disk takes a millisecond.
     memory = "/dev/shm"
     roomy = os.access(memory, os.W_OK) and shutil.disk_usage(memory).free >= 512 << 20
     with tempfile.TemporaryDirectory(prefix="mailha-", dir=memory if roomy else None) as directory:

@@ -8,6 +8,7 @@ import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+from failover.cluster import NotInTime
 from failover.mailboxes import Refused
 from failovertime import report, rounds
 from failovertime.pairs import ByHand, BySetup, NotMeasured
@@ -17,7 +18,7 @@ from twonode.lab import LabError
 
 DESCRIPTION = """\
 Measure the seconds without mail after a fault, in a pair made by 'mailha setup' and in the same
-site built by hand. Both pairs run at the same time, and have their faults by turns. Each site takes
+site built by hand. Both pairs run at the same time, and get each fault in turn. Each site takes
 10 to 20 minutes. The exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be
 measured."""
 
@@ -50,7 +51,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def main() -> int:
-    """Do what the command line asks for."""
+    """Run the benchmark, and return the exit code."""
     parser = argparse.ArgumentParser(prog="failover", description=DESCRIPTION)
     parser.add_argument("--site", action="append", choices=SITES,
                         help="measure only this site; may be repeated")
@@ -60,5 +61,5 @@ def main() -> int:
                         help="Corosync's token in both pairs (default 3)")
     parser.add_argument("--timeline", action="store_true",
                         help="also show when each resource has stopped and started")
-    return command.perform(parser, None, "the laboratory", (
-        NotMeasured, Refused, LabError, subprocess.SubprocessError, OSError), run)
+    return command.perform(parser, None, "the lab", (
+        NotMeasured, NotInTime, Refused, LabError, subprocess.SubprocessError, OSError), run)

@@ -41,8 +41,11 @@ def longest_gap(times: Sequence[float]) -> Gap:
 
 
 class Clients:
-    """accepted: when each message was acknowledged, by Message-ID. logins: when the inbox was
-    opened. seen: when a message was first seen as the newest one there."""
+    """An SMTP client and an IMAP client.
+
+    accepted: Message-ID -> when the message was acknowledged. logins: when the inbox was opened.
+    seen: Message-ID -> when it was first seen as the newest message in the inbox.
+    """
 
     def __init__(self, lab: Lab, account: Account) -> None:
         self._lab = lab
@@ -54,7 +57,7 @@ class Clients:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        """Send and read messages meanwhile."""
+        """Send and read messages while the context is open."""
         end = threading.Event()
 
         def repeat(attempt: Callable[[], None]) -> None:
@@ -91,7 +94,7 @@ class Clients:
                 NEW_MESSAGE: delivered - smtp.begin}
 
     def inbox(self) -> set[str]:
-        """Return the Message-IDs of all messages that can be read whole."""
+        """Return the Message-IDs of all complete messages in the inbox."""
         return mailboxes.by_imap(self._port(143), [(self._account.login, self._account.password)])
 
     def _port(self, number: int) -> mail.Connect:
@@ -113,10 +116,10 @@ class Clients:
         client = mailboxes.log_in(self._port(143), self._account.login, self._account.password,
                                   mail.ANSWER_LIMIT)
         try:
-            answer, counted = client.select("INBOX", readonly=True)
+            answer, counts = client.select("INBOX", readonly=True)
             if answer == "OK":
                 self.logins.append(time.time())
-                for message in mailboxes.fetch(client, str(int(counted[0] or 0))):
+                for message in mailboxes.fetch(client, str(int(counts[0] or 0))):
                     self.seen.setdefault(message, time.time())
         finally:
             client.shutdown()

@@ -8,21 +8,17 @@ import re
 import subprocess
 import time
 from pathlib import Path
-from typing import Callable, TypeVar
 
 from failover import configuration
-from failover.cluster import parse
+from failover.cluster import parse, wait_for
+from failover.watchdogs import NODES, WITNESS
 from failovertime.sites import Site
 from mailserver import pairs
 from mailserver.pairs import ADDRESS, SETUP, sh
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_USER
 
-Result = TypeVar("Result")
-
-NODES, WITNESS = ("alice", "bob"), "carol"
-
-PATIENCE = 600.0
+TIMEOUT = 600.0
 
 FIRMWARE = 12.0
 """Seconds until a fenced node boots. It must not take the CPU from the failover."""
@@ -31,17 +27,7 @@ MEBIBYTES = 1024
 
 
 class NotMeasured(Exception):
-    """Something did not happen, or not as in a failover."""
-
-
-def wait_for(what: str, condition: Callable[[], Result]) -> Result:
-    """Return the first true result of a function. Raises NotMeasured."""
-    deadline = time.monotonic() + PATIENCE
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            raise NotMeasured(f"no {what} after {PATIENCE:.0f} s")
-        time.sleep(1)
-    return result
+    """The run cannot be measured, because it was not a regular failover."""
 
 
 def other(node: str) -> str:
@@ -67,39 +53,39 @@ class Pair(abc.ABC):
     def build(self) -> None:
         """Boot the machines, install the site, and make the cluster."""
         self._make_cluster()
-        # Each node sees the load of all four, and Pacemaker would run one action at a time.
+        # Each node sees the load of all four nodes, so Pacemaker would run one action at a time.
         sh(self.lab, NODES[0], "crm_attribute --name load-threshold --update 1000%")
 
     @abc.abstractmethod
     def _make_cluster(self) -> None:
-        """Do what differs between the pairs."""
+        """Create the cluster. This step differs between the pairs."""
 
     @abc.abstractmethod
     def switch_over(self, active: str) -> None:
-        """Move the mail to the other node, as its administrator would."""
+        """Switch over to the standby, as an administrator would."""
 
-    def ask(self, node: str, script: str) -> str:
+    def query(self, node: str, script: str) -> str:
         """Return the output of a script; "" if the node is down."""
         try:
-            return self.lab.execute(node, ["sh", "-c", script], timeout=PATIENCE,
+            return self.lab.execute(node, ["sh", "-c", script], timeout=TIMEOUT,
                                     check=False).stdout
         except (LabError, subprocess.SubprocessError):
             return ""
 
     def wait_until_idle(self) -> str:
         """Return the active node, as soon as both are online and all resources run."""
-        return wait_for(f"idle cluster ({self.title})", self._active)
+        return wait_for(f"the cluster is idle ({self.title})", self._active, TIMEOUT)
 
     def coordinator(self) -> str:
         """Return Pacemaker's DC. Its death costs an election."""
-        return self.ask(NODES[0], "crmadmin --dc_lookup").split()[-1]
+        return self.query(NODES[0], "crmadmin --dc_lookup").split()[-1]
 
     def _active(self) -> str:
         if any(self.lab.online(node) != set(NODES) for node in NODES):
             return ""
-        state = parse(self.ask(NODES[0], "crm_resource --wait >&2; crm_mon -1 --output-as=xml"))
+        state = parse(self.query(NODES[0], "crm_resource --wait >&2; crm_mon -1 --output-as=xml"))
         if not state or not all(state.active.values()) or self.site.has_watchdog and not all(
-                re.search(r"Total votes: +3|2Node", self.ask(node, "corosync-quorumtool -s"))
+                re.search(r"Total votes: +3|2Node", self.query(node, "corosync-quorumtool -s"))
                 for node in NODES):
             return ""
         return state.only_place(self.address) or ""
@@ -126,8 +112,8 @@ class BySetup(Pair):
         lab.up(wait=False)
         pairs.build(lab, self.site.script, answers)
         while not self._call_setup():
-            wait_for("boot of alice", lambda: self.ask(
-                "alice", "systemctl is-system-running").strip() in ("running", "degraded"))
+            wait_for("alice has booted", lambda: self.query(
+                "alice", "systemctl is-system-running").strip() in ("running", "degraded"), TIMEOUT)
         self.disk, self.address = (
             re.findall(rf"(\S+)\s+\(ocf:+heartbeat:{agent}\)", sh(lab, "alice", "crm_mon -1r"))[0]
             for agent in ("Filesystem", "IPaddr2"))
@@ -135,23 +121,23 @@ class BySetup(Pair):
     def _call_setup(self) -> bool:
         """Return whether setup has finished. Raises NotMeasured if another call would not help."""
         begin = time.time()
-        said = self.ask("alice", f"{SETUP} 2>&1; echo exit $?")
-        if line := re.search(r"mailha witness .*'", said):
+        output = self.query("alice", f"{SETUP} 2>&1; echo exit $?")
+        if line := re.search(r"mailha witness .*'", output):
             sh(self.lab, WITNESS, line.group())
-        elif said.endswith("exit 0\n") and "runs in the cluster" in said:
+        elif output.endswith("exit 0\n") and "runs in the cluster" in output:
             return True
-        elif said.endswith("exit 1\n"):
-            raise NotMeasured(f"setup has failed: {said}")
+        elif output.endswith("exit 1\n"):
+            raise NotMeasured(f"setup has failed: {output}")
         else:
-            wait_for("restart of alice", lambda: any(
+            wait_for("alice has restarted", lambda: any(
                 (entry.who, entry.what) == ("power", "on")
-                for entry in self.lab.chassis_log("alice", begin)))
+                for entry in self.lab.chassis_log("alice", begin)), TIMEOUT)
         return False
 
     def switch_over(self, active: str) -> None:
         """Call `mailha switchover`, which refuses until config-sync has seen a new standby."""
-        wait_for("switchover", lambda: self.ask(
-            active, "mailha switchover --yes >&2 </dev/null && echo done"))
+        wait_for("the switchover succeeds", lambda: self.query(
+            active, "mailha switchover --yes >&2 </dev/null && echo done"), TIMEOUT)
 
 
 class ByHand(Pair):
@@ -188,7 +174,7 @@ class ByHand(Pair):
                 done
                 umount /srv/mail; sync""")
         lab.execute("alice", ["crm", "--force", "configure", "load", "update", "-"],
-                    input=self._configuration(), timeout=PATIENCE)
+                    input=self._configuration(), timeout=TIMEOUT)
 
     def _configuration(self) -> str:
         names = {unit: unit.rstrip("@-") for unit in self.site.units}

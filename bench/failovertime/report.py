@@ -27,7 +27,7 @@ def table(results: Results) -> str:
 
 
 def timelines(results: Results) -> str:
-    """Return what Pacemaker did in the median run of each fault and pair."""
+    """Return Pacemaker's actions in the median run of each fault and pair."""
     return "\n\n".join(
         "\n".join([f"{fault}, {pair}; seconds since the last accepted message:",
                    *sorted(runs, key=lambda run: run.figures[SMTP])[len(runs) // 2].timeline])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One fault in one pair, and all faults of a site in both pairs by turns."""
+"""Measure one fault in one pair, and all faults of a site in both pairs in turn."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from typing import Sequence
 
 from failover import record
+from failover.cluster import wait_for
 from failover.record import Happening
 from failovertime.clients import FIGURES, Clients, Gap
-from failovertime.pairs import NODES, NotMeasured, Pair, other, wait_for
+from failovertime.pairs import NODES, TIMEOUT, NotMeasured, Pair, other
 from failovertime.sites import PULLED_PLUG, SWITCHOVER
 from sidebyside import command
 from sidebyside.order import rotated
@@ -22,10 +23,10 @@ PHASES = ("notice", "fence", "stop", "mount", "start")
 _ENDED_BY = {"lost": "notice", "fenced": "fence", "stopped": "stop", "started": "mount"}
 
 LONGEST = 150.0
-"""Seconds after which an outage counts as one that does not end by itself."""
+"""An outage that lasts this many seconds counts as permanent."""
 
 LONGEST_DELIVERY = 30.0
-"""Seconds for the delivery of what is still in the queue at the end."""
+"""Seconds to deliver the messages that are still queued at the end."""
 
 
 @dataclass
@@ -46,25 +47,25 @@ def measure(pairs: Sequence[Pair], runs: int) -> dict[tuple[str, str], list[Run]
             for pair in rotated(pairs, number):
                 earlier = results.setdefault((fault, pair.title), [])
                 if earlier and not earlier[-1].phases:
-                    continue        # it has not taken over, and will not the next time
+                    continue        # this pair did not fail over, and will not next time
                 for idle in pairs:
                     idle.wait_until_idle()
-                earlier.append(play(pair, fault))
+                earlier.append(measure_fault(pair, fault))
                 command.say(f"{fault}, {pair.title}: " + (", ".join(
                     f"{name} {seconds:.1f} s" for name, seconds in earlier[-1].figures.items())
                     if earlier[-1].phases else "no failover"))
     return results
 
 
-def play(pair: Pair, fault: str) -> Run:
-    """Measure one fault. A node that dies is the DC, which is the slower case."""
+def measure_fault(pair: Pair, fault: str) -> Run:
+    """Measure one fault. The node that fails is the DC, which is the slower case."""
     lab, active = pair.lab, pair.wait_until_idle()
     if fault != SWITCHOVER and pair.coordinator() != active:
         pair.switch_over(active)
         active = pair.wait_until_idle()
     clients = Clients(lab, pair.site.account)
     with clients.running():
-        wait_for("delivered messages", lambda: len(clients.seen) > 5)
+        wait_for("messages are delivered", lambda: len(clients.seen) > 5, TIMEOUT)
         begin = time.time()
         if fault == SWITCHOVER:
             pair.switch_over(active)
@@ -103,6 +104,6 @@ def _lost(pair: Pair, clients: Clients) -> int:
     active = pair.wait_until_idle()
     deadline = time.monotonic() + LONGEST_DELIVERY
     while (missing := clients.accepted.keys() - clients.inbox()) and time.monotonic() < deadline:
-        pair.ask(active, "postqueue -f")
+        pair.query(active, "postqueue -f")
         time.sleep(2)
     return len(missing)

@@ -28,8 +28,9 @@ class Account(NamedTuple):
 class Site:
     """A mail site on one machine.
 
-    directories, units: what the pair built by hand moves to the shared disk, and starts in this
-    order. targets: by fault and figure, the largest ratio of mailha's seconds to those by hand.
+    directories: the pair built by hand moves these to the shared disk.
+    units: that pair starts these, in this order.
+    targets: (fault, figure) -> the largest allowed ratio of mailha's time to that pair's time.
     """
 
     title: str

@@ -25,12 +25,12 @@ KNOWN_ERRORS = (stage.BenchFailed, image.ImageFailed,
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
     top = argparse.ArgumentParser(
-        prog="fence", description="Measure how long it takes to fence a node for certain, beside "
-        "the agent that is used today.")
+        prog="fence", description="Measure how long a verified fencing takes, compared with the "
+        "standard fence agents.")
     top.add_argument("--rounds", type=command.at_least(FEWEST_ROUNDS), default=USUAL_ROUNDS,
                      metavar="N",
-                     help=f"how often each is measured (default {USUAL_ROUNDS})")
-    top.add_argument("--json", type=Path, metavar="FILE", help="write all raw figures there")
+                     help=f"the number of rounds (default {USUAL_ROUNDS})")
+    top.add_argument("--json", type=Path, metavar="FILE", help="write all raw figures to FILE")
     return top
 
 

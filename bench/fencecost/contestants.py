@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who competes, as data: the programs, what they are told, and what they are asked to do.
+"""The candidates: the programs, their parameters and their actions.
 
-A fence agent gets what pacemaker-fenced 2.1 gives it: its parameters on stdin, with the name of the
-node as `nodename` and as `plug`, and an environment that says who is calling. All use cipher suite
-3: the simulated controller has no other.
+A fence agent is called as pacemaker-fenced 2.1 calls it. It gets its parameters on stdin, with the
+node's name as `nodename` and `plug`, and the same environment. All use cipher suite 3, the only one
+that the simulated BMC supports.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Dict, List, Tuple, Union
 from fencecost.networks import BAD, FAR, LOOPBACK, LOSSY, REDFISH, Network
 
 NODE = "bob"
-"""The node whose power it is."""
+"""The node that is fenced."""
 
 USER, PASSWORD = "fencer", "s3cret"
 
 CERTIFICATE = "/etc/bench-bmc/certificate.pem"
-"""Of the controller's web server, with its key."""
+"""The certificate and key of the BMC's web server."""
 
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -43,8 +43,8 @@ class Request:
 class Agent:
     """A fence agent.
 
-    parameters: what the administrator configured, beside where the controller is. protocol: what
-    every agent for its protocol is told.
+    parameters: the administrator's settings, without the address of the BMC.
+    protocol: the parameters that all agents for this protocol get.
     """
 
     name: str
@@ -54,18 +54,18 @@ class Agent:
 
     def request(self, action: str, network: Network) -> Request:
         """Return what Pacemaker runs for an action on the node."""
-        told = {"action": action, "nodename": NODE, "plug": NODE, "ip": network.address,
-                "username": USER, "password": PASSWORD, **dict(self.protocol),
-                **dict(self.parameters)}
+        parameters = {"action": action, "nodename": NODE, "plug": NODE, "ip": network.address,
+                      "username": USER, "password": PASSWORD, **dict(self.protocol),
+                      **dict(self.parameters)}
         return Request((self.program,), ENVIRONMENT,
-                       "".join(f"{name}={value}\n" for name, value in told.items()))
+                       "".join(f"{name}={value}\n" for name, value in parameters.items()))
 
 
 @dataclass(frozen=True)
 class Ipmitool:
-    """ipmitool, which gives the order and does not look what comes of it."""
+    """ipmitool, which sends the command and does not verify the result."""
 
-    name: str = "ipmitool, looks not"
+    name: str = "ipmitool, unverified"
 
     def request(self, action: str, network: Network) -> Request:
         """Return the command for an action."""
@@ -92,10 +92,10 @@ REDFISH_OURS = Agent("fence_bmc_redfish", "/usr/sbin/fence_bmc_redfish",
 
 @dataclass(frozen=True)
 class Contest:
-    """One program doing one thing over one network: a row of the table.
+    """One program with one action on one network: a row of the table.
 
-    share: part of the rounds in which it has a turn. What takes a minute has few.
-    least: how often it has a turn in any case; there are as many rounds as that takes.
+    share: the fraction of the rounds in which it runs. Slow programs run less often.
+    least: the minimum number of runs. Rounds are added if necessary.
     """
 
     program: Program
@@ -105,17 +105,17 @@ class Contest:
     least: int = 1
 
     def times(self, rounds: int) -> int:
-        """Return how often it is run, where `rounds` were asked for."""
+        """Return the number of runs in `rounds` rounds."""
         return max(round(rounds * self.share), self.least)
 
     @property
     def request(self) -> Request:
-        """What is run."""
+        """The command to run."""
         return self.program.request(self.action, self.network)
 
 
 AT_BAD_NETWORK = 20
-"""How often ours has to succeed where every fifth datagram is lost."""
+"""The number of runs that fence_ipmi must pass with 20 % packet loss."""
 
 SELDOM = 0.25
 
@@ -123,18 +123,18 @@ SELDOM = 0.25
 def _contests() -> List[Contest]:
     """Return the rows of the table."""
     agents: Tuple[Program, ...] = (PEER, PEER_TUNED, OURS)
-    found = []
+    contests = []
     for network in (LOOPBACK, FAR):
-        found += [Contest(program, "off", network) for program in (*agents, Ipmitool())]
-        found += [Contest(program, "reboot", network, SELDOM if program is PEER else 1.0)
-                  for program in agents]
-    found += [Contest(program, "off", LOSSY, SELDOM if program is PEER else 1.0)
-              for program in agents]
-    found += [Contest(OURS, "off", BAD, least=AT_BAD_NETWORK), Contest(PEER_TUNED, "off", BAD,
-                                                                       SELDOM)]
-    found += [Contest(program, action, REDFISH) for action in ("off", "reboot", "status")
-              for program in (REDFISH_PEER, REDFISH_OURS)]
-    return found
+        contests += [Contest(program, "off", network) for program in (*agents, Ipmitool())]
+        contests += [Contest(program, "reboot", network, SELDOM if program is PEER else 1.0)
+                     for program in agents]
+    contests += [Contest(program, "off", LOSSY, SELDOM if program is PEER else 1.0)
+                 for program in agents]
+    contests += [Contest(OURS, "off", BAD, least=AT_BAD_NETWORK), Contest(PEER_TUNED, "off", BAD,
+                                                                          SELDOM)]
+    contests += [Contest(program, action, REDFISH) for action in ("off", "reboot", "status")
+                 for program in (REDFISH_PEER, REDFISH_OURS)]
+    return contests
 
 
 ALL: Tuple[Contest, ...] = tuple(_contests())

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The simulated management controller of the sandbox, and its chassis.
+"""The simulated BMC of the sandbox, and its chassis.
 
-The controller is ipmi_sim, set up as the lab does it (twonode.bmc). The chassis is a shell script,
-which ipmi_sim runs for each reading and each order; it does them at once, so that nothing but the
-agent and the network is measured.
+The BMC is ipmi_sim, configured as in the lab (twonode.bmc). It runs a shell script for each query
+and command. The script acts at once, so that only the agent and the network are measured.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ esac
 
 
 def write_files(root: Path) -> None:
-    """Put what the controller reads, and its chassis, below the root directory of its machine."""
+    """Write the BMC's configuration and chassis script below the root directory of its machine."""
     directory = root / DIRECTORY.lstrip("/")
     (directory / "state").mkdir(parents=True, exist_ok=True)
     (directory / "chassis").write_text(SCRIPT)
@@ -66,7 +65,7 @@ def write_files(root: Path) -> None:
 
 
 def redfish_command(program: str) -> List[str]:
-    """Return the command that is the controller's web server, which has the same chassis.
+    """Return the command that runs the BMC's web server, which uses the same chassis.
 
     program: twonode/redfish.py in the sandbox.
     """
@@ -76,6 +75,6 @@ def redfish_command(program: str) -> List[str]:
 
 
 def command() -> List[str]:
-    """Return the command that is the controller."""
+    """Return the command that runs the BMC."""
     return ["ipmi_sim", "-n", "-c", f"{DIRECTORY}/lan.conf", "-f", f"{DIRECTORY}/simulation",
             "-s", f"{DIRECTORY}/state"]

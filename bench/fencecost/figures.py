@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the runs of one contestant come to. All times are in milliseconds here."""
+"""The results of one candidate. All times are in milliseconds."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from fencecost.contestants import Contest
 
 ON, OFF = "1", "0"
 
-# What the power has to be after an action, and what must have been ordered for it, at least once
-# and in this order. A controller that was asked twice, because an answer was lost, does no harm.
+# Action -> the final power state, and the commands that the BMC must have got, in this order. A
+# command may be repeated after a lost reply.
 OUTCOMES = {"off": (OFF, (OFF,)), "reboot": (ON, (OFF, ON)), "status": (ON, ())}
 
 
 @dataclass(frozen=True)
 class Run:
-    """What one program did, once.
+    """One run of one program.
 
-    code: its exit code; None if it was killed at the limit.
-    chassis: what the power was before, and each order that came, "1" for on and "0" for off.
-    cpu: user and system time of it and of all that it started, ms. wall: from start to end, ms.
-    datagrams: sent both ways; None where nobody counted. lost: how many of them.
-    said: the last of what it wrote to stderr. logged: what it wrote to the system's log, by lines.
+    code: its exit code; None if it was killed at the timeout.
+    chassis: the initial power state, then each command; "1" is on and "0" is off.
+    cpu: user and system time of the program and its children, ms. wall: elapsed time, ms.
+    datagrams: sent in both directions; None if not counted. lost: how many were dropped.
+    said: the end of its stderr. logged: its lines in the system log.
     """
 
     code: Optional[int]
@@ -36,21 +36,21 @@ class Run:
     logged: Tuple[str, ...] = ()
 
     def did(self, action: str) -> bool:
-        """Return whether the chassis has been through what the action is."""
+        """Return True if the chassis has performed the action."""
         if action not in OUTCOMES:
             return True
         power, wanted = OUTCOMES[action]
         orders = [order for order in self.chassis[1:]]
-        compact = [order for place, order in enumerate(orders)
-                   if place == 0 or orders[place - 1] != order]
+        compact = [order for index, order in enumerate(orders)
+                   if index == 0 or orders[index - 1] != order]
         return self.chassis[-1] == power and compact == list(wanted)
 
     def succeeded(self, action: str) -> bool:
-        """Return whether it says that it did the action, and did."""
+        """Return True if the program reported success, and the action was performed."""
         return self.code == 0 and self.did(action)
 
     def lied(self, action: str) -> bool:
-        """Return whether it says that it did the action, and did not."""
+        """Return True if the program reported success, but the action was not performed."""
         return self.code == 0 and not self.did(action)
 
 
@@ -63,34 +63,34 @@ class Measured:
 
     @property
     def good(self) -> List[Run]:
-        """The runs that succeeded; only of these are the times worth anything."""
+        """The successful runs. Only their times count."""
         return [run for run in self.runs if run.succeeded(self.contest.action)]
 
     @property
     def lies(self) -> int:
-        """How many runs said success without one."""
+        """The number of runs that falsely reported success."""
         return sum(run.lied(self.contest.action) for run in self.runs)
 
     @property
     def wall(self) -> List[float]:
-        """Of each good run, ms."""
+        """The elapsed time of each successful run, ms."""
         return [run.wall for run in self.good]
 
     @property
     def cpu(self) -> List[float]:
-        """Of each good run, ms."""
+        """The CPU time of each successful run, ms."""
         return [run.cpu for run in self.good]
 
     @property
     def datagrams(self) -> List[int]:
-        """Of each good run that was counted, both ways."""
+        """The datagrams of each successful run, in both directions, where they were counted."""
         return [run.datagrams for run in self.good if run.datagrams is not None]
 
     @property
     def complaint(self) -> str:
-        """What the first run that failed said; "" if none failed."""
+        """A description of the first failed run; "" if none failed."""
         for run in self.runs:
             if not run.succeeded(self.contest.action):
-                code = "was killed" if run.code is None else f"ended with {run.code}"
-                return f"{code}, chassis {' '.join(run.chassis)}: {run.said or '(silent)'}"
+                code = "was killed" if run.code is None else f"exited with {run.code}"
+                return f"{code}, chassis {' '.join(run.chassis)}: {run.said or '(no output)'}"
         return ""

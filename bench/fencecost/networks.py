@@ -1,24 +1,24 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What lies between an agent and the controller, as data."""
+"""The networks between an agent and the BMC."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 CONTROLLER = "127.0.0.1"
-"""Where the controller itself listens."""
+"""The address on which the BMC listens."""
 
 PORT = 623
-"""Of the controller, and of the relay on each of its addresses: the port of IPMI."""
+"""The IPMI port, of the BMC and of each address of the relay."""
 
 
 @dataclass(frozen=True)
 class Network:
-    """A network. All but loopback are made by the relay, which has an address for each.
+    """A network. The relay simulates all except loopback, each on a separate address.
 
-    address: what an agent believes to be the controller's.
+    address: the BMC address that the agent gets.
     delay: seconds that a datagram takes, each way.
-    loss: part of the datagrams that get lost, each way.
+    loss: the fraction of the datagrams that is dropped, each way.
     """
 
     name: str
@@ -28,14 +28,14 @@ class Network:
 
     @property
     def relayed(self) -> bool:
-        """Whether the relay is in between, and therefore counts the datagrams."""
+        """True if the datagrams pass the relay, which counts them."""
         return self.address != CONTROLLER
 
 
 LOOPBACK = Network("loopback", CONTROLLER)
 
 REDFISH = Network("Redfish", CONTROLLER)
-"""Loopback, too, but to the web server of the controller."""
+"""Loopback to the BMC's web server."""
 
 FAR = Network("20 ms RTT", "127.0.0.2", delay=0.010)
 

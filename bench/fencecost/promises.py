@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What our agent has to keep in a run, and whether it does."""
+"""The targets for mailha's fence agents, and their verdicts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fencecost.figures import Measured
 from fencecost.networks import BAD, FAR, LOOPBACK, Network
 
 AT_DEFAULTS = 0.5
-"""The part of what fence_ipmilan takes that ours may take."""
+"""fence_ipmi may take this fraction of the time of fence_ipmilan."""
 
 MOST_DATAGRAMS = 22
 
@@ -25,16 +25,16 @@ Results = Dict[Contest, Measured]
 
 @dataclass(frozen=True)
 class Verdict:
-    """Whether a promise is kept, and the sentence that says so."""
+    """The result for one target, and its line in the report."""
 
     met: bool
     text: str
 
 
 def judge(results: Results, left: int) -> List[Verdict]:
-    """Return the verdicts on all promises. Raises ValueError where something was not measured.
+    """Return the verdicts on all targets. Raises ValueError if a measurement is missing.
 
-    left: sessions that ours has left open.
+    left: the number of sessions that fence_ipmi has left open.
     """
     return [*[_half(_find(results, OURS, "off", network), _find(results, PEER, "off", network))
               for network in (LOOPBACK, FAR)],
@@ -45,7 +45,7 @@ def judge(results: Results, left: int) -> List[Verdict]:
 
 
 def _find(results: Results, program: Agent, action: str, network: Network) -> Measured:
-    """Return what was measured of a program."""
+    """Return the measurements of a program."""
     for contest, measured in results.items():
         if (contest.program, contest.action, contest.network) == (program, action, network):
             return measured
@@ -53,23 +53,23 @@ def _find(results: Results, program: Agent, action: str, network: Network) -> Me
 
 
 def _half(ours: Measured, peer: Measured) -> Verdict:
-    """Compare the medians. A run of ours that failed breaks the promise."""
+    """Compare the medians. One failed run of fence_ipmi misses the target."""
     what = f"off, both at their defaults, {ours.contest.network.name}"
     if not ours.wall or not peer.wall:
-        silent = peer if ours.wall else ours
-        return Verdict(False, f"{what}: no run of {silent.contest.program.name} succeeded: "
-                              f"{silent.complaint}")
-    mine, its = spread(ours.wall).median, spread(peer.wall).median
+        failed = peer if ours.wall else ours
+        return Verdict(False, f"{what}: no run of {failed.contest.program.name} succeeded: "
+                              f"{failed.complaint}")
+    our_time, peer_time = spread(ours.wall).median, spread(peer.wall).median
     good, all_runs = len(ours.good), len(ours.runs)
-    text = (f"{what}: {mine:.1f} ms, {mine / its:.3f} of {peer.contest.program.name}'s "
-            f"{its:.1f} ({AT_DEFAULTS} allowed)")
+    text = (f"{what}: {our_time:.1f} ms, {our_time / peer_time:.3f} of "
+            f"{peer.contest.program.name}'s {peer_time:.1f} ({AT_DEFAULTS} allowed)")
     if good < all_runs:
-        text += f"; only {good} of {all_runs} runs succeeded, the first other {ours.complaint}"
-    return Verdict(mine <= AT_DEFAULTS * its and good == all_runs, text)
+        text += f"; only {good} of {all_runs} runs succeeded; the first failed run {ours.complaint}"
+    return Verdict(our_time <= AT_DEFAULTS * peer_time and good == all_runs, text)
 
 
 def _few_datagrams(ours: Measured) -> Verdict:
-    """Judge the run that needed most."""
+    """Check the run with the most datagrams."""
     counts: Tuple[int, ...] = tuple(ours.datagrams)
     if not counts:
         return Verdict(False, f"datagrams of an off: no run succeeded: {ours.complaint}")
@@ -78,19 +78,19 @@ def _few_datagrams(ours: Measured) -> Verdict:
 
 
 def _gets_through(ours: Measured) -> Verdict:
-    """Judge the successes where every fifth datagram is lost, and the slowest of them."""
+    """Check that all runs succeed in time with 20 % packet loss."""
     in_time = sum(wall <= LONGEST_AT_BAD_NETWORK for wall in ours.wall)
     slowest = f", the slowest in {max(ours.wall) / 1000:.1f} s" if ours.wall else ""
-    complaint = f"; the first other {ours.complaint}" if ours.complaint else ""
+    complaint = f"; the first failed run {ours.complaint}" if ours.complaint else ""
     return Verdict(in_time == len(ours.runs) >= AT_BAD_NETWORK, (
         f"off, {BAD.name} each way: {in_time} of {len(ours.runs)} succeed within "
         f"{LONGEST_AT_BAD_NETWORK / 1000:.0f} s{slowest}{complaint}"))
 
 
 def _truthful(results: Results) -> Verdict:
-    """Judge every run of ours: none may say success that was none."""
+    """Check that no run of mailha's agents falsely reported success."""
     ours = [measured for contest, measured in results.items()
             if contest.program in (OURS, REDFISH_OURS)]
     lies = sum(measured.lies for measured in ours)
-    return Verdict(lies == 0, f"success without one: {lies} times in "
+    return Verdict(lies == 0, f"false successes: {lies} in "
                               f"{sum(len(measured.runs) for measured in ours)} runs (0 allowed)")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a run says: the table, the verdicts, and the raw figures for who wants to check them."""
+"""The output of a run: the table, the verdicts, and the raw figures as JSON."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def table(results: Sequence[Measured]) -> str:
 
 
 def verdict_lines(verdicts: Sequence[Verdict]) -> List[str]:
-    """Return the last lines: one for each promise, then how many of them are kept."""
+    """Return the last lines: one for each target, then how many are met."""
     kept = sum(verdict.met for verdict in verdicts)
     return [*[f"{'met    ' if verdict.met else 'NOT MET'} {verdict.text}" for verdict in verdicts],
             f"targets {'met' if kept == len(verdicts) else 'NOT MET'}: {kept} of {len(verdicts)}"]

@@ -1,19 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""monitorcost: what one monitor of a whole group costs, ours and its peers' side by side.
-
-The modules, from the bottom up:
+"""bench/monitor: the cost of one monitor of a whole group, with mailha and its alternatives.
 
 ===========  =====================================================================================
-figures      medians, quartiles, and what a contestant's rounds come to
-forks        counting forks and execs in what strace saw
-contestants  who competes: the commands, their environments, the resources in the cluster
-meter        the program on the node that runs a monitor and reads what it cost there
-node         the node itself: a lab whose alice really runs everything that is monitored
-cluster      switching the recurring monitors of Pacemaker on and off
-rounds       one run: every contestant once a round, in an order that rotates
+figures      the results of one candidate, and the verdict
+forks        counts forks and execs in the output of strace
+contestants  the candidates: commands, their environments, and cluster resources
+meter        the program on the node that runs a monitor and measures its cost
+node         a lab in which alice runs all monitored services
+cluster      enables and disables Pacemaker's recurring monitors
+rounds       one run: every candidate once a round, in a rotating order
 report       the table, the verdict, the raw figures
 cli          the command line
 ===========  =====================================================================================
 
-What it has in common with the other benches is in sidebyside.
+The code that it shares with the other benchmarks is in sidebyside.
 """

@@ -31,14 +31,14 @@ KNOWN_ERRORS = (node.BenchFailed, LayerFailed, LabError, image.ImageFailed,
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
     top = argparse.ArgumentParser(
-        prog="monitor", description="Measure what one monitor of the whole group costs, beside the "
-        "ways that it replaces.")
+        prog="monitor", description="Measure the cost of one monitor of the whole group, compared "
+        "with the alternatives.")
     top.add_argument("product", nargs="?", choices=("kopano", "bluemind", "cyrus"),
-                     default="kopano", help="whose group (default kopano)")
+                     default="kopano", help="the mail server (default kopano)")
     top.add_argument("--rounds", type=command.at_least(FEWEST_ROUNDS), default=USUAL_ROUNDS,
                      metavar="N",
-                     help=f"how often each is measured (default {USUAL_ROUNDS})")
-    top.add_argument("--json", type=Path, metavar="FILE", help="write all raw figures there")
+                     help=f"the number of rounds (default {USUAL_ROUNDS})")
+    top.add_argument("--json", type=Path, metavar="FILE", help="write all raw figures to FILE")
     return top
 
 
@@ -49,7 +49,7 @@ def main(argv: Optional[Sequence[str]] = None) -> int:
 
 @contextmanager
 def _stage(product: str) -> "Iterator[Tuple[Lab, contestants.Field]]":
-    """Bring up a lab with a product, and tell who is measured there."""
+    """Start a lab with a product, and yield it with the candidates to measure."""
     if product == "bluemind":
         with bluemindnode.running(command.say) as (lab, units):
             yield lab, contestants.bluemind_field(bluemindnode.FILESYSTEM, units)
@@ -68,12 +68,13 @@ def _run(options: argparse.Namespace) -> int:
         machine = node.describe(lab)
         before = os.getloadavg()[0]
         with node.meter(lab) as meter:
-            results = rounds.run(lab, meter, field.everybody, options.rounds, command.say)
+            results = rounds.run(lab, meter, field.contestants, options.rounds, command.say)
         load = [before, os.getloadavg()[0]]
-        ending.ignore_signals()     # from here on there is only tidying up to be interrupted
+        ending.ignore_signals()     # only the cleanup is left
     filesystem = results[field.filesystem.name]
-    judged, compared = ([figures.judge(results[each.name], filesystem) for each in some]
-                        for some in (field.promised, field.compared))
+    judged, compared = ([figures.judge(results[contestant.name], filesystem)
+                         for contestant in group]
+                        for group in (field.promised, field.compared))
     if options.json:
         options.json.write_text(report.as_json(list(results.values()), judged, machine, load))
     print("\n".join([

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who competes, as data.
+"""The candidates.
 
-A `Direct` contestant is run by the meter as pacemaker-execd would run it: the commands of a group
-one after the other. A `Clustered` one is left to Pacemaker, which repeats its monitors by itself.
+The meter runs the commands of a `Direct` candidate one after the other, as pacemaker-execd would.
+Pacemaker itself runs the monitors of a `Clustered` candidate.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ KOPANO_IP, MYSQL_IP = "198.51.100.100", "198.51.100.101"
 
 AGENTS = "/usr/lib/ocf/resource.d"
 
-# What pacemaker-execd 2.1 gives an agent for a recurring monitor, beside its parameters.
+# The environment that pacemaker-execd 2.1 sets for a recurring monitor, without the parameters.
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "LC_ALL": "C",
@@ -36,10 +36,10 @@ Command = Tuple[List[str], Dict[str, str]]
 
 @dataclass(frozen=True)
 class Direct:
-    """Commands that together are one monitor of the group; each has to end with code 0.
+    """Commands that together are one monitor of the group. Each must exit with 0.
 
-    turns: how often it is run a round. What costs a few milliseconds is run more often, because a
-    disturbance of a few milliseconds is a large part of that.
+    turns: runs per round. Cheap monitors run more often, because a disturbance of a few
+    milliseconds distorts their time.
     """
 
     name: str
@@ -66,7 +66,7 @@ class Clustered:
 Contestant = Union[Direct, Clustered]
 
 IDLE = Clustered("nothing", "", 0, 0)
-"""Pacemaker without any recurring monitor: what it costs then is taken off from the others."""
+"""Pacemaker without any recurring monitor. Its cost is subtracted from the clustered candidates."""
 
 
 def agent(provider: str, kind: str, instance: str = "", action: str = "monitor", level: int = 0,
@@ -84,7 +84,7 @@ def agent(provider: str, kind: str, instance: str = "", action: str = "monitor",
 
 
 def program(*argv: str, **environment: str) -> Command:
-    """Return a command that is no agent, in an agent's environment."""
+    """Return a command that is not an agent, with an agent's environment."""
     return list(argv), {**ENVIRONMENT, **environment}
 
 
@@ -94,7 +94,7 @@ BARE = Direct("python3 -I -c pass", (program("/usr/bin/python3", "-I", "-c", "pa
 
 
 def filesystem(device: str, directory: str) -> Direct:
-    """Return the monitor of the disk with the mail, by whose cost all others are judged."""
+    """Return the monitor of the mail disk, which is the baseline for all others."""
     return Direct("ocf:heartbeat:Filesystem monitor", (agent(
         "heartbeat", "Filesystem", device=device, directory=directory, fstype="ext4"),), TURNS)
 
@@ -108,7 +108,7 @@ KOPANO_DEEP = Direct("ocf:mailha:kopano monitor, depth 10",
 
 GUARD = Direct("ocf:mailha:fencing-guard monitor", (agent(
     "mailha", "fencing-guard", manual_node="alice"),), TURNS)
-"""Of a changeover by hand: the cluster of this bench has no fencing."""
+"""The guard for manual failover, because this benchmark's cluster has no fencing."""
 
 KOPANO_CLUSTERED = Clustered("ocf:mailha:kopano, run by Pacemaker", "kopano", 1, 1)
 
@@ -168,20 +168,20 @@ CYRUS_STORAGE = Direct("ocf:mailha:cyrus-storage monitor", (agent(
 
 
 def is_active(units: Sequence[str]) -> Direct:
-    """Return what asks systemd alone, once for each unit."""
+    """Return the candidate that only queries systemd, once for each unit."""
     return Direct(f"{len(units)} × systemctl is-active", tuple(
         program("/usr/bin/systemctl", "--quiet", "is-active", unit) for unit in units))
 
 
 @dataclass(frozen=True)
 class Field:
-    """Who is measured together.
+    """The candidates of one run.
 
-    filesystem: what the others are compared with. promised: whose cost the verdict is about: what
-    Pacemaker repeats all the time. compared: who is compared for information.
+    filesystem: the baseline. promised: the recurring monitors that must meet the target.
+    compared: monitors that are shown only for information.
     """
 
-    everybody: Tuple[Contestant, ...]
+    contestants: Tuple[Contestant, ...]
     filesystem: Direct
     promised: Tuple[Direct, ...]
     compared: Tuple[Direct, ...]
@@ -191,12 +191,12 @@ KOPANO_FIELD = Field(ALL, FILESYSTEM, (KOPANO, GUARD), (KOPANO_DEEP,))
 
 
 def bluemind_field(disk: Direct, units: Sequence[str]) -> Field:
-    """Return the field on a node with BlueMind. disk: its filesystem(). units: of its services."""
+    """Return the candidates for BlueMind. disk: its filesystem(). units: its services."""
     return Field((BARE, disk, BLUEMIND, BLUEMIND_DEEP, is_active(units)), disk,
                  (BLUEMIND,), (BLUEMIND_DEEP,))
 
 
 def cyrus_field(disk: Direct, units: Sequence[str]) -> Field:
-    """Return the field on a node with one instance of Cyrus. disk: its filesystem(). units: its."""
+    """Return the candidates for one Cyrus instance. disk: its filesystem(). units: its services."""
     return Field((BARE, disk, CYRUS, CYRUS_DEEP, CYRUS_STORAGE, is_active(units)), disk,
                  (CYRUS, CYRUS_STORAGE), (CYRUS_DEEP,))

@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the rounds of a contestant come to: medians, quartiles, and a verdict on ours.
-
-All times are in milliseconds here; the meter's seconds end at this module's door.
-"""
+"""The results of one candidate, and the verdict. All times are in milliseconds."""
 
 from __future__ import annotations
 
@@ -12,16 +9,16 @@ from typing import Dict, List
 from sidebyside.spread import spread
 
 MOST = 2.0
-"""Times the CPU of a monitor of ocf:heartbeat:Filesystem that one of ours may cost."""
+"""A mailha monitor may cost this many times the CPU of an ocf:heartbeat:Filesystem monitor."""
 
 
 @dataclass
 class Measured:
-    """What one contestant cost, round by round, and what it started.
+    """The cost of one candidate in each round, and the processes that it started.
 
     cpu: user and system time of its own processes and of their children, ms.
     elsewhere: the time that it caused in systemd, dbus-daemon and pacemaker-execd, ms.
-    wall: from its start to its end, ms; empty where only Pacemaker could tell and did not.
+    wall: elapsed time, ms; empty if only Pacemaker could measure it and did not.
     forks, execs: of one monitor; the fork by which an agent itself is started does not count.
     """
 
@@ -45,18 +42,17 @@ class Measured:
 
 @dataclass(frozen=True)
 class Verdict:
-    """Whether one of our monitors keeps the promise, and the sentence that says so."""
+    """The result for one monitor, and its line in the report."""
 
     met: bool
     text: str
 
 
 def judge(ours: Measured, filesystem: Measured) -> Verdict:
-    """Compare our monitor with that of ocf:heartbeat:Filesystem in the same rounds.
+    """Compare a mailha monitor with that of ocf:heartbeat:Filesystem in the same rounds.
 
-    What counts is the median of the quotients of each round: what slowed the machine down for a
-    while slowed both.
+    The median of the ratios per round counts, because temporary load slows both monitors.
     """
-    times = spread([mine / its for mine, its in zip(ours.total, filesystem.total)])
+    times = spread([cost / baseline for cost, baseline in zip(ours.total, filesystem.total)])
     return Verdict(times.median <= MOST, (
         f"{ours.name} costs {times} times the CPU of {filesystem.name} ({MOST:g} allowed)"))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a run says: the table, the verdict, and the raw figures for who wants to check them."""
+"""The output of a run: the table, the verdict, and the raw figures as JSON."""
 
 from __future__ import annotations
 
@@ -18,15 +18,14 @@ HEAD = ("one monitor of the whole group", "CPU ms", "quartiles", "× Filesystem"
 def table(results: Sequence[Measured], filesystem: Measured) -> str:
     """Return the results as a table, which is Markdown as well.
 
-    filesystem: what they are compared with, because milliseconds of one machine are not those of
-    another one.
+    filesystem: the baseline, because milliseconds cannot be compared between machines.
     """
     unit = spread(filesystem.total).median
     return render(HEAD, [_row(result, unit) for result in results])
 
 
 def verdicts(judged: Sequence[Verdict], compared: Sequence[Verdict]) -> List[str]:
-    """Return the last lines: what is only for information, then the verdicts that count."""
+    """Return the last lines: the comparisons for information, then the verdicts that count."""
     met = all(verdict.met for verdict in judged)
     return [*[f"for information: {verdict.text}" for verdict in compared],
             f"target {'met' if met else 'NOT MET'}: "

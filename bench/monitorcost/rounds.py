@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One run: every contestant once a round, in an order that rotates; see sidebyside.order."""
+"""One run: every candidate once a round, in a rotating order; see sidebyside.order."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ from monitorcost.figures import Measured
 from monitorcost.node import Meter
 
 WINDOW = 2.0
-"""Seconds for which Pacemaker is watched a round: a whole number of intervals, so that it does not
-matter at which moment of an interval they begin."""
+"""Seconds for which Pacemaker is measured in each round.
+
+It is a multiple of the interval, so the phase at the start does not matter.
+"""
 
 TRACE_WINDOW = 3.5
 
@@ -44,14 +46,14 @@ def run(lab: Lab, meter: Meter, contestants: Sequence[Contestant], rounds: int,
     del results[IDLE.name]
     for contestant in contestants:
         if isinstance(contestant, Clustered):
-            _take_off(results[contestant.name], idle)
+            _subtract_idle(results[contestant.name], idle)
     return results
 
 
 def turns_of(contestants: Sequence[Contestant]) -> List[Contestant]:
-    """Return who has a turn in each round: all once, then again those who have a second, a third.
+    """Return the turns of one round: all candidates, then those with a second turn, and so on.
 
-    So the n-th turns of two neighbours follow each other closely, and may be compared.
+    So the n-th turns of two adjacent candidates are close in time, and can be compared.
     """
     most = max(contestant.turns for contestant in contestants)
     return [contestant for turn in range(most) for contestant in contestants
@@ -74,13 +76,13 @@ def _measure(lab: Lab, meter: Meter, contestant: Contestant, result: Measured) -
     result.wall.append(answer["wall"] * 1e3)
 
 
-def _take_off(result: Measured, idle: Measured) -> None:
-    """Take off from a result what Pacemaker and systemd cost without any monitor."""
-    own = statistics.median(idle.cpu)
-    result.cpu = [cpu - own for cpu in result.cpu]
+def _subtract_idle(result: Measured, idle: Measured) -> None:
+    """Subtract the cost of Pacemaker and systemd without any monitor from a result."""
+    idle_cpu = statistics.median(idle.cpu)
+    result.cpu = [cpu - idle_cpu for cpu in result.cpu]
     for elsewhere in result.elsewhere:
         for name in elsewhere:
-            elsewhere[name] -= statistics.median(each[name] for each in idle.elsewhere)
+            elsewhere[name] -= statistics.median(sample[name] for sample in idle.elsewhere)
 
 
 def _count(lab: Lab, meter: Meter, contestant: Contestant) -> Tuple[int, int]:

@@ -1,14 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""sidebyside: what every bench needs that compares ours with its peers in one run.
-
-The modules, from the bottom up:
+"""Shared code of the benchmarks that compare mailha with its alternatives in one run.
 
 ========  ========================================================================================
 spread    median and quartiles
-order     who comes when in a round
+order     the order of the candidates in a round
 table     figures as a table
-command   from the command line to the exit code
-ending    ending on a signal without leaving anything running
-machine   what this machine is
+command   options, preflight check and exit code
+ending    cleanup after a signal
+machine   a description of this machine
 ========  ========================================================================================
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From the command line of a bench to its exit code."""
+"""The options, preflight check and exit code of a benchmark."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from twonode import preflight
 def perform(parser: argparse.ArgumentParser, argv: Optional[Sequence[str]], needs: str,
             errors: Tuple[Type[BaseException], ...],
             run: Callable[[argparse.Namespace], int]) -> int:
-    """Run a bench where this machine can, and return its exit code; 2 if nothing was measured.
+    """Run a benchmark if this machine can. Return its exit code, or 2 if nothing was measured.
 
-    needs: what has to run here, for the message. errors: those that say what is wrong.
+    needs: what must run here, for the message. errors: the exceptions to print without a traceback.
     """
     options = parser.parse_args(argv)
     findings = preflight.check()
@@ -35,15 +35,15 @@ def perform(parser: argparse.ArgumentParser, argv: Optional[Sequence[str]], need
 
 
 def at_least(least: int) -> Callable[[str], int]:
-    """Return a type for the parser: a whole number from `least` on."""
+    """Return an argparse type for integers of at least `least`."""
     def number(text: str) -> int:
-        found = int(text)
-        if found < least:
-            raise argparse.ArgumentTypeError(f"{found} is too few, at least {least}")
-        return found
+        value = int(text)
+        if value < least:
+            raise argparse.ArgumentTypeError(f"must be at least {least}, not {value}")
+        return value
     return number
 
 
 def say(line: str) -> None:
-    """Tell the progress on stderr."""
+    """Print a line of progress to stderr."""
     print(line, file=sys.stderr, flush=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ending on a signal without leaving anything running."""
+"""Exit on a signal without leaving anything running."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Ended(BaseException):
-    """A signal asks us to end. Not an Exception, so that nothing but the tear-down minds it.
+    """A signal was received. This is not an Exception, so only cleanup code sees it.
 
-    code: the exit code that a shell gives a program that the signal ended.
+    code: the exit code that a shell reports for this signal.
     """
 
     def __init__(self, number: int) -> None:
@@ -21,18 +21,18 @@ class Ended(BaseException):
 
 
 def raise_on_signals() -> None:
-    """Let the first signal raise Ended, which unwinds every context, and ignore those after it."""
+    """Raise Ended at the first signal, which unwinds every context, and ignore later signals."""
     for number in ENDING_SIGNALS:
         signal.signal(number, _end)
 
 
 def ignore_signals() -> None:
-    """Let no signal interrupt what is left, which is tidying up."""
+    """Ignore signals, so that none interrupts the cleanup."""
     for number in ENDING_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
 
 
 def _end(number: int, frame: object) -> NoReturn:
-    """End, once: whatever else comes while a lab is being taken down must not stop that."""
+    """Raise Ended once. Further signals must not interrupt the removal of a lab."""
     ignore_signals()
     raise Ended(number)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this machine is, for whoever compares the figures of one with those of another."""
+"""A description of this machine, printed with the figures."""
 
 from __future__ import annotations
 

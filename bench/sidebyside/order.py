@@ -1,35 +1,34 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who comes when in a round.
+"""The order of the candidates in a round.
 
-What else the machine does comes and goes. Contestants that are measured one after the other, all
-rounds of the first, then all of the second, would each meet another machine; one after the other
-in every round, all meet the same one. Rotating the order keeps one from always running after the
-same neighbour, whose files are still in the caches.
+The load of the machine varies, so every round runs all candidates under similar conditions. The
+order rotates, so that no candidate always follows the same one, whose files are still cached.
 """
 
 from __future__ import annotations
 
 from typing import List, Sequence, TypeVar
 
-Each = TypeVar("Each")
+Item = TypeVar("Each")
 
 
-def rotated(turns: Sequence[Each], number: int) -> List[Each]:
-    """Return the order of a round: each turn comes at every place, and after either neighbour.
+def rotated(turns: Sequence[Item], number: int) -> List[Item]:
+    """Return the order of a round. Each item gets every position, and follows both adjacent items.
 
-    number: of the round, from 0 on. Every second round is the one before it, backwards: were each
-    turned on by one as well, an even number of turns would leave each at half of the places.
+    number: the round, from 0. Every second round is the previous one reversed. If those rounds were
+    rotated too, an even number of items would get only half of the positions.
     """
     if not turns:
         return []
-    turned = number // 2 % len(turns)
-    order = [*turns[turned:], *turns[:turned]]
+    offset = number // 2 % len(turns)
+    order = [*turns[offset:], *turns[:offset]]
     return order[::-1] if number % 2 else order
 
 
 def comes(number: int, times: int, rounds: int) -> bool:
-    """Return whether who has `times` turns in all has one in this round: evenly, and in the last.
+    """Return True if a candidate with `times` turns in total runs in this round.
 
-    number: of the round, from 0 on. times: at most one turn a round. rounds: of the whole run.
+    The turns are spread evenly, at most one a round, and include the last round.
+    number: the round, from 0. rounds: the total number of rounds.
     """
     return (number + 1) * times // rounds > number * times // rounds

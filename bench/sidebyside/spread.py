@@ -10,7 +10,7 @@ from typing import Sequence
 
 @dataclass(frozen=True)
 class Spread:
-    """The middle of some figures, and the half of them around it."""
+    """The median and the quartiles of some figures."""
 
     lower: float
     median: float
@@ -21,9 +21,9 @@ class Spread:
 
 
 def spread(values: Sequence[float]) -> Spread:
-    """Return median and quartiles. A single value is all three; none raises ValueError."""
+    """Return median and quartiles. Raises ValueError if there are no values."""
     if not values:
-        raise ValueError("there is no median of nothing")
+        raise ValueError("cannot compute the median of no values")
     if len(values) == 1:
         return Spread(values[0], values[0], values[0])
     return Spread(*statistics.quantiles(values, n=4, method="inclusive"))

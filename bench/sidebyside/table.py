@@ -9,7 +9,7 @@ from typing import List, Sequence
 def render(head: Sequence[str], rows: Sequence[Sequence[str]], texts: int = 1) -> str:
     """Return the table.
 
-    texts: how many columns, from the left, are text and not figures, which are flush right.
+    texts: the number of leading columns with text. The other columns are aligned right.
     """
     widths = [max(map(len, column)) for column in zip(head, *rows)]
     rule = ["-" * width if column < texts else "-" * (width - 1) + ":"

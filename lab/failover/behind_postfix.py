@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What mail servers have in common whose letters Postfix takes, with its queue on their disk."""
+"""Base class for mail servers behind Postfix, with the queue on the shared disk."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ ADDRESS = "198.51.100.100"
 SMTP_PORT, IMAP_PORT = 25, 143
 
 QUEUE_LIMIT = 180.0
-"""Seconds until what Postfix has acknowledged must be in the mailboxes."""
+"""Seconds for Postfix to deliver the acknowledged messages to the mailboxes."""
 
 POSTFIX = "postfix@-"
 
@@ -37,7 +37,7 @@ class BehindPostfix(Product):
             lab.execute(node, ["kill", "-9", process], timeout=20)
 
     def processes(self, lab: Lab, node: str, service: str) -> Set[str]:
-        """Return the number of a service's main process, which Postfix's unit does not know."""
+        """Return the main PID of a service. Postfix's unit has none, so read its PID file."""
         if service != POSTFIX:
             return super().processes(lab, node, service)
         return set(lab.execute(node, ["cat", "/var/spool/postfix/pid/master.pid"], timeout=20,

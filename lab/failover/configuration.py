@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The configuration of the laboratory's cluster, derived from the example that it demonstrates.
+"""The configuration of the lab's cluster, derived from an example.
 
-Nothing of the example is repeated here, so what is shown is what an administrator can load. The
-laboratory differs in two things only: its addresses and devices, and the pace of its monitors, so
-that a fault is found in seconds.
+Nothing of the example is repeated here, so the demo shows what an administrator can load. The lab
+changes only addresses and devices, and shortens the monitor intervals to detect faults in seconds.
 """
 
 from __future__ import annotations
@@ -17,29 +16,29 @@ from twonode.plan import BMC_OPERATOR, BMC_PASSWORD, BMC_USER, LAN, OUTSIDE_NUMB
 
 SECRET = NodeFile("nodes/bmc-password", "etc/mailha/bmc-password", 0o700,
                   {"CHANGE-ME": BMC_PASSWORD})
-"""What every example's fence devices ask for the password; all of them take it from there."""
+"""The password script that the fence devices of all examples call."""
 
 FASTER = 5
-"""How many times as often as in the example a resource is monitored."""
+"""The monitor intervals of the example are divided by this number."""
 
 SHORTEST_INTERVAL = 4
-"""Seconds between two monitors, at least: four laboratories share two cores in the tests."""
+"""Minimum monitor interval in seconds. In the tests, four labs share two cores."""
 
 UNHURRIED = ("stonith:", "ocf:mailha:fencing-guard", "ocf:heartbeat:Filesystem",
              "ocf:heartbeat:IPaddr2")
-"""Whose monitors nothing waits for here; each takes a fifteenth of a second of a core."""
+"""Agents that keep their intervals. No test waits for their monitors, and each costs 70 ms."""
 
 
 class ExampleChanged(Exception):
-    """The example no longer says what the laboratory wants to replace; the text says what."""
+    """An example no longer contains a value that the lab replaces."""
 
 
 def cluster(product: Product, plan: Plan, examples: Path = EXAMPLES, *, as_shipped: bool = False
             ) -> str:
-    """Return what `crm configure load update` is to load into the cluster of `plan`.
+    """Return the input of `crm configure load update` for the cluster of `plan`.
 
-    as_shipped: leave the monitors at the example's pace.
-    Raises ExampleChanged when the example and the product no longer fit.
+    as_shipped: keep the monitor intervals of the example.
+    Raises ExampleChanged if the example no longer matches the product.
     """
     text = "\n".join((examples / product.example / name).read_text()
                      for name in ("cluster.crm", *product.over))
@@ -48,32 +47,32 @@ def cluster(product: Product, plan: Plan, examples: Path = EXAMPLES, *, as_shipp
 
 
 def adapt(text: str, plan: Plan, own: Mapping[str, str] = {}) -> str:
-    """Return a configuration of any of the examples as the cluster of `plan` can load it.
+    """Adapt the configuration of any example to the cluster of `plan`.
 
-    own: Product.differences of the product whose example it is.
-    Raises ExampleChanged for what it names that the laboratory does not have.
+    own: Product.differences of the example's product.
+    Raises ExampleChanged if the text names an address or device that the lab does not have.
     """
-    return _at_the_pace_of_the_lab(with_values(text, plan, own))
+    return _with_short_intervals(with_values(text, plan, own))
 
 
 def with_values(text: str, plan: Plan, own: Mapping[str, str] = {}) -> str:
-    """Return a configuration for crmsh or for pcs with the laboratory's values, at its own pace.
+    """Put the lab's values into a configuration for crmsh or pcs, and keep its intervals.
 
-    own, errors: as of adapt().
+    own, errors: see adapt().
     """
     by_ssh = {"username=fencing identity_file": f"username={BMC_USER} identity_file"}
     differences = {**_common(plan), **by_ssh, **own}
     text = _replace(text, {old: new for old, new in differences.items() if old in text})
-    left = re.search(r"203\.0\.113\.\S*|=192\.0\.2\.(?:[23]\d|12\d)\b"
-                     r"|/dev/mapper/\S*|CHANGE-ME", text)
-    if left:
-        raise ExampleChanged(f"a configuration of the examples has {left.group()}, which the "
-                             "laboratory does not know how to replace")
+    leftover = re.search(r"203\.0\.113\.\S*|=192\.0\.2\.(?:[23]\d|12\d)\b"
+                         r"|/dev/mapper/\S*|CHANGE-ME", text)
+    if leftover:
+        raise ExampleChanged(f"an example contains {leftover.group()}, for which the lab has no "
+                             "replacement")
     return text
 
 
 def node_files(files: Iterable[NodeFile], examples: Path = EXAMPLES) -> Dict[str, str]:
-    """Return the text of each file by its place, with the laboratory's values."""
+    """Return the text of each file by its path, with the lab's values."""
     return {file.place: _replace((examples / file.source).read_text(), file.differences)
             for file in files}
 
@@ -90,14 +89,14 @@ def install(disk_root: Path, files: Iterable[NodeFile]) -> None:
 
 
 def with_shipped_timeouts(corosync: str) -> str:
-    """Return a corosync.conf of the laboratory with the section "totem" of the examples."""
+    """Replace the section "totem" of the lab's corosync.conf with that of the examples."""
     totem = re.compile(r"(?ms)^totem \{.*?^\}\n")
     [shipped] = totem.findall((EXAMPLES / "nodes/corosync.conf").read_text())
     return totem.sub(shipped.replace("cluster_name: mail", "cluster_name: lab"), corosync)
 
 
 def install_secret(node: str, disk_root: Path) -> None:
-    """Write what fence devices ask for the BMCs' password; a provision of Lab."""
+    """Install the password script of the fence devices. This is a provision for Lab."""
     install(disk_root, [SECRET])
 
 
@@ -107,7 +106,7 @@ def resources(text: str) -> List[str]:
 
 
 def _common(plan: Plan) -> Dict[str, str]:
-    """Return what stands in every example -> what stands in the laboratory."""
+    """Return the replacements for all examples: value in the example -> value in the lab."""
     return {
         "ip=192.0.2.125": f"ip={plan.bmc_address('bob')}",
         "ip=192.0.2.126": f"ip={plan.bmc_address('alice')}",
@@ -117,18 +116,18 @@ def _common(plan: Plan) -> Dict[str, str]:
 
 
 def _replace(text: str, differences: Mapping[str, str]) -> str:
-    """Return the text with every difference made, each where a whole word of it stands."""
+    """Apply each replacement, to whole words only."""
     for old, new in differences.items():
         pattern = rf"(?<![\w./-]){re.escape(old)}(?![\w.]*\w)"
         text, times = re.subn(pattern, lambda match: new, text)
         if not times:
-            raise ExampleChanged(f"the example no longer says {old!r}, which the laboratory would "
-                                 f"replace with {new!r}")
+            raise ExampleChanged(f"the example no longer contains {old!r}, which the lab replaces "
+                                 f"with {new!r}")
     return text
 
 
-def _at_the_pace_of_the_lab(text: str) -> str:
-    """Return the configuration with shorter intervals, but for those of UNHURRIED."""
+def _with_short_intervals(text: str) -> str:
+    """Shorten the monitor intervals, except those of UNHURRIED."""
     lines: List[str] = []
     unhurried = False
     for line in text.splitlines():

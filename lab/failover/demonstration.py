@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The demonstration: a cluster, mail, two tests, a timeline of each fault, and what was lost."""
+"""The demo: start a cluster, send mail, inject faults, print timelines, count lost messages."""
 
 from __future__ import annotations
 
@@ -25,30 +25,30 @@ from twonode.boot import BootFailed
 from twonode.lab import Lab, LabError
 
 LAST_DELIVERIES = 60.0
-"""Seconds that the letters which still wait have at the end."""
+"""Seconds to deliver the messages that are still queued at the end."""
 
 KNOWN_ERRORS = (LabError, NotInTime, NotPassed, plan.BadPlan, image.ImageFailed, layer.LayerFailed,
                 BootFailed, launcher.StillThere,
                 configuration.ExampleChanged, subprocess.SubprocessError)
 
 KEPT = """\
-The laboratory is left as it is. Look inside with
+The lab is still running. Inspect it with
     sudo lab/lab --name {name} exec alice crm_mon -1
     sudo lab/lab --name {name} shell alice
-and take it down with
+and remove it with
     sudo lab/lab --name {name} down
 """
 
 
 class Demonstration:
-    """One run of it."""
+    """One run of the demo."""
 
     def __init__(self, product: Product, name: str, *, keep: bool, as_shipped: bool = False,
                  draws: bool = False, pulls_plug: bool = False) -> None:
-        """Prepare a run with a laboratory of this name.
+        """Prepare a run in the lab of this name.
 
-        keep: say at the end how to go on with the laboratory. as_shipped: as of Cluster. draws:
-        write the drawing of the README. pulls_plug: show that fault alone, with Dovecot.
+        keep: print at the end how to use the lab. as_shipped: see Cluster.
+        draws: write the README's drawing. pulls_plug: test only a pulled plug, with Dovecot.
         """
         self._started = time.monotonic()
         self._keep = keep
@@ -63,26 +63,28 @@ class Demonstration:
         print(f"{time.monotonic() - self._started:6.1f} s  {text}", flush=True)
 
     def run(self) -> bool:
-        """Do all of it; return whether every test passed and nothing was lost.
+        """Run the demo. Return True if every test passed and no message was lost.
 
-        The laboratory is left for the caller to take down.
+        The caller removes the lab.
         """
         self._cluster.up(self.say)
         self._cluster.guard()
         postmen = self._cluster.product.postmen(self._cluster.connect)
-        self.say("the cluster serves; from here on mail is delivered to the floating address, "
-                 f"{sum(postman.per_second for postman in postmen):.0f} letters a second")
+        self.say("the cluster is up; sending "
+                 f"{sum(postman.per_second for postman in postmen):.0f} messages a second to the "
+                 "floating address")
         for postman in postmen:
             postman.start()
-        problems = self._try_everything(postmen)
-        self.say("no more letters are written; those that wait are delivered")
+        problems = self._run_tests(postmen)
+        self.say("tests finished; sending the messages that are still queued")
         for postman in postmen:
             waiting = postman.finish(LAST_DELIVERIES)
             if waiting:
-                problems.append(f"{waiting} letters were not accepted in {LAST_DELIVERIES:.0f} s "
-                                f"after the tests; last answer: {postman.refusals[-1][1]}")
+                problems.append(f"{waiting} messages were not accepted within "
+                                f"{LAST_DELIVERIES:.0f} s after the tests; last reply: "
+                                f"{postman.refusals[-1][1]}")
         acknowledged = {receipt.message_id for postman in postmen for receipt in postman.receipts}
-        lost = len(acknowledged - self._what_is_there(acknowledged))
+        lost = len(acknowledged - self._find_messages(acknowledged))
         if problems or lost or not acknowledged:
             self._save_evidence()
         for fault in self._faults:
@@ -98,22 +100,22 @@ class Demonstration:
         print(f"{lost} of {len(acknowledged)} acknowledged messages lost", flush=True)
         return bool(acknowledged) and not (problems or lost)
 
-    def _draw(self, deliveries: Sequence[Sequence[Receipt]], taken: int) -> None:
-        """Write the drawing of the power cut; all messages that were taken are there."""
-        cut = next(each for each in self._faults if each.what.endswith("power was cut"))
-        drawing.PLACE.write_text(drawing.draw(cut, deliveries, taken,
+    def _draw(self, deliveries: Sequence[Sequence[Receipt]], accepted: int) -> None:
+        """Write the drawing of the power cut. Call it only if no message was lost."""
+        cut = next(fault for fault in self._faults if fault.what.endswith("power was cut"))
+        drawing.PLACE.write_text(drawing.draw(cut, deliveries, accepted,
                                               f"sudo lab/demo {' '.join(sys.argv[1:])}"))
 
     def _save_evidence(self) -> None:
-        """Keep what the nodes have to say, for whoever looks into a failure."""
+        """Save the logs of the nodes after a failure."""
         directory = evidence.PLACE / f"demonstration-{self._cluster.lab.name}"
         evidence.save(self._cluster.lab, directory)
-        self.say(f"what the nodes had to say is in {directory}")
+        self.say(f"the logs of the nodes are in {directory}")
 
-    def _try_everything(self, postmen: Sequence[Postman]) -> List[str]:
-        """Run the tests until one does not pass; return why it did not, or nothing."""
+    def _run_tests(self, postmen: Sequence[Postman]) -> List[str]:
+        """Run the tests until one fails. Return its error as a list, which is empty if all pass."""
         try:
-            self._cluster.wait_until("the first letter is accepted", lambda: all(
+            self._cluster.wait_until("the first message is accepted", lambda: all(
                 postman.acknowledged_since(0) for postman in postmen))
             if self._pulls_plug:
                 self._add(pulled_plug(self._cluster, postmen, self.say))
@@ -133,40 +135,40 @@ class Demonstration:
         self._faults.append(fault)
         self.say(f"  passed, {time.time() - fault.when:.0f} s after the fault")
 
-    def _what_is_there(self, wanted: Set[str]) -> Set[str]:
-        """Return which messages are there in every way in which they can be looked for."""
+    def _find_messages(self, wanted: Set[str]) -> Set[str]:
+        """Return the Message-IDs that pass every check of the product."""
         state = self._cluster.state()
         try:
             return self._cluster.product.look_for(
                 wanted, self._cluster.lab, places(state.active if state else {}),
                 self._cluster.connect, self.say)
         except CannotLook as error:
-            self.say(f"they cannot be looked for: {error}")
+            self.say(f"cannot read the messages: {error}")
             return set()
 
 
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
-    made = argparse.ArgumentParser(
+    result = argparse.ArgumentParser(
         prog="lab/demo", description="Show a failover on two real nodes, with mail running.")
-    made.add_argument("product", nargs="?", default="kopano", choices=products.names(),
-                      help="what to show; without it %(default)s")
-    made.add_argument("--keep", action="store_true",
-                      help="leave the laboratory up at the end, and say how to look inside")
-    made.add_argument("--as-shipped", action="store_true",
-                      help="let Corosync and the monitors take the times of the examples")
-    made.add_argument("--draw", action="store_true",
-                      help="write the drawing of the README, docs/failover.svg")
-    made.add_argument("--pull-plug", action="store_true",
-                      help="with dovecot: take the power from a node and from its BMC, in a "
-                           "cluster with watchdogs and a witness")
-    made.add_argument("--name", default="demo",
-                      help="the name of the laboratory, where several run side by side")
-    return made
+    result.add_argument("product", nargs="?", default="kopano", choices=products.names(),
+                        help="the mail server (default: %(default)s)")
+    result.add_argument("--keep", action="store_true",
+                        help="keep the lab running at the end, and print how to inspect it")
+    result.add_argument("--as-shipped", action="store_true",
+                        help="use the Corosync timeouts and monitor intervals of the examples")
+    result.add_argument("--draw", action="store_true",
+                        help="write the drawing of the README, docs/failover.svg")
+    result.add_argument("--pull-plug", action="store_true",
+                        help="with dovecot: cut the power of a node and of its BMC, in a cluster "
+                             "with watchdogs and a witness")
+    result.add_argument("--name", default="demo",
+                        help="the name of the lab, to run several at the same time")
+    return result
 
 
 def main(arguments: Optional[List[str]] = None) -> int:
-    """Run the demonstration as the command line says and return the exit code."""
+    """Run the demo and return the exit code."""
     options = parser().parse_args(arguments)
     if options.pull_plug and (options.product != "dovecot" or options.draw):
         parser().error("--pull-plug works only with dovecot, and without --draw")
@@ -174,15 +176,14 @@ def main(arguments: Optional[List[str]] = None) -> int:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        print(f"lab/demo: another one with the laboratory {options.name} runs already; give this "
-              "one another --name", file=sys.stderr)
-        return 1
-    if Lab(options.name).is_up():
-        print(f"lab/demo: a laboratory {options.name} is up already; take it down with "
-              f"lab/lab --name {options.name} down, or give this one another --name",
+        print(f"lab/demo: another demo already uses the lab {options.name}; choose another --name",
               file=sys.stderr)
         return 1
-    _end_by_exception()
+    if Lab(options.name).is_up():
+        print(f"lab/demo: the lab {options.name} is already up; remove it with "
+              f"'lab/lab --name {options.name} down', or choose another --name", file=sys.stderr)
+        return 1
+    _exit_on_signals()
     product = products.load(options.product)
     print(product.introduction, flush=True)
     return _run(Demonstration(product, options.name, keep=options.keep,
@@ -192,7 +193,7 @@ def main(arguments: Optional[List[str]] = None) -> int:
 
 
 def _run(demonstration: Demonstration, name: str, keep: bool) -> int:
-    """Run it under a guardian, who takes the laboratory down whatever happens here."""
+    """Run the demo with a guardian, which removes the lab even if this process is killed."""
     guardian = Guardian(name)
     passed = finished = False
     try:
@@ -201,7 +202,7 @@ def _run(demonstration: Demonstration, name: str, keep: bool) -> int:
     except KNOWN_ERRORS as error:
         print(f"FAILED: {error}", flush=True)
     except BrokenPipeError:
-        # Whoever read what we print has gone away; Python would say so once more at our end.
+        # The reader of stdout has gone. Avoid a second error when Python flushes at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 128 + signal.SIGPIPE
     finally:
@@ -209,13 +210,13 @@ def _run(demonstration: Demonstration, name: str, keep: bool) -> int:
     return 0 if passed else 1
 
 
-def _end_by_exception() -> None:
-    """Let a signal to end, or a closed terminal, go the way of every other end."""
+def _exit_on_signals() -> None:
+    """Turn SIGINT, SIGTERM and SIGHUP into SystemExit, so that the cleanup runs."""
     def end(number: int, frame: object) -> None:
         print("\ninterrupted", flush=True)
         sys.exit(128 + number)
 
-    # SIGINT too: a shell starts what is to run in the background with that one ignored.
+    # Set SIGINT too, because a shell starts background jobs with SIGINT ignored.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, end)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The drawing of the README: what happened after a node had lost its power, as SVG."""
+"""The SVG drawing of the README: the steps of a failover after a power cut."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ BEFORE, AFTER = 4.0, 4.0
 """Seconds that are shown before the fault, and after mail is accepted again."""
 
 WIDTH, LEFT, RIGHT, ROW = 860, 300, 70, 30
-"""Pixels: of all, of the words, of the seconds behind the bars, and of a row."""
+"""Pixels: total width, label column, margin for the seconds, and row height."""
 
-# A background of its own, so that a dark page shows it as well.
+# The white background keeps the drawing readable on a dark page.
 HEAD = """\
 <!-- SPDX-License-Identifier: GPL-2.0-or-later -->
 <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" role="img"
@@ -32,7 +32,7 @@ HEAD = """\
 
 
 class Step(NamedTuple):
-    """A row: what happened, from when to when, in seconds after the fault."""
+    """One row. begin, end: seconds after the fault."""
 
     what: str
     begin: float
@@ -42,27 +42,27 @@ class Step(NamedTuple):
 def steps(fault: Fault) -> List[Step]:
     """Return the steps of a failover after a power cut. Raises StopIteration if one is missing."""
     def first(kind: str) -> float:
-        return next(each.when for each in fault.happenings if each.kind == kind) - fault.when
+        return next(event.when for event in fault.happenings if event.kind == kind) - fault.when
 
-    fencing = next(each for each in fault.happenings if each.kind == "fenced")
+    fencing = next(event for event in fault.happenings if event.kind == "fenced")
     dead, alive = fencing.subject, fencing.node
     fenced = fencing.when - fault.when
-    started = max(each.when for each in fault.happenings if each.kind == "started"
-                  and each.node == alive and each.when <= fault.ended) - fault.when
-    return [Step(f"{dead} loses its power", 0, 0),
-            Step(f"{alive} notices it", 0, first("asked")),
-            Step(f"{alive} switches {dead} off for certain", first("asked"), fenced),
+    started = max(event.when for event in fault.happenings if event.kind == "started"
+                  and event.node == alive and event.when <= fault.ended) - fault.when
+    return [Step(f"{dead} loses power", 0, 0),
+            Step(f"{alive} detects the failure", 0, first("asked")),
+            Step(f"{alive} fences {dead}", first("asked"), fenced),
             Step(f"{alive} starts the mail service", fenced, started)]
 
 
-def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], taken: int, command: str) -> str:
+def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], accepted: int, command: str) -> str:
     """Return the drawing.
 
-    deliveries: as of timeline.longest. taken: how many messages were accepted in the whole run, of
-    which none is lost. command: which has measured this.
+    deliveries: see timeline.longest. accepted: the number of messages in the whole run.
+    command: the command that measured this.
     """
     pause = timeline.longest(fault, deliveries)
-    assert pause is not None, "no mail was accepted any more"
+    assert pause is not None, "no mail was accepted after the fault"
     last = pause.end - fault.when + AFTER
     scale = (WIDTH - LEFT - RIGHT) / (BEFORE + last)
 
@@ -70,7 +70,7 @@ def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], taken: int, comm
         return LEFT + (seconds + BEFORE) * scale
 
     title = f"A failover: mail is back after {pause.end - fault.when:.0f} s, " \
-        f"0 of {taken} accepted messages lost"
+        f"0 of {accepted} accepted messages lost"
     rows = steps(fault)
     height = ROW * (len(rows) + len(deliveries) + 2) - 10
     lines = [HEAD.format(width=WIDTH, height=height, title=title, command=escape(command)),
@@ -85,7 +85,7 @@ def draw(fault: Fault, deliveries: Sequence[Sequence[Receipt]], taken: int, comm
     for number, receipts in enumerate(deliveries, 2 + len(rows)):
         y = number * ROW
         marks = "".join(f"M{place(when):.1f} {y - 14}v18" for when in (
-            each.when - fault.when for each in receipts) if -BEFORE <= when <= last)
+            receipt.when - fault.when for receipt in receipts) if -BEFORE <= when <= last)
         lines.append(f'<path d="{marks}" stroke="#15803d" stroke-width="1.5"/>')
     lines += [f'<text x="{LEFT - 15}" y="{(2 + len(rows)) * ROW}" text-anchor="end">'
               "each line: an accepted message</text>", "</svg>"]

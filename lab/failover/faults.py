@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The two tests, with mail running: a node loses its power, and a service is killed."""
+"""The tests of the demo: power cut, pulled plug, switchover and killed service."""
 
 from __future__ import annotations
 
@@ -20,29 +20,29 @@ PLUG_LIMIT = 45.0
 
 
 class NotPassed(Exception):
-    """A test found the cluster to do what it must not; the text says what."""
+    """The cluster failed a test."""
 
 
 @dataclass
 class Fault:
-    """One fault and what came of it."""
+    """One fault and the events that followed it."""
 
     title: str
     what: str               # what was done, for the timeline
     when: float             # seconds since the epoch
     happenings: List[Happening] = field(default_factory=list)
-    ended: float = 0.0      # when all was well again
+    ended: float = 0.0      # when the service had recovered
 
 
 def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault:
-    """Take the power from the node that runs the mail server; return when the cluster is whole.
+    """Cut the power of the active node, and wait until it has rejoined the cluster.
 
-    Passed if the survivor fenced that node, then ran everything, then took mail; and if, once the
-    node is back in the cluster, nothing has moved back. Raises NotInTime and NotPassed.
+    The survivor must fence the node, start all resources and accept mail. No resource may move back
+    when the node rejoins. Raises NotInTime and NotPassed.
     """
     victim = _where_it_runs(cluster)
     survivor = next(node for node in cluster.nodes if node != victim)
-    fault = Fault(f"{cluster.product.node_failure}: {victim} loses its power",
+    fault = Fault(f"{cluster.product.node_failure}: {victim} loses power",
                   f"{victim}'s power was cut",
                   time.time())
     changed = cluster.product.change_configuration(cluster.lab, victim)
@@ -52,16 +52,16 @@ def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Faul
     say(f"{fault.title}")
     cluster.lab.poweroff(victim)
     watch = _Watch(cluster, fault, survivor, say)
-    watch.until(f"{survivor} runs everything", lambda: cluster.survivor_runs(survivor))
+    watch.until(f"{survivor} runs all resources", lambda: cluster.survivor_runs(survivor))
     served = time.time()
     fencings = record.fencings(cluster.lab, survivor, victim)
     if fencings != ["success"]:
-        raise NotPassed(f"everything runs on {survivor}, but the fencings of {victim} that the "
-                        f"cluster knows of are: {', '.join(fencings) or 'none'}")
+        raise NotPassed(f"all resources run on {survivor}, but the fencing history of {victim} "
+                        f"is: {', '.join(fencings) or 'empty'}")
     watch.until("mail is accepted again", lambda: _is_accepted(postmen, served))
     fault.ended = time.time()
     if changed:
-        watch.until(f"{survivor} serves with what was changed",
+        watch.until(f"{survivor} uses the changed configuration",
                     lambda: cluster.product.serves_with_it(cluster.lab.connect))
     load = cluster.product.load(cluster.lab, survivor)
     if load:
@@ -71,21 +71,21 @@ def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Faul
 
 
 def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault:
-    """Take the power from the active node and from its BMC; return when mail is accepted again.
+    """Cut the power of the active node and of its BMC, and wait until mail is accepted again.
 
-    Passed if that takes at most PLUG_LIMIT. Raises NotInTime and NotPassed.
+    That may take at most PLUG_LIMIT. Raises NotInTime and NotPassed.
     """
     victim = _where_it_runs(cluster)
     survivor = next(node for node in cluster.nodes if node != victim)
-    fault = Fault(f"Pulled plug: {victim} and its BMC lose their power",
+    fault = Fault(f"Pulled plug: {victim} and its BMC lose power",
                   f"{victim}'s plug was pulled", time.time())
     say(fault.title)
     cluster.lab.pull_plug(victim)
     dead = time.time() + ANSWER_LIMIT
-    # No look at the cluster meanwhile: each one would take time from the failover.
+    # Do not query the cluster meanwhile, because each query takes CPU from the failover.
     cluster.wait_until("mail is accepted again", lambda: _is_accepted(postmen, dead))
     fault.ended = max(postman.acknowledged_since(dead)[0].when for postman in postmen)
-    _Watch(cluster, fault, survivor, say).until(f"{survivor} runs everything",
+    _Watch(cluster, fault, survivor, say).until(f"{survivor} runs all resources",
                                                 lambda: cluster.survivor_runs(survivor))
     if fault.ended - fault.when > PLUG_LIMIT:
         raise NotPassed(f"mail was accepted again after {fault.ended - fault.when:.1f} s, not "
@@ -94,47 +94,45 @@ def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault
 
 
 def changeover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Say) -> Fault:
-    """Move a group as an administrator does; return when it has arrived and all mail is taken.
+    """Move a group as an administrator does, and wait until mail is accepted again.
 
-    Passed if it came there without a fencing, and stayed when the order was taken back. A mail
-    client is connected meanwhile, since a server takes longer to stop then. It tries only once to
-    log in: a move may also be what brings the mail back.
-    Raises NotInTime and NotPassed.
+    The group must move without fencing, and stay when the constraint is cleared. An IMAP client
+    stays connected, because that makes a server slower to stop. The client tries to log in only
+    once, since mail may be down before the switchover. Raises NotInTime and NotPassed.
     """
-    lab, witness = cluster.lab, cluster.nodes[0]
+    lab, observer = cluster.lab, cluster.nodes[0]
     reader = _try_to_log_in(cluster)
-    fault = Fault(f"Changeover on command: {move.group} to {move.node}",
-                  f"{move.group} was ordered to {move.node}", time.time())
+    fault = Fault(f"Switchover: {move.group} to {move.node}",
+                  f"move of {move.group} to {move.node} requested", time.time())
     say(fault.title)
-    lab.execute(witness, ["crm_resource", "--move", "--resource", move.group,
-                          "--node", move.node], timeout=60)
-    watch = _Watch(cluster, fault, witness, say)
+    lab.execute(observer, ["crm_resource", "--move", "--resource", move.group,
+                           "--node", move.node], timeout=60)
+    watch = _Watch(cluster, fault, observer, say)
     watch.until(f"{move.group} runs on {move.node}",
                 lambda: cluster.all_run(move.node, of=move.resource))
     served = time.time()
     _hang_up(reader)
     watch.until("mail is accepted", lambda: _is_accepted(postmen, served))
     fault.ended = time.time()
-    lab.execute(witness, ["crm_resource", "--clear", "--resource", move.group], timeout=60)
-    watch.until(f"{move.group} stays there", lambda: cluster.is_idle()
+    lab.execute(observer, ["crm_resource", "--clear", "--resource", move.group], timeout=60)
+    watch.until(f"{move.group} stays on {move.node}", lambda: cluster.is_idle()
                 and cluster.all_run(move.node, of=move.resource))
     return fault
 
 
 def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str, say: Say) -> Fault:
-    """Kill a service with signal 9; return when it serves again.
+    """Kill a service with SIGKILL, and wait until it works again.
 
-    Passed if it is another process than before, and mail is accepted. Where others need it,
-    Pacemaker has to notice by itself and to recover the resource where it was. Else nothing but the
-    service may have stopped, and whoever delivers or reads through the others goes on. A mail
-    client is connected in both cases.
-    Raises NotInTime and NotPassed.
+    The service must have a new process, and mail must be accepted. If other services need it,
+    Pacemaker must detect the failure and recover the resource on the same node. Otherwise no other
+    service may stop, and their clients must not be interrupted. An IMAP client stays connected in
+    both cases. Raises NotInTime and NotPassed.
     """
     product, resource = cluster.product, cluster.product.resource_of(service)
     node = _where_it_runs(cluster, resource)
     before = product.processes(cluster.lab, node, service)
     if not before:
-        raise NotPassed(f"{service} does not run on {node}, although the cluster says so")
+        raise NotPassed(f"{service} does not run on {node}, but the cluster reports it as started")
     is_alone = product.is_alone(service)
     reader = _log_in(cluster)
     fault = Fault(f"{product.resource_failure}: kill -9 {service}", f"{service} was killed",
@@ -143,24 +141,24 @@ def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str,
     product.kill(cluster.lab, node, service)
     watch = _Watch(cluster, fault, node, say)
 
-    def others() -> Set[str]:
+    def new_processes() -> Set[str]:
         return product.processes(cluster.lab, node, service) - before
 
     if is_alone:
-        watch.until(f"systemd has started {service} again", others)
+        watch.until(f"systemd has restarted {service}", new_processes)
         fault.happenings = [*fault.happenings, Happening(
-            time.time(), "started", service, node, f"{service} started again by systemd")]
+            time.time(), "started", service, node, f"{service} restarted by systemd")]
     else:
-        watch.until(f"Pacemaker has started {service} again", lambda: any(
-            each.kind == "started" and each.subject == resource
-            for each in watch.happenings()) and cluster.all_run(node, of=resource))
-        if not others():
-            raise NotPassed(f"the cluster says that it recovered {service}, but its processes were "
-                            f"{sorted(before)} and are no others")
+        watch.until(f"Pacemaker has restarted {service}", lambda: any(
+            event.kind == "started" and event.subject == resource
+            for event in watch.happenings()) and cluster.all_run(node, of=resource))
+        if not new_processes():
+            raise NotPassed(f"the cluster reports that it recovered {service}, but there is no new "
+                            f"process; old PIDs: {sorted(before)}")
     served = fault.ended = time.time()
     watch.until("mail is accepted", lambda: _is_accepted(postmen, served))
     if is_alone:
-        _went_on(product, service, fault, postmen, reader)
+        _check_no_interruption(product, service, fault, postmen, reader)
     else:
         _hang_up(reader)
         cluster.clean_up()
@@ -168,7 +166,7 @@ def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str,
 
 
 def _log_in(cluster: Cluster) -> Reader:
-    """Return a mail client that has logged in; what a login needs may have been killed just now."""
+    """Return a logged-in mail client. Retry, because the login service may still be restarting."""
     reader = cluster.wait_until("a mail client can log in", lambda: _try_to_log_in(cluster))
     assert reader is not None
     return reader
@@ -189,27 +187,27 @@ def _hang_up(reader: Optional[Reader]) -> None:
             reader.shutdown()
 
 
-def _went_on(product: Product, service: str, fault: Fault, postmen: Sequence[Postman],
-             reader: Reader) -> None:
-    """Raise NotPassed if a service's death interrupted more than what goes through it."""
-    stopped = [each.text for each in fault.happenings if each.kind == "stopped"]
+def _check_no_interruption(product: Product, service: str, fault: Fault, postmen: Sequence[Postman],
+                           reader: Reader) -> None:
+    """Raise NotPassed if the killed service interrupted other services or their clients."""
+    stopped = [event.text for event in fault.happenings if event.kind == "stopped"]
     if stopped:
-        raise NotPassed(f"nothing needs {service}, but the cluster has stopped something for it: "
+        raise NotPassed(f"no service needs {service}, but the cluster stopped resources: "
                         f"{', '.join(stopped)}")
     refused = [why for postman in postmen for when, why in postman.refusals if when >= fault.when]
     if refused and service not in product.delivering:
-        raise NotPassed(f"{service} delivers no letters, but one was refused: {refused[0]}")
+        raise NotPassed(f"{service} delivers no mail, but a message was refused: {refused[0]}")
     try:
         reader.noop()
         reader.logout()
     except (OSError, imaplib.IMAP4.error) as error:
         if service not in product.reading:
-            raise NotPassed(f"{service} serves no mail client, but one was cut off: {error}"
+            raise NotPassed(f"{service} serves no clients, but a client was disconnected: {error}"
                             ) from error
 
 
 class _Watch:
-    """Tells what the logs say while something is awaited, each thing once."""
+    """Prints each new event from the logs while waiting for a condition."""
 
     def __init__(self, cluster: Cluster, fault: Fault, witness: str, say: Say) -> None:
         self._witness = witness
@@ -217,24 +215,24 @@ class _Watch:
         self._fault = fault
         self._say = say
 
-    def until(self, what: str, look: Callable[[], object]) -> None:
-        """Wait until `look` returns something true."""
-        def look_and_tell() -> object:
+    def until(self, what: str, condition: Callable[[], object]) -> None:
+        """Wait until `condition` returns a true value."""
+        def report_and_check() -> object:
             self.happenings()
-            return look()
+            return condition()
 
-        self._cluster.wait_until(what, look_and_tell, timeout=PATIENCE)
+        self._cluster.wait_until(what, report_and_check, timeout=PATIENCE)
         self.happenings()
 
     def happenings(self) -> Sequence[Happening]:
-        """Return all that has happened since the fault; say what is new."""
+        """Return all events since the fault, and print the new ones."""
         known = set(self._fault.happenings)
-        found = record.since(self._cluster.lab, self._cluster.running_nodes(), self._fault.when,
-                             self._witness)
-        for each in found:
-            if each not in known:
-                self._say(f"  {each.text}")
-        self._fault.happenings = sorted(known.union(found))
+        events = record.since(self._cluster.lab, self._cluster.running_nodes(), self._fault.when,
+                              self._witness)
+        for event in events:
+            if event not in known:
+                self._say(f"  {event.text}")
+        self._fault.happenings = sorted(known.union(events))
         return self._fault.happenings
 
 
@@ -249,5 +247,5 @@ def _where_it_runs(cluster: Cluster, resource: str = "") -> str:
 
 
 def _is_accepted(postmen: Sequence[Postman], since: float) -> bool:
-    """Say whether every postman got rid of a letter after a moment."""
+    """Return True if each sender has had a message accepted since a given time."""
     return all(postman.acknowledged_since(since) for postman in postmen)

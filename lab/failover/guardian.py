@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Takes the laboratory down when nobody else does.
+"""A process that removes the lab when the demo exits.
 
-The demonstration takes its laboratory down itself, however it ends, except when it is killed with
-signal 9 or its end is interrupted once more. The guardian is a process that waits for its end:
-whatever the demonstration dies of, the pipe between them closes.
+The demo cannot clean up after SIGKILL or a second interrupt. The guardian reads a pipe from the
+demo, which closes however the demo ends.
 """
 
 from __future__ import annotations
@@ -18,19 +17,19 @@ KEEP = b"keep"
 
 
 class Guardian:
-    """The demonstration's end of the pipe."""
+    """The demo's end of the pipe."""
 
     def __init__(self, name: str) -> None:
-        """Set a guardian over the laboratory of this name."""
-        # In a session of its own, so that Ctrl-C and a closed terminal do not reach it.
+        """Start a guardian for the lab of this name."""
+        # A new session protects it from Ctrl-C and from a closed terminal.
         self._process = subprocess.Popen(
             [sys.executable, "-m", "failover.guardian", name], stdin=subprocess.PIPE,
             cwd=Path(__file__).resolve().parents[1], start_new_session=True)
 
     def dismiss(self, *, keep: bool) -> None:
-        """End the guardian's watch; return when it has made sure that the laboratory is gone.
+        """Close the pipe, and wait until the guardian has removed the lab.
 
-        keep: leave the laboratory as it is instead.
+        keep: leave the lab running instead.
         """
         assert self._process.stdin is not None
         if keep:
@@ -40,7 +39,7 @@ class Guardian:
 
 
 def main() -> None:
-    """Wait for the end of whoever started us, then take down the laboratory that argv names."""
+    """Wait until the parent exits, then remove the lab named in argv."""
     if sys.stdin.buffer.read() != KEEP:
         Lab(sys.argv[1]).down()
 

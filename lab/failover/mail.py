@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mail that is delivered continuously, and what of it was acknowledged.
+"""Continuous mail delivery, with a record of the acknowledged messages.
 
-A postman makes letters at a steady pace and delivers them by LMTP or SMTP in order, as a mail
-server with its queue does: a letter leaves the queue when the server has answered 250 after its
-text. Every other answer, and none, means that it is tried again under the same Message-ID. So a
-letter may be in a mailbox twice, when only the answer was lost; an acknowledged one may never be
-missing, nor any part of it: its Message-ID has the checksum of all that follows the head.
+A Postman creates messages at a steady rate and sends them in order by LMTP or SMTP, like an MTA. A
+message leaves the queue when the server replies 250 to its data. Otherwise it is sent again with
+the same Message-ID, so a lost reply can cause a duplicate. An acknowledged message must never be
+missing or incomplete. Its Message-ID contains the checksum of its body.
 """
 
 from __future__ import annotations
@@ -27,18 +26,18 @@ Connect = Callable[[float], socket.socket]
 SENDER = "postman@example.com"
 
 ANSWER_LIMIT = 3.0
-"""Seconds that the postman waits for an answer; a node without power gives none."""
+"""Seconds to wait for a reply. A node without power never replies."""
 
 RETRY_AFTER = 0.3
 
 MOST_AT_ONCE = 20
-"""Letters that are written in a row, for those that fell due while an attempt was under way."""
+"""Maximum number of messages created at once, to catch up after a slow attempt."""
 
 ATTACHMENT = 45_000
-"""Bytes of an attachment; 61 kB on their way."""
+"""Size of an attachment in bytes; 61 kB when encoded."""
 
 ATTACHED_TO = 10
-"""Every so many letters have one."""
+"""Every n-th message has an attachment."""
 
 
 @dataclass(frozen=True)
@@ -51,14 +50,14 @@ class Letter:
 
 
 class Receipt(NamedTuple):
-    """One message that the server answers for."""
+    """The acknowledgement of one message."""
 
     when: float         # seconds since the epoch
     message_id: str
 
 
 class Smtp(smtplib.SMTP):
-    """smtplib's SMTP over a connection that somebody else makes."""
+    """smtplib's SMTP client over a connection that the caller provides."""
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
@@ -68,31 +67,28 @@ class Smtp(smtplib.SMTP):
                 source_address: object = None) -> "tuple[int, bytes]":
         self.sock = self._connect(ANSWER_LIMIT)
         self.file = None
-        code, greeting = self.getreply()
-        return code, greeting
+        code, banner = self.getreply()
+        return code, banner
 
 
 class Lmtp(Smtp):
-    """The same for LMTP, which says LHLO instead of EHLO."""
+    """An LMTP client, which sends LHLO instead of EHLO."""
 
     ehlo_msg = smtplib.LMTP.ehlo_msg
 
 
 class Delivery(Protocol):
-    """A connection on which one letter after the other is delivered, as smtplib has it."""
+    """A connection that delivers messages, with the interface of smtplib."""
 
     def sendmail(self, from_addr: str, to_addrs: Sequence[str], msg: bytes) -> object:
-        """Return when a letter is acknowledged; raise OSError otherwise."""
+        """Return when the message is acknowledged; raise OSError otherwise."""
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
 
 
 def accepts(connect: Connect, recipient: str) -> bool:
-    """Say whether the server at the other end takes mail for somebody; none is sent.
-
-    Raises OSError.
-    """
+    """Return True if the server accepts a recipient. Sends no message. Raises OSError."""
     with Smtp(connect) as server:
         server.ehlo()
         server.mail(SENDER)
@@ -100,11 +96,11 @@ def accepts(connect: Connect, recipient: str) -> bool:
 
 
 def letter(number: int, recipient: str) -> Letter:
-    """Write a letter; no other one ever has its Message-ID."""
+    """Create a message with a unique Message-ID."""
     message = EmailMessage(policy=policy.SMTP)
     message["From"], message["To"] = SENDER, recipient
-    message["Subject"] = f"Letter {number}"
-    message.set_content(f"This is letter {number}, {os.urandom(8).hex()}.\n"
+    message["Subject"] = f"Message {number}"
+    message.set_content(f"This is message {number}, {os.urandom(8).hex()}.\n"
                         + "A line of some length to fill it.\n" * 20)
     if number % ATTACHED_TO == 0:
         message.add_attachment(os.urandom(ATTACHMENT), "application", "octet-stream",
@@ -116,9 +112,9 @@ def letter(number: int, recipient: str) -> Letter:
 
 
 def whole_letter(lines: Sequence[bytes]) -> Optional[str]:
-    """Return the Message-ID of a letter that was read, given as lines; None if a part is missing.
+    """Return the Message-ID of a message given as lines, or None if it is incomplete.
 
-    Lines that its way has added to the head do not matter, nor do empty ones at the end.
+    Added headers and trailing empty lines are ignored.
     """
     if b"" not in lines:
         return None
@@ -135,20 +131,20 @@ def _checksum(lines: Sequence[bytes]) -> str:
 
 
 class Postman(threading.Thread):
-    """Delivers letters until told to finish.
+    """A thread that sends messages until finish() is called.
 
-    per_second: how many letters are written a second; may be set before the start.
-    receipts: what was acknowledged, in order; only ever appended to.
-    refusals: why a delivery failed, and when, in order; only ever appended to.
+    per_second: messages created per second; may be set before the start.
+    receipts: the acknowledged messages, in order; append-only.
+    refusals: time and reason of each failed delivery, in order; append-only.
     """
 
     def __init__(self, connect: Connect, recipients: Sequence[str], per_second: float, *,
                  protocol: Callable[[Connect], Delivery] = Lmtp) -> None:
-        """Engage a postman; `start` sends it on its way.
+        """Prepare the thread; `start` runs it.
 
         connect: called with a timeout in seconds; returns a connection, or raises OSError.
-        recipients: who gets the letters, in turn.
-        protocol: begins a delivery over such a connection, or raises OSError.
+        recipients: used in turn.
+        protocol: opens a session with `connect`, or raises OSError.
         """
         super().__init__(name="postman", daemon=True)
         self.receipts: List[Receipt] = []
@@ -165,7 +161,7 @@ class Postman(threading.Thread):
 
     @property
     def waiting(self) -> int:
-        """How many letters were written and not acknowledged."""
+        """The number of messages that are not acknowledged yet."""
         return self._written - len(self.receipts)
 
     def acknowledged_since(self, when: float) -> List[Receipt]:
@@ -173,9 +169,9 @@ class Postman(threading.Thread):
         return [receipt for receipt in list(self.receipts) if receipt.when >= when]
 
     def finish(self, within: float) -> int:
-        """Write no more letters, deliver those that wait; return how many still do at the end.
+        """Stop creating messages, and send the queued ones for at most `within` seconds.
 
-        within: seconds.
+        Returns the number of messages that are still queued.
         """
         self._finish_by = time.monotonic() + within
         self._woken.set()
@@ -187,8 +183,8 @@ class Postman(threading.Thread):
         started = time.monotonic()
         refused = False
         while self._finish_by is None or (self._queue and time.monotonic() < self._finish_by):
-            # What waits comes first where it is taken. On a machine that is too slow for so many
-            # letters, each round would have more to write than the one before, and none an end.
+            # Empty the queue first while the server accepts mail. Otherwise a slow machine would
+            # create more messages in each round, and never deliver them.
             if self._finish_by is None and (refused or not self._queue):
                 self._write(int((time.monotonic() - started) * self.per_second) + 1)
             if not self._queue:
@@ -207,17 +203,17 @@ class Postman(threading.Thread):
         self._hang_up()
 
     def _write(self, due: int) -> None:
-        """Write letters until so many are written, but not too many at once."""
+        """Create messages until `due` exist, but at most MOST_AT_ONCE."""
         for _ in range(min(due - self._written, MOST_AT_ONCE)):
             recipient = self._recipients[self._written % len(self._recipients)]
             self._queue.append(letter(self._written, recipient))
             self._written += 1
 
-    def _deliver(self, wanted: Letter) -> None:
-        """Return when the letter is acknowledged; raise OSError otherwise."""
+    def _deliver(self, message: Letter) -> None:
+        """Return when the message is acknowledged; raise OSError otherwise."""
         if self._delivery is None:
             self._delivery = self._protocol(self._connect)
-        self._delivery.sendmail(SENDER, [wanted.recipient], wanted.text)
+        self._delivery.sendmail(SENDER, [message.recipient], message.text)
 
     def _hang_up(self) -> None:
         if self._delivery is not None:

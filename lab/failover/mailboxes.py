@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What can be read whole at the end, as a mail client sees it by POP3 or by IMAP."""
+"""Read messages back by POP3 or IMAP, as a mail client does."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ ANSWER_LIMIT = 30.0
 
 
 class Refused(Exception):
-    """A server does not do what a mail client asks for; the text is its answer."""
+    """A server refused a command. The text is its reply."""
 
 
 class _Pop3(poplib.POP3):
-    """poplib's POP3 over a connection that somebody else makes."""
+    """poplib's POP3 client over a connection that the caller provides."""
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
@@ -35,7 +35,7 @@ class _Pop3(poplib.POP3):
 
 
 class _Imap(imaplib.IMAP4):
-    """imaplib's IMAP over a connection that somebody else makes."""
+    """imaplib's IMAP client over a connection that the caller provides."""
 
     def __init__(self, connect: Connect) -> None:
         self._dial = connect        # _connect is a method of imaplib's
@@ -46,14 +46,14 @@ class _Imap(imaplib.IMAP4):
 
 
 def log_in(connect: Connect, login: str, password: str, patience: float = ANSWER_LIMIT) -> _Imap:
-    """Return a client that has logged in, by a password that is encrypted where the server can.
+    """Return a logged-in IMAP client. It uses STARTTLS if the server offers it.
 
-    patience: seconds for each answer.
+    patience: the timeout for each reply, in seconds.
     Raises OSError and imaplib.IMAP4.error.
     """
     client = _Imap(lambda timeout: connect(patience))
     if "STARTTLS" in client.capabilities:
-        # The laboratory's certificates are made by itself.
+        # The lab's certificates are self-signed.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -66,18 +66,15 @@ def log_in(connect: Connect, login: str, password: str, patience: float = ANSWER
 
 
 class Sent:
-    """Mail clients that store what their user has sent: each time after a login, by IMAP.
-
-    It is a failover.mail.Delivery.
-    """
+    """A failover.mail.Delivery that logs in by IMAP for each message, and stores it with APPEND."""
 
     def __init__(self, connect: Connect, password: str) -> None:
-        """Remember how to log in. password: that of every user."""
+        """password: the password of all users."""
         self._connect = connect
         self._password = password
 
     def sendmail(self, from_addr: str, to_addrs: Sequence[str], msg: bytes) -> object:
-        """Store a letter in the inbox of a user. Raises OSError."""
+        """Store a message in the inbox of a user. Raises OSError."""
         try:
             client = log_in(self._connect, to_addrs[0], self._password, mail.ANSWER_LIMIT)
             answer = client.append("INBOX", "", "", msg)
@@ -89,16 +86,16 @@ class Sent:
         return answer
 
     def close(self) -> None:
-        """Do nothing: each login has ended."""
+        """Do nothing, because sendmail() logs out."""
 
 
 def by_pop3(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
-    """Return the Message-ID of every letter whose whole text the users can read.
+    """Return the Message-ID of every complete message that the users can read.
 
     users: login and password of each.
     Raises OSError and Refused.
     """
-    found: Set[Optional[str]] = set()
+    message_ids: Set[Optional[str]] = set()
     try:
         for login, password in users:
             client = _Pop3(connect)
@@ -106,41 +103,41 @@ def by_pop3(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
             client.pass_(password)
             for number in range(1, client.stat()[0] + 1):
                 try:
-                    found.add(whole_letter(client.retr(number)[1]))
+                    message_ids.add(whole_letter(client.retr(number)[1]))
                 except poplib.error_proto:
-                    continue        # it is listed, and its text is lost
+                    continue        # the message is listed, but its text is lost
             client.quit()
     except poplib.error_proto as error:
         raise Refused(str(error)) from error
-    return {message_id for message_id in found if message_id}
+    return {message_id for message_id in message_ids if message_id}
 
 
 def by_imap(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
-    """Return the Message-ID of every letter whose whole text the users can read in their INBOX.
+    """Return the Message-ID of every complete message in the users' inboxes.
 
-    users, errors: as of by_pop3().
+    users, errors: see by_pop3().
     """
-    found: Set[str] = set()
+    message_ids: Set[str] = set()
     try:
         for login, password in users:
             client = log_in(connect, login, password)
-            answer, counted = client.select("INBOX", readonly=True)
+            answer, counts = client.select("INBOX", readonly=True)
             if answer != "OK":
-                raise Refused(f"{login} cannot open the inbox: {counted}")
-            if int(counted[0] or 0):
-                found |= fetch(client, "1:*")
+                raise Refused(f"{login} cannot open the inbox: {counts}")
+            if int(counts[0] or 0):
+                message_ids |= fetch(client, "1:*")
             client.logout()
     except imaplib.IMAP4.error as error:
         raise Refused(str(error)) from error
-    return found
+    return message_ids
 
 
 def fetch(client: imaplib.IMAP4, numbers: str) -> Set[str]:
-    """Return the Message-IDs of those messages in the open mailbox that can be read whole."""
+    """Return the Message-IDs of the complete messages among `numbers` in the open mailbox."""
     return {message_id for part in client.fetch(numbers, "(RFC822)")[1]
             if (message_id := whole_letter(_lines(part)))}
 
 
 def _lines(part: Union[bytes, Tuple[bytes, bytes], None]) -> Sequence[bytes]:
-    """Return the lines of a message in one part of imaplib's answer, of which some are none."""
+    """Return the lines of the message in one part of a FETCH reply. Some parts have no message."""
     return re.split(rb"\r?\n", part[1]) if isinstance(part, tuple) else ()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the demonstration has to know of a product: all that is not alike for all of them."""
+"""The interface between the demo and a mail server."""
 
 from __future__ import annotations
 
@@ -25,35 +25,35 @@ EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
 
 class Reader(Protocol):
-    """A mail client's connection, as imaplib has it."""
+    """A mail client's connection, with the interface of imaplib."""
 
     def noop(self) -> Tuple[str, Any]:
-        """Ask for nothing; raise OSError or imaplib.IMAP4.error where the connection is lost."""
+        """Send NOOP. Raises OSError or imaplib.IMAP4.error if the connection is lost."""
 
     def logout(self) -> object:
-        """Leave."""
+        """Log out."""
 
     def shutdown(self) -> None:
-        """Close the connection without a word."""
+        """Close the connection without logging out."""
 
 
 class CannotLook(Exception):
-    """What is there at the end cannot be looked for; the text says why."""
+    """The messages cannot be read back."""
 
 
 class NodeFile(NamedTuple):
-    """A file of the examples that lies on both nodes."""
+    """A file of the examples that is installed on both nodes."""
 
     source: str     # below examples/
-    place: str      # on a node, without the slash in front
+    place: str      # path on a node, without the leading slash
     mode: int
-    differences: Mapping[str, str] = {}     # what stands in the example -> in the laboratory
+    differences: Mapping[str, str] = {}     # value in the example -> value in the lab
 
 
 class Move(NamedTuple):
-    """What an administrator orders: a group to a node.
+    """A switchover of a group to a node.
 
-    resource: the one of the group that runs last.
+    resource: the last resource of the group.
     """
 
     group: str
@@ -65,23 +65,23 @@ class Product(ABC):
     """A mail server that the cluster keeps available.
 
     name: as in `lab/demo NAME`.
-    introduction: what a spectator reads first: what is real here, and what is not.
+    introduction: the first output of the demo; it explains which parts are real.
     example: the folder below examples/ whose cluster.crm is loaded.
-    over: further configurations in that folder, loaded with it. With one of them the configuration
-        of the active node is replicated, and the nodes are paired for it.
-    suite: the Debian release of the nodes if nobody asks for another.
+    over: further configurations in that folder to load. One of them adds config-sync, so the nodes
+        are paired.
+    suite: the default Debian release of the nodes.
     disks: name -> MiB of the shared disks.
-    layers: packages that the nodes have over the image.
-    differences: what stands in the example -> what stands in the laboratory.
-    node_files: files of the examples that lie on both nodes, beside the password of the BMCs.
-    main: the resource whose node loses its power; the mail server itself.
+    layers: packages that the nodes have in addition to the image.
+    differences: value in the example -> value in the lab.
+    node_files: files of the examples for both nodes, in addition to the BMC password script.
+    main: the resource of the mail server. The demo cuts the power of its node.
     everywhere: resources that run on every node.
-    killed: the services that are killed one after the other.
-    delivering, reading: those of them whose death interrupts a delivery, or a client's session.
-    guarded: resources whose units an administrator guards on the other node.
-    node_failure: how the first test is called.
-    resource_failure: how the tests with killed services are called.
-    moves_before, moves_after: what an administrator moves before and after the node failure.
+    killed: the services that are killed, one after the other.
+    delivering, reading: the killed services that may interrupt a delivery, or a client's session.
+    guarded: resources whose units an administrator guards on the standby.
+    node_failure: the title of the first test.
+    resource_failure: the title of the tests that kill a service.
+    moves_before, moves_after: the switchovers before and after the node failure.
     """
 
     name: str
@@ -108,7 +108,7 @@ class Product(ABC):
 
     @abstractmethod
     def provision(self, node: str, disk: Path, plan: Plan) -> None:
-        """Write on a node's disk, before it boots, what packages and an administrator would."""
+        """Install the product's files and configuration on a node's disk before it boots."""
 
     @abstractmethod
     def prepare_shared(self, lab: Lab, say: Callable[[str], None]) -> None:
@@ -118,43 +118,43 @@ class Product(ABC):
 
     @abstractmethod
     def postmen(self, connect: Connect) -> List[Postman]:
-        """Return who is to deliver mail from outside, all the while; none is started yet."""
+        """Return the senders, not started yet."""
 
     @abstractmethod
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:
-        """Return which messages are there at the end, in every way in which they can be looked for.
+        """Return the Message-IDs that pass every check of this product.
 
-        wanted: Message-IDs of what was acknowledged.
+        wanted: the Message-IDs of the acknowledged messages.
         places: resource -> the one node on which it runs.
         Raises CannotLook.
         """
 
     def load(self, lab: Lab, node: str) -> str:
-        """Return what a node carries alone after the other one has died, "" for nothing to say."""
+        """Describe the load of the surviving node; "" if there is nothing to report."""
         return ""
 
     # -- configuration -------------------------------------------------------------------------
 
     def change_configuration(self, lab: Lab, node: str) -> str:
-        """Change something on the active node; return what was changed once it is acknowledged.
+        """Change the configuration on the active node, and wait until the standby has it.
 
-        Returns "" where no configuration is replicated.
+        Returns a description of the change, or "" without config-sync.
         """
         return ""
 
     def serves_with_it(self, connect: Connect) -> bool:
-        """Say whether the mail server that answers now works with what was changed."""
+        """Return True if the running mail server uses the changed configuration."""
         return True
 
     # -- services -----------------------------------------------------------------------------
 
     def resource_of(self, service: str) -> str:
-        """Return the resource that has to notice when a service is killed."""
+        """Return the resource that must detect the death of a service."""
         return self.main
 
     def is_alone(self, service: str) -> bool:
-        """Say whether systemd restarts it alone, and the cluster nothing."""
+        """Return True if systemd restarts the service, and the cluster does nothing."""
         return False
 
     @abstractmethod
@@ -165,38 +165,38 @@ class Product(ABC):
         """
 
     def kill(self, lab: Lab, node: str, service: str) -> None:
-        """Kill a service's main process with signal 9, and that only."""
+        """Send SIGKILL to the main process of a service only."""
         lab.execute(node, ["systemctl", "kill", "--kill-who=main", "--signal=KILL", service],
                     timeout=20)
 
     def processes(self, lab: Lab, node: str, service: str) -> Set[str]:
-        """Return the process numbers of a service, that are other ones after a recovery."""
-        said = lab.execute(node, ["systemctl", "show", "--property=MainPID", "--value", service],
-                           timeout=20).stdout
-        return set(said.split()) - {"0"}
+        """Return the PIDs of a service. A recovery changes them."""
+        output = lab.execute(node, ["systemctl", "show", "--property=MainPID", "--value", service],
+                             timeout=20).stdout
+        return set(output.split()) - {"0"}
 
 
 def places(active: Mapping[str, FrozenSet[str]]) -> Dict[str, str]:
-    """Return the place of each resource that runs in just one."""
+    """Return the node of each resource that runs on exactly one node."""
     return {name: next(iter(nodes)) for name, nodes in active.items() if len(nodes) == 1}
 
 
 def once_delivered(read: Callable[[], Set[str]], wanted: Set[str], limit: float,
                    say: Callable[[str], None]) -> Set[str]:
-    """Return the messages that users can read whole, once Postfix has emptied its queue.
+    """Return the complete messages that users can read, once Postfix has emptied its queue.
 
-    read: returns those that they can read now. wanted: what was acknowledged. limit: seconds for
-    Postfix. Raises CannotLook.
+    read: returns the readable messages. wanted: the acknowledged messages.
+    limit: seconds to wait for Postfix. Raises CannotLook.
     """
     deadline = time.monotonic() + limit
     while True:
         try:
-            found = read()
+            readable = read()
         except (OSError, Refused, LabError, subprocess.SubprocessError) as error:
             if time.monotonic() > deadline:
                 raise CannotLook(str(error)) from error
-            found = set()
-        if wanted <= found or time.monotonic() > deadline:
-            say(f"{len(wanted & found)} can be read whole")
-            return found
+            readable = set()
+        if wanted <= readable or time.monotonic() > deadline:
+            say(f"{len(wanted & readable)} are readable and complete")
+            return readable
         time.sleep(1)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes that are paired for the replication of configuration before they boot.
+"""Pair nodes for config-sync before their first boot.
 
-What `mailha sync pair` leaves on two nodes is made here from outside: a key for each of them, what
-it may do on the others, their host keys, and where they are. The command itself is tested apart.
+This writes the files that `mailha sync pair` would: each node's key, the authorized keys, the host
+keys and the peer addresses. Other tests cover the command itself.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ def _keys(directory: Path, name: str) -> Tuple[str, str]:
     path = directory / name
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", name, "-f", str(path)],
                    check=True, timeout=LIMIT, stdin=subprocess.DEVNULL)
-    made = path.read_text(), (directory / f"{name}.pub").read_text().strip()
+    parts = path.read_text(), (directory / f"{name}.pub").read_text().strip()
     path.unlink()
-    return made
+    return parts
 
 
 class Pairing:
     """Pairs all nodes with each other.
 
-    directory: of its own, where keys can be made. addresses: of the nodes, by name.
+    directory: a temporary directory for ssh-keygen. addresses: node name -> address.
     """
 
     def __init__(self, directory: Path, addresses: Mapping[str, str]) -> None:
@@ -40,20 +40,20 @@ class Pairing:
         self._own = {node: _keys(directory, f"own-{node}") for node in addresses}
 
     def provision(self, node: str, disk: Path) -> None:
-        """Give a node its keys and those of the others, and let its SSH server start at boot."""
+        """Install a node's keys and those of its peers, and enable its SSH server."""
         others = [other for other in self._addresses if other != node]
         known = "".join(f"{other} {' '.join(self._hosts[other][1].split()[:2])}\n"
                         for other in others)
-        admitted = "".join('restrict,command="/usr/sbin/mailha sync receive" '
-                           f"{' '.join(self._own[other][1].split()[:2])} mailha-sync@{other}\n"
-                           for other in others)
+        authorized = "".join('restrict,command="/usr/sbin/mailha sync receive" '
+                             f"{' '.join(self._own[other][1].split()[:2])} mailha-sync@{other}\n"
+                             for other in others)
         files: Dict[str, Tuple[str, int]] = {
             "etc/ssh/ssh_host_ed25519_key": (self._hosts[node][0], 0o600),
             "etc/ssh/ssh_host_ed25519_key.pub": (self._hosts[node][1] + "\n", 0o644),
             "etc/mailha/sync/key": (self._own[node][0], 0o600),
             "etc/mailha/sync/key.pub": (self._own[node][1] + "\n", 0o644),
             "etc/mailha/sync/known_hosts": (known, 0o600),
-            "root/.ssh/authorized_keys": (admitted, 0o600)}
+            "root/.ssh/authorized_keys": (authorized, 0o600)}
         for other in others:
             files[f"etc/mailha/sync/peers/{other}"] = (json.dumps(
                 {"format": 1, "node": other, "address": self._addresses[other], "port": 22}), 0o600)
@@ -64,6 +64,6 @@ class Pairing:
             place.chmod(mode)
         for private in ("root/.ssh", "etc/mailha/sync", "etc/mailha/sync/peers"):
             (disk / private).chmod(0o700)
-        wanted = disk / UNIT
-        wanted.parent.mkdir(parents=True, exist_ok=True)
-        os.symlink("/lib/systemd/system/ssh.service", wanted)
+        link = disk / UNIT
+        link.parent.mkdir(parents=True, exist_ok=True)
+        os.symlink("/lib/systemd/system/ssh.service", link)

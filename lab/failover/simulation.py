@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The demonstration where no nodes can run: Pacemaker's own scheduler says what it would do."""
+"""The demo for machines that cannot run nodes: Pacemaker's scheduler simulates the failover."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ def main() -> None:
     options = demonstration.parser().parse_args()
     example = EXAMPLES / products.load(options.product).example / "cluster.pcs.sh"
     print(f"SIMULATED: the scheduler of Pacemaker decides what happens with {example}.\n")
-    said = [subprocess.run([sys.executable, str(MAILHA), "prove", str(example), "--trace", fault],
-                           timeout=LIMIT, check=True, stdout=subprocess.PIPE,
-                           encoding="utf-8").stdout for fault in ("power:alice", "power:bob")]
-    # The scheduler decides which node has the mail before; less happens when the other one dies.
-    print(max(said, key=len))
+    traces = [subprocess.run([sys.executable, str(MAILHA), "prove", str(example), "--trace", fault],
+                             timeout=LIMIT, check=True, stdout=subprocess.PIPE,
+                             encoding="utf-8").stdout for fault in ("power:alice", "power:bob")]
+    # The scheduler chooses the active node. The failure of that node has the longer trace.
+    print(max(traces, key=len))
 
 
 if __name__ == "__main__":

@@ -30,20 +30,20 @@ corosync-qdevice-net-certutil -M -c $witness/cluster-lab.crt
 
 WITH_SBD = Recipe("sbd", (*DOVECOT.packages, "sbd", "corosync-qdevice", "corosync-qnetd"),
                   before=DOVECOT.before, after=DOVECOT.after + _CERTIFICATES)
-"""One layer for all: two would hide each other's users."""
+"""One layer for all machines. With two layers, one /etc/passwd would hide the other."""
 
 SETTINGS = NodeFile("fencing/nodes/sbd", "etc/default/sbd", 0o644)
 
-# The image has no links for init scripts, without which "enable" gives up.
+# The image has no links for init scripts, so "enable" would fail without this variable.
 _ENABLE = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "enable", "--quiet")
 
 
 class WatchdogCluster(Cluster):
-    """Dovecot with the times of the examples, on nodes that have watchdogs."""
+    """Dovecot with the timeouts of the examples, on nodes that have watchdogs."""
 
     def __init__(self, name: str, suite: str = "", *, with_disk: bool = False,
                  timeouts: Callable[[str], str] = str, **options: Any) -> None:
-        """Describe it. with_disk: sbd has a shared disk, and there is no witness.
+        """Describe the cluster. with_disk: sbd has a shared disk, and there is no witness.
 
         timeouts: changes the text of corosync.conf.
         """
@@ -59,19 +59,19 @@ class WatchdogCluster(Cluster):
             self.lab.plan, {"/dev/mapper/sbd": SBD_DISK})
 
     def up(self, say: Say = lambda line: None) -> None:
-        """Bring up the example, and load the fencing over it."""
+        """Start the example, and add the fencing configuration."""
         super().up(say)
         say(f"loading examples/fencing/{'sbd' if self.with_disk else 'witness'}.crm")
         if not self.with_disk:
             self.lab.execute(WITNESS, [*_ENABLE, "--now", "corosync-qnetd"], timeout=60)
             self.wait_until("both nodes have the vote of the witness", self.witness_votes)
         for node in NODES:
-            # Only now: the first boot follows no fencing.
+            # Enable it only now, because the first boot needs no delay.
             self.lab.execute(node, [*_ENABLE, "mailha-boot-delay"], timeout=60)
         self.load_fencing()
 
     def load_fencing(self) -> None:
-        """Load the example of the fencing, and wait until the cluster has applied it."""
+        """Load the fencing example, and wait until the cluster has applied it."""
         self.lab.execute(NODES[0], ["crm", "--force", "configure", "load", "update", "-"],
                          input=self.fencing, timeout=120)
         self.lab.execute(NODES[0], ["crm_resource", "--wait"], timeout=120)
@@ -103,7 +103,7 @@ class WatchdogCluster(Cluster):
 
 
 def _format_at_first_boot(node: str, disk: Path) -> None:
-    """Let alice format the disk of sbd before its first start, and bob wait for that."""
+    """Make alice format the sbd disk before sbd first starts, and make bob wait for that."""
     dump = f"sbd -d {SBD_DISK} dump"
     script = f"{dump} || sbd -d {SBD_DISK} -1 10 -4 20 create" if node == NODES[0] \
         else f"until {dump}; do sleep 0.2; done"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What stops or endangers the mail of the site FIRM while Pacemaker shows every resource started.
+"""Faults that stop or endanger the mail of the site FIRM while all resources are started.
 
 The tests of `mailha status` and bench/alerts share this table. The scripts run on the active node.
 """
@@ -22,7 +22,7 @@ test-password: {PASSWORD}
 
 
 class Outage(NamedTuple):
-    """A fault and its repair. words: what the alert's subject has. code: of `mailha status`."""
+    """A fault and its repair. words: part of the alert's subject. code: of `mailha status`."""
 
     name: str
     fault: str
@@ -32,7 +32,7 @@ class Outage(NamedTuple):
 
 
 def down(unit: str) -> tuple[str, str]:
-    """Return the scripts that stop a service and repair it. The cluster cannot start it between."""
+    """Return the scripts that stop a service and repair it. Until the repair, it cannot start."""
     directory = f"/run/systemd/system/{unit}.service.d"
     return (f"mkdir -p {directory}; printf '[Service]\\nExecStartPre=/bin/false\\n' "
             f">{directory}/broken.conf; systemctl daemon-reload; systemctl stop {unit}",

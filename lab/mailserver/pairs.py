@@ -28,15 +28,15 @@ reset.bob: no
 
 def machines(name: str, archive: Recipe, mebibytes: int, *, disks: Mapping[str, int] = {},
              provision: Sequence[Provision] = (), **options: Any) -> Lab:
-    """Return a laboratory that is not up yet. mebibytes: of the mail disk; the rest as of Lab."""
+    """Return a lab that is not up yet. mebibytes: the size of the mail disk. Others: see Lab."""
     return Lab(name, disks={"mail": mebibytes, **disks}, layers=(archive,),
                provision=[_without_cluster, *provision], **options)
 
 
 def build(lab: Lab, site: str, answers: Sequence[str] = ()) -> None:
-    """Build a site on alice, and let SETUP there log in on bob. The laboratory is booting.
+    """Build a site on alice, and allow SETUP to log in to bob. The lab may still be booting.
 
-    answers: further lines for the file of SETUP.
+    answers: further lines for the answers file.
     """
     for node in lab.plan.nodes:
         sh(lab, node, "until systemctl start basic.target; do sleep 1; done; ssh-keygen -A; "
@@ -47,13 +47,13 @@ def build(lab: Lab, site: str, answers: Sequence[str] = ()) -> None:
 
 
 def sh(lab: Lab, node: str, script: str, check: bool = True) -> str:
-    """Return what a script prints on both of its outputs."""
-    done = lab.execute(node, ["bash", "-euc", script], timeout=7200, check=check)
-    return f"{done.stdout}{done.stderr}"
+    """Run a script, and return its stdout and stderr."""
+    result = lab.execute(node, ["bash", "-euc", script], timeout=7200, check=check)
+    return f"{result.stdout}{result.stderr}"
 
 
 def _without_cluster(node: str, disk: Path) -> None:
-    """Leave Corosync as its package does."""
+    """Remove the lab's cluster configuration."""
     for file in ("etc/corosync/corosync.conf", "etc/corosync/authkey",
                  "var/lib/pacemaker/cib/cib.xml"):
         (disk / file).unlink()

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The layer of real mail software that the nodes of BlueMind and of Cyrus have over the image."""
+"""The package layers with real mail software, on top of the image."""
 
 from __future__ import annotations
 
 from twonode.layer import Recipe
 
-# Unconfigured, Postfix is installed without main.cf and master.cf; who uses it writes his own. Of
-# PostgreSQL the first database is not made, because its data belong on a shared disk.
+# Postfix is installed without main.cf and master.cf, so each user of the layer writes them.
+# PostgreSQL gets no initial database, because its data belongs on a shared disk.
 _UNCONFIGURED = \
     "echo 'postfix postfix/main_mailer_type select No configuration' | debconf-set-selections"
 _BEFORE = f"""
@@ -16,8 +16,8 @@ echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/lab.
 find /etc/systemd/system -type l | sort > /var/cache/enabled
 """
 
-# On a node only the cluster may be enabled; see image.FINISH. Mail of Cyrus and of PostgreSQL that
-# lay below the mount point of a shared disk would look like mail.
+# Only the cluster may be enabled on a node; see image.FINISH. Data of Cyrus and PostgreSQL is
+# removed, because below the mount point of a shared disk it would look like real mail data.
 _AFTER = r"""
 find /etc/systemd/system -type l | sort | comm -23 - /var/cache/enabled | xargs -r rm
 rm -f /etc/rc?.d/S* /var/cache/enabled

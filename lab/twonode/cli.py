@@ -18,63 +18,63 @@ Verb = Callable[[Lab, argparse.Namespace], None]
 KNOWN_ERRORS = (LabError, plan.BadPlan, image.ImageFailed, layer.LayerFailed,
                 boot.BootFailed, launcher.StillThere, subprocess.SubprocessError)
 
-BMC_LOGIN = (f"user of the BMCs: {plan.BMC_OPERATOR}, who may switch the power, or "
-             f"{plan.BMC_USER}, who may do all; password: {plan.BMC_PASSWORD}")
+BMC_LOGIN = (f"BMC users: {plan.BMC_OPERATOR} (power control only) and {plan.BMC_USER} "
+             f"(administrator); password: {plan.BMC_PASSWORD}")
 
 
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
     top = argparse.ArgumentParser(prog="lab", description="A two-node cluster on one machine.")
-    top.add_argument("--name", default="default", help="the lab meant, where there are several")
+    top.add_argument("--name", default="default", help="the name of the lab, if there are several")
     verbs = top.add_subparsers(dest="verb", metavar="VERB", required=True)
 
     def verb(name: str, text: str, *, node: bool = False) -> argparse.ArgumentParser:
-        made = verbs.add_parser(name, help=text, description=text.capitalize() + ".")
+        subparser = verbs.add_parser(name, help=text, description=text.capitalize() + ".")
         if node:
-            made.add_argument("node", metavar="NODE", help="alice or bob")
-        return made
+            subparser.add_argument("node", metavar="NODE", help="alice or bob")
+        return subparser
 
-    up = verb("up", "build the suite's package and the lab; boot until all nodes are online")
+    up = verb("up", "build the mailha package and the lab, and wait until all nodes are online")
     up.add_argument("--suite", default="bookworm", choices=image.SUITES)
-    up.add_argument("--no-wait", action="store_true", help="return when the nodes boot")
+    up.add_argument("--no-wait", action="store_true", help="return as soon as the nodes boot")
     up.add_argument("--post-seconds", type=float, default=15.0, metavar="S",
-                    help="what the firmware takes at every power-on but the first")
+                    help="the firmware's delay at every power-on except the first")
     up.add_argument("--watchdog", action="store_true", help="give each node a /dev/watchdog")
     up.add_argument("--witness", default="", metavar="NAME",
                     help="add a machine with sshd and without a cluster")
-    verb("down", "end the lab and remove everything of it")
+    verb("down", "stop the lab and remove all its files")
     verb("status", "show nodes, power, cables and the cluster")
-    verb("check", "say whether this machine can run a lab")
-    verb("reinstall", "upgrade the running nodes to a package of the checkout as it is now")
+    verb("check", "check whether this machine can run a lab")
+    verb("reinstall", "build a package from the checkout, and upgrade the running nodes to it")
     execute = verb("exec", "run a command on a node", node=True)
     execute.add_argument("argv", nargs=argparse.REMAINDER, metavar="CMD ...")
-    shell = verb("shell", "open a shell on a node, or on the machine outside of the cluster")
+    shell = verb("shell", "open a shell on a node, or on the machine outside the cluster")
     shell.add_argument("node", nargs="?", default=OUTSIDE, metavar="NODE")
-    for name, text in (("poweroff", "take a node's power away"),
-                       ("poweron", "give a node power"),
+    for name, text in (("poweroff", "cut the power of a node"),
+                       ("poweron", "power a node on"),
                        ("reset", "press a node's reset button"),
-                       ("shutdown", "let a node shut itself down"),
-                       ("pull-plug", "take the power from a node and from its BMC"),
-                       ("plug-in", "give the BMC of a node its power back"),
+                       ("shutdown", "shut a node down cleanly"),
+                       ("pull-plug", "cut the power of a node and of its BMC"),
+                       ("plug-in", "restore the power of a node's BMC"),
                        ("freeze", "stop all processes of a node; its watchdog keeps running"),
                        ("pause", "stop a node and its watchdog, as a paused virtual machine"),
-                       ("thaw", "let a frozen or paused node continue"),
-                       ("mute-ipmi", "let a node's BMC answer no IPMI any more, but SSH"),
-                       ("unmute-ipmi", "let a node's BMC answer IPMI again")):
+                       ("thaw", "resume a frozen or paused node"),
+                       ("mute-ipmi", "make a node's BMC stop responding to IPMI; SSH still works"),
+                       ("unmute-ipmi", "make a node's BMC respond to IPMI again")):
         verb(name, text, node=True)
     for name, text in (("cut", "cut a node's cables to the cluster, or one cable"),
-                       ("heal", "mend a node's cables to the cluster, or one cable")):
+                       ("heal", "reconnect a node's cables to the cluster, or one cable")):
         verb(name, text, node=True).add_argument("link", nargs="?", metavar="LINK",
                                                  help="lan, interconnect or management")
     for name, text in (("separate", "drop all packets between two machines"),
-                       ("reconnect", "let two separated machines reach each other again")):
+                       ("reconnect", "stop dropping the packets between two machines")):
         verb(name, text, node=True).add_argument("other", metavar="OTHER")
-    controller = verb("bmc", "run ipmitool against a node's BMC", node=True)
-    controller.add_argument("argv", nargs=argparse.REMAINDER, metavar="ARGUMENT ...")
+    ipmitool = verb("bmc", "run ipmitool against a node's BMC", node=True)
+    ipmitool.add_argument("argv", nargs=argparse.REMAINDER, metavar="ARGUMENT ...")
     console = verb("idrac", "open a node's iDRAC by SSH, or run a command in it", node=True)
     console.add_argument("argv", nargs=argparse.REMAINDER, metavar="COMMAND ...")
-    log = verb("chassis-log", "show who asked what of the nodes' power, and what became of it")
-    log.add_argument("node", nargs="?", metavar="NODE", help="alice or bob; without it, both")
+    log = verb("chassis-log", "show the power commands, their senders, and the power states")
+    log.add_argument("node", nargs="?", metavar="NODE", help="alice or bob (default: both)")
     return top
 
 
@@ -102,21 +102,21 @@ def _status(lab: Lab, options: argparse.Namespace) -> None:
     for node, facts in lab.status()["nodes"].items():
         online = " ".join(sorted(lab.online(node))) if facts["power"] == "on" else ""
         print(f"{node}: power {facts['power']}, address {facts['address']}, "
-              f"BMC {facts['bmc']} {_words(facts)}, "
-              f"cut: {' '.join(facts['cut']) or 'nothing'}, sees online: {online or 'nobody'}")
+              f"BMC {facts['bmc']} {_bmc_state(facts)}, "
+              f"cut: {' '.join(facts['cut']) or 'none'}, sees online: {online or 'none'}")
     print(BMC_LOGIN)
 
 
-def _words(facts: Dict[str, Any]) -> str:
-    """Return how a node's controller is."""
+def _bmc_state(facts: Dict[str, Any]) -> str:
+    """Describe the state of a node's BMC."""
     if not facts["controller"]:
         return "off"
-    return "on, its IPMI silent" if facts["muted"] else "on"
+    return "on, IPMI muted" if facts["muted"] else "on"
 
 
 def _exec(lab: Lab, options: argparse.Namespace) -> None:
     if not options.argv:
-        raise LabError(f"say what to run on {options.node}")
+        raise LabError(f"give a command to run on {options.node}")
     with lab.door(options.node) as door:
         door.replace_us(options.argv)
 
@@ -127,10 +127,10 @@ def _shell(lab: Lab, options: argparse.Namespace) -> None:
 
 
 def _bmc(lab: Lab, options: argparse.Namespace) -> None:
-    controller = lab.bmc(options.node)
+    login = lab.bmc(options.node)
     with lab.door(OUTSIDE) as door:
-        door.replace_us(bmc.client_command(controller.address, options.argv),
-                        {"IPMI_PASSWORD": controller.password})
+        door.replace_us(bmc.client_command(login.address, options.argv),
+                        {"IPMI_PASSWORD": login.password})
 
 
 def _idrac(lab: Lab, options: argparse.Namespace) -> None:
@@ -171,10 +171,10 @@ VERBS: Dict[str, Verb] = {
 
 
 def main(arguments: Optional[List[str]] = None) -> int:
-    """Do what the command line says and return the exit code."""
+    """Run the verb, and return the exit code."""
     options = parser().parse_args(arguments)
     if os.geteuid() != 0:
-        print("lab: only root can make machines; use sudo", file=sys.stderr)
+        print("lab: only root can create machines; use sudo", file=sys.stderr)
         return 4
     try:
         VERBS[options.verb](Lab(options.name), options)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node's management controller as the supervisor runs it: its processes, its address, its power.
+"""The processes, address and power of a node's BMC, as the supervisor runs them.
 
-A controller is two servers on one address: ipmi_sim, and an OpenSSH whose users get the shell of an
-iDRAC. Both run on the outside machine, and both are gone when the controller has no power.
+A BMC is two servers on one address: ipmi_sim, and an OpenSSH with the shell of an iDRAC. Both run
+on the outside machine, and only while the BMC has power.
 """
 
 from __future__ import annotations
@@ -21,34 +21,31 @@ IPMI = "ipmi"
 IDRAC = "idrac"
 
 COMMANDS = {IPMI: bmc.command, IDRAC: idracaccess.command}
-"""The servers of a controller -> what makes the command that each of them is."""
+"""Server of a BMC -> the function that returns its command."""
 
 
 class Controller:
-    """The management controller of one node; without power until `set_power`."""
+    """The BMC of one node. It has no power until `set_power`."""
 
     def __init__(self, node: str, plan: Plan, events: Events, outside: int) -> None:
-        """Describe it.
-
-        outside: a living process of the machine that the servers are to run on.
-        """
+        """outside: the PID of a running process of the machine on which the servers run."""
         self.node = node
         self.muted = False
         self._plan = plan
         self._events = events
         self._outside = outside
         self._powered = False
-        self._servers: Dict[str, int] = {}      # name -> its process, nsenter's
+        self._servers: Dict[str, int] = {}      # name -> the PID of its nsenter
 
     @property
     def present(self) -> bool:
-        """Whether the controller has power and both of its servers live."""
+        """True if the BMC has power and both of its servers run."""
         return self._powered and set(self._servers) == set(COMMANDS)
 
     def set_power(self, on: bool) -> None:
-        """Give the controller power, or take it; its address comes and goes with it.
+        """Power the BMC on or off, and add or remove its address.
 
-        Giving power to one that has it brings back a server that has ended by itself.
+        Powering on a running BMC restarts a server that has exited.
         """
         if on != self._powered:
             self._powered = on
@@ -60,20 +57,20 @@ class Controller:
             return
         servers, self._servers, self.muted = self._servers, {}, False
         for process in servers.values():
-            # What it started dies with it: see enter.Door, and idracaccess.command.
+            # Its children die with it: see enter.Door, and idracaccess.command.
             os.kill(process, signal.SIGKILL)
 
     def set_muted(self, muted: bool) -> None:
-        """Let the IPMI server stop where it stands, or go on; SSH is answered all the while.
+        """Stop or continue the IPMI server. SSH keeps working.
 
-        What is sent to a silent server waits in its socket, and is done when it goes on, as with a
-        controller that hangs for a while. Raises BadPlan where there is no such server.
+        Requests to a stopped server wait in its socket and are executed later, as with a BMC that
+        hangs. Raises BadPlan if the server does not run.
         """
         if IPMI not in self._servers:
-            raise BadPlan(f"{self.node}'s controller is off: there is no IPMI to silence")
+            raise BadPlan(f"{self.node}'s BMC is off, so its IPMI cannot be muted")
         self.muted = muted
         number = signal.SIGSTOP if muted else signal.SIGCONT
-        # nsenter stops by itself with its child, and has to be woken as well.
+        # nsenter stops together with its child, and needs SIGCONT too.
         for process in [*_children(self._servers[IPMI]), *([] if muted else
                                                            [self._servers[IPMI]])]:
             os.kill(process, number)
@@ -87,17 +84,17 @@ class Controller:
         self._events.when_ended(child.pid, lambda status: self._ended(server, child, status))
 
     def _ended(self, server: str, child: "subprocess.Popen[bytes]", status: int) -> None:
-        """Note the end of a server; only one that we did not end is worth a line."""
+        """Record the exit of a server. Log it only if the server was not killed on purpose."""
         child.returncode = status       # it has been reaped; Popen need not try
         if self._servers.get(server) == child.pid:
             del self._servers[server]
-            self._events.say(f"{self.node}: the {server} server of its controller ended by itself, "
+            self._events.say(f"{self.node}: the {server} server of its BMC exited unexpectedly, "
                              f"wait status {status}")
 
 
 def _children(process: int) -> List[int]:
     """Return the children of a process."""
-    found = []
+    children = []
     for stat in Path("/proc").glob("[0-9]*/stat"):
         try:
             # man 5 proc: number, (name), state, parent
@@ -106,5 +103,5 @@ def _children(process: int) -> List[int]:
         except OSError:
             continue        # it has just ended
         if int(parent) == process:
-            found.append(number)
-    return found
+            children.append(number)
+    return children

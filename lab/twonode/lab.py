@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The lab as its users see it: bring it up, work in it, hurt it, take it down."""
+"""The interface of the lab: create it, run commands in it, inject faults, remove it."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ from twonode.supervisor import MAXIMUM_REQUEST, OUTSIDE
 Provision = Callable[[str, Path], None]
 
 START_LIMIT = 30.0
-"""Seconds until the supervisor has to be ready; it takes a tenth of one."""
+"""Timeout in seconds for the start of the supervisor, which takes 0.1 s."""
 
 ANSWER_LIMIT = 60.0
-"""Seconds until the supervisor has to answer; taking power away takes a tenth of one."""
+"""Timeout in seconds for a reply of the supervisor. A power-off takes 0.1 s."""
 
 
 class LabError(Exception):
-    """The lab cannot do what it was asked for; the text says why."""
+    """The lab cannot perform a request."""
 
 
 @dataclass(frozen=True)
 class Controller:
-    """Where a node's management controller is, and who may use it."""
+    """The address of a node's BMC, and its login."""
 
     address: str
     user: str = BMC_USER
@@ -49,7 +49,7 @@ class Controller:
 
 
 class Lab:
-    """A cluster of real machines, as far as the machines can tell."""
+    """A cluster of machines in namespaces, which behave like real ones."""
 
     def __init__(self, name: str = "default", *, suite: str = "bookworm",
                  nodes: Sequence[str] = ("alice", "bob"),
@@ -59,18 +59,18 @@ class Lab:
                  watchdogs: Sequence[str] = (), witness: str = "") -> None:
         """Describe a lab; `up` builds it.
 
-        name: tells it from the labs beside it; 1 to 10 of a-z, 0-9 and -.
+        name: distinguishes it from other labs; 1 to 10 of a-z, 0-9 and -.
         suite: the Debian release of the nodes, one of image.SUITES.
         disks: name -> MiB of each shared disk; the nodes see it as /dev/san-NAME, with an ext4.
-        layers: packages that the nodes have over the image, the uppermost first.
-        post_seconds: how long the firmware takes at every power-on but the first.
-        provision: called in order with each node's name and the directory that is its own disk,
-            before its first boot; what they write there the node finds on its root.
-        init: what the first process of each node becomes.
+        layers: packages that the nodes have in addition to the image, the uppermost first.
+        post_seconds: the firmware's delay at every power-on except the first.
+        provision: functions that are called in order before each node's first boot, with its name
+            and the directory of its local disk. Files written there appear in the node's root.
+        init: the program that the first process of each node executes.
         watchdogs: the nodes that have a /dev/watchdog. The lab then records `mounts`.
         witness: the name of a further machine with the same packages, sshd, and no cluster, shared
             disk, BMC or provision. Commands, power and cables work as for a node.
-        Raises plan.BadPlan for names that no machine could have.
+        Raises plan.BadPlan for invalid names.
         """
         self.name = name
         self.places = Places(name)
@@ -88,8 +88,8 @@ class Lab:
 
         wait: return only when all nodes are online in the cluster.
         progress: called with a line of text for each step.
-        Raises LabError, image.ImageFailed, layer.LayerFailed, package.PackageFailed and whatever a
-        provision raises; then nothing is left.
+        Raises LabError, image.ImageFailed, layer.LayerFailed, package.PackageFailed and the errors
+        of a provision. The lab is then removed.
         """
         image.ensure(self._wanted.suite, progress)
         for recipe in self._recipes:
@@ -112,10 +112,7 @@ class Lab:
             self.wait_online()
 
     def down(self) -> None:
-        """End the lab and remove everything of it. A lab that is not there is fine.
-
-        Raises launcher.StillThere.
-        """
+        """Stop the lab and remove all its files, if it exists. Raises launcher.StillThere."""
         with launcher.alone(self.name):
             launcher.kill(self.name)
             launcher.sweep(self.name)
@@ -123,7 +120,7 @@ class Lab:
                 self.places.log.unlink()
 
     def is_up(self) -> bool:
-        """Say whether the lab's supervisor lives; its nodes may be off."""
+        """Return True if the lab's supervisor runs. The nodes may be off."""
         return launcher.supervisor(self.name) is not None
 
     def wait_online(self, timeout: float = 90.0) -> None:
@@ -136,14 +133,14 @@ class Lab:
             while self.online(node) != set(self.plan.nodes):
                 if self.status()["nodes"][node]["power"] == "off":
                     console = self.places.console(node)
-                    said = console.read_text().strip() if console.exists() else ""
-                    raise LabError(f"{node} is off instead of online; its console said: {said}")
+                    output = console.read_text().strip() if console.exists() else ""
+                    raise LabError(f"{node} is off instead of online; its console shows: {output}")
                 if time.monotonic() > deadline:
                     raise LabError(f"{node} does not see all nodes online after {timeout:.0f} s")
                 time.sleep(0.1)
 
     def online(self, seen_by: str) -> set[str]:
-        """Return the nodes that are online, as one of them sees it; none if it cannot say."""
+        """Return the nodes that one node sees online; empty if it does not respond."""
         try:
             monitor = self.execute(seen_by, ["crm_mon", "-1", "--output-as=xml"], timeout=20,
                                    check=False)
@@ -153,17 +150,20 @@ class Lab:
 
     @property
     def plan(self) -> Plan:
-        """What the lab is like: as it is running, or else as it was asked for."""
+        """The plan of the running lab, or else the requested plan."""
         try:
             return Plan.from_json(self.places.plan.read_text())
         except FileNotFoundError:
             return self._wanted
 
     def status(self) -> Dict[str, Any]:
-        """Return how things stand: {"name", "suite", "nodes": {name: {"power", "controller",
-        "cut", "address", "bmc"}}}. "power" is off, firmware, on or dying. With a witness,
-        "witness" is its power."""
-        return self._ask(do="status")
+        """Return the state of the lab.
+
+        The form is {"name", "suite", "nodes": {name: {"power", "controller", "cut", "address",
+        "bmc"}}}. "power" is off, firmware, on or dying. "witness" has the power state of the
+        witness, if there is one.
+        """
+        return self._request(do="status")
 
     # -- work -------------------------------------------------------------------------------
 
@@ -178,20 +178,19 @@ class Lab:
     def client(self, *argv: str, timeout: float = 60.0, input: Union[bytes, str, None] = None,
                check: bool = True, environment: Mapping[str, str] = {},
                ) -> subprocess.CompletedProcess[str]:
-        """Run a command on the machine outside of the cluster, a mail client's or an
-        administrator's, which is in the LAN and in the management network."""
+        """Run a command on the outside machine, which is on the LAN and the management network."""
         with self.door(OUTSIDE) as door:
             return door.run(argv, timeout=timeout, input=input, check=check,
                             environment=environment)
 
     @contextmanager
     def network(self) -> Iterator[None]:
-        """Put the calling thread into the outside machine's network for a while.
+        """Move the calling thread into the outside machine's network namespace temporarily.
 
-        A socket stays in the network that it was made in, so it can be taken out of this context.
+        A socket stays in the namespace where it was created, so it still works after this context.
         """
-        own = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-        home = Door({"net": own})
+        current = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+        home = Door({"net": current})
         try:
             with self.door(OUTSIDE) as door:
                 door.enter_network()
@@ -208,123 +207,125 @@ class Lab:
             return socket.create_connection((address, port), timeout)
 
     def copy_in(self, node: str, path: str, data: bytes, mode: int = 0o644) -> None:
-        """Make `path` on a running node a file of root with this content, in one step."""
+        """Write a file on a running node atomically. It belongs to root."""
         script = ('mkdir -p "$(dirname "$1")" && umask 077 && cat > "$1.new" && '
                   'chmod "$2" "$1.new" && mv "$1.new" "$1"')
         self.execute(node, ["sh", "-c", script, "sh", path, f"{mode:o}"], timeout=30, input=data)
 
     def reinstall(self) -> None:
-        """Make a package of the checkout as it is now, and upgrade every node that is on to it.
+        """Build a package from the checkout, and upgrade every running node to it.
 
-        Raises LabError and what package.ensure() raises.
+        Raises LabError and the errors of package.ensure().
         """
-        made = package.ensure(self.plan.suite)
-        arrived = f"{package.ARRIVED}/{made.name}"
+        deb = package.ensure(self.plan.suite)
+        arrived = f"{package.ARRIVED}/{deb.name}"
         for node, facts in self.status()["nodes"].items():
             if facts["power"] == "on":
-                self.copy_in(node, arrived, made.read_bytes())
+                self.copy_in(node, arrived, deb.read_bytes())
                 self.execute(node, [*package.INSTALL, arrived], timeout=package.LIMIT)
 
     def renew(self, node: str) -> None:
-        """Give a node that is off the disk that it had before its first boot.
+        """Reset the local disk of a powered-off node to its state before the first boot.
 
-        Only the object that has brought the lab up can do that.
+        This works only on the object that brought the lab up.
         """
         shutil.rmtree(self.places.machine_disk(node))
         self._write_disk(node)
 
     def door(self, machine: str) -> Door:
-        """Return the way into a machine, a node or "outside". Raises LabError if it is off."""
-        descriptors = self._ask_with_descriptors(do="enter", machine=machine)[1]
+        """Return the namespaces of a node or of "outside". Raises LabError if it is off."""
+        descriptors = self._request_with_descriptors(do="enter", machine=machine)[1]
         namespaces = dict(zip(KINDS, descriptors))
         return Door(namespaces, *descriptors[len(KINDS):])
 
-    # -- harm -------------------------------------------------------------------------------
+    # -- faults -----------------------------------------------------------------------------
 
     def poweroff(self, node: str) -> None:
-        """Take the node's power away; returns when nothing of it is left."""
-        self._ask(do="power", node=node, action="off", until=["off"])
+        """Cut the node's power, and wait until all its processes are gone."""
+        self._request(do="power", node=node, action="off", until=["off"])
 
     def poweron(self, node: str) -> None:
-        """Give the node power; it boots after what its firmware takes."""
-        self._ask(do="power", node=node, action="on", until=["firmware", "on"])
+        """Power the node on. It boots after the firmware's delay."""
+        self._request(do="power", node=node, action="on", until=["firmware", "on"])
 
     def reset(self, node: str) -> None:
         """Press the node's reset button; returns when the old system is gone."""
-        self._ask(do="power", node=node, action="reset", until=["off", "firmware", "on"])
+        self._request(do="power", node=node, action="reset", until=["off", "firmware", "on"])
 
     def shutdown(self, node: str, timeout: float = 120.0) -> None:
-        """Let the node shut itself down; returns when it is off. Raises LabError at the timeout."""
-        self._ask(do="power", node=node, action="shutdown", until=["off"], timeout=timeout)
+        """Shut the node down cleanly, and wait until it is off. Raises LabError at the timeout."""
+        self._request(do="power", node=node, action="shutdown", until=["off"], timeout=timeout)
 
     def cut(self, node: str, link: Optional[str] = None) -> None:
-        """Cut a node's cable: "lan", "interconnect" or "management"; without a name the first
-        two, which are all that Corosync has."""
-        self._ask(do="carrier", node=node, links=[link] if link else CLUSTER_LINKS, up=False)
+        """Cut a node's cable: "lan", "interconnect" or "management".
+
+        The default is the first two, which are all links of Corosync.
+        """
+        self._request(do="carrier", node=node, links=[link] if link else CLUSTER_LINKS, up=False)
 
     def heal(self, node: str, link: Optional[str] = None) -> None:
-        """Mend what `cut` cut."""
-        self._ask(do="carrier", node=node, links=[link] if link else CLUSTER_LINKS, up=True)
+        """Undo `cut`."""
+        self._request(do="carrier", node=node, links=[link] if link else CLUSTER_LINKS, up=True)
 
     def separate(self, one: str, other: str) -> None:
         """Drop all packets between two machines. Both still reach the others, and the BMCs."""
-        self._ask(do="reach", machines=[one, other], up=False)
+        self._request(do="reach", machines=[one, other], up=False)
 
     def reconnect(self, one: str, other: str) -> None:
         """Undo `separate`."""
-        self._ask(do="reach", machines=[one, other], up=True)
+        self._request(do="reach", machines=[one, other], up=True)
 
     def freeze(self, node: str) -> None:
         """Stop all processes of a node, as a lockup does. Its watchdog keeps running."""
-        self._ask(do="freeze", node=node, watchdog=False)
+        self._request(do="freeze", node=node, watchdog=False)
 
     def pause(self, node: str) -> None:
         """Stop a node and its watchdog, as a hypervisor pauses a virtual machine."""
-        self._ask(do="freeze", node=node, watchdog=True)
+        self._request(do="freeze", node=node, watchdog=True)
 
     def thaw(self, node: str) -> None:
         """Undo `freeze` and `pause`, unless the node has been reset since."""
-        self._ask(do="thaw", node=node)
+        self._request(do="thaw", node=node)
 
     def bmc(self, node: str) -> Controller:
-        """Return where the node's management controller is and how to log in."""
+        """Return the address and login of the node's BMC."""
         return Controller(self.plan.bmc_address(node))
 
     def bmc_off(self, node: str) -> None:
-        """Take the node's management controller away; its address answers nothing any more."""
-        self._ask(do="controller", node=node, present=False)
+        """Power off the node's BMC. Its address no longer responds."""
+        self._request(do="controller", node=node, present=False)
 
     def bmc_on(self, node: str) -> None:
-        """Bring the node's management controller back; whether the node is on does not change."""
-        self._ask(do="controller", node=node, present=True)
+        """Power on the node's BMC. The power of the node does not change."""
+        self._request(do="controller", node=node, present=True)
 
     def mute_ipmi(self, node: str) -> None:
-        """Let the node's controller answer no IPMI any more, but SSH; `bmc_off` takes both.
+        """Make the node's BMC stop responding to IPMI. SSH still works; `bmc_off` stops both.
 
-        What is sent to it meanwhile it does when it is heard again, as one that hung for a while.
+        The BMC executes the queued commands after `unmute_ipmi`, like a BMC that hung.
         """
-        self._ask(do="mute", node=node, muted=True)
+        self._request(do="mute", node=node, muted=True)
 
     def unmute_ipmi(self, node: str) -> None:
         """Undo `mute_ipmi`."""
-        self._ask(do="mute", node=node, muted=False)
+        self._request(do="mute", node=node, muted=False)
 
     def pull_plug(self, node: str) -> None:
-        """Take the power from the node and from its management controller, as one plug does."""
+        """Cut the power of the node and of its BMC."""
         self.bmc_off(node)
         self.poweroff(node)
 
     def plug_in(self, node: str) -> None:
-        """Undo `pull_plug`: the controller comes back, the node stays off until it is told."""
+        """Undo `pull_plug`. The BMC starts, and the node stays off until it is powered on."""
         self.bmc_on(node)
 
     def ipmitool(self, node: str, *arguments: str, timeout: float = 60.0,
                  check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run ipmitool against a node's controller, from the outside machine."""
-        controller = self.bmc(node)
-        return self.client(*bmc.client_command(controller.address, list(arguments)),
+        """Run ipmitool against a node's BMC, from the outside machine."""
+        login = self.bmc(node)
+        return self.client(*bmc.client_command(login.address, list(arguments)),
                            timeout=timeout, check=check,
-                           environment={"IPMI_PASSWORD": controller.password})
+                           environment={"IPMI_PASSWORD": login.password})
 
     def racadm(self, node: str, *words: str, timeout: float = 60.0,
                check: bool = True) -> subprocess.CompletedProcess[str]:
@@ -334,28 +335,28 @@ class Lab:
                            timeout=timeout, check=check)
 
     def chassis_log(self, node: Optional[str] = None, since: float = 0.0) -> List[Entry]:
-        """Return what was asked of the nodes' power, by whom, and what became of it, in order.
+        """Return the power commands, their senders and the power states, in order.
 
-        node: only this one's. since: seconds since the epoch.
+        node: only this node's entries. since: seconds since the epoch.
         """
         return [entry for entry in chassislog.read(self.places.chassis_log)
                 if entry.when >= since and node in (None, entry.node)]
 
     def mounts(self, disk: str) -> List[Mount]:
-        """Return who had a shared disk mounted and when, in order; only in a lab with watchdogs."""
+        """Return which node had a shared disk mounted and when. This needs a lab with watchdogs."""
         return chassislog.mounts(self.chassis_log(), disk)
 
-    # -- the inside -------------------------------------------------------------------------
+    # -- internals --------------------------------------------------------------------------
 
     def _prepare(self, progress: Callable[[str], None]) -> None:
-        """Write disks, plan and the machines' own disks."""
+        """Write the shared disks, the plan and the machines' local disks."""
         plan, places = self._wanted, self.places
         places.runtime.mkdir(parents=True, mode=0o700)
         places.data.mkdir(parents=True, mode=0o700)
         places.plan.write_text(plan.to_json())
         for disk, size in plan.disks.items():
             loop.create_image(places.disk_image(disk), size)
-        package.lay(Path(plan.image), [Path(each) for each in plan.layers[1:]], places.suite,
+        package.lay(Path(plan.image), [Path(path) for path in plan.layers[1:]], places.suite,
                     progress)
         progress("preparing disks")
         with BareSandbox(Path(plan.image)) as sandbox:
@@ -369,7 +370,7 @@ class Lab:
         idracaccess.write_client(outside, plan, secrets)
 
     def _write_disk(self, node: str) -> None:
-        """Write the own disk of a node or of the witness."""
+        """Write the local disk of a node or of the witness."""
         plan, disk_root = self._wanted, self.places.machine_disk(node)
         if node == plan.witness:
             configuration.write_witness(disk_root, plan)
@@ -378,7 +379,7 @@ class Lab:
             idracaccess.write_client(disk_root, plan, self._secrets)
             for provision in self._provision:
                 provision(node, disk_root)
-        rootfs.adopt_directories(disk_root, Path(plan.image), [Path(each) for each in plan.layers])
+        rootfs.adopt_directories(disk_root, Path(plan.image), [Path(path) for path in plan.layers])
 
     def _start_supervisor(self) -> None:
         """Start the launcher, which starts the supervisor, and wait until that is ready."""
@@ -389,18 +390,18 @@ class Lab:
                              stdout=log, stderr=log, pass_fds=(report,), start_new_session=True)
         os.close(report)
         try:
-            said = os.read(ready, MAXIMUM_REQUEST).decode()
+            reply = os.read(ready, MAXIMUM_REQUEST).decode()
         finally:
             os.close(ready)
-        if said != "ready":
-            raise LabError(said or f"the supervisor died: {self.places.log.read_text().strip()}")
+        if reply != "ready":
+            raise LabError(reply or f"the supervisor died: {self.places.log.read_text().strip()}")
 
-    def _ask(self, **request: Any) -> Dict[str, Any]:
-        return self._ask_with_descriptors(**request)[0]
+    def _request(self, **request: Any) -> Dict[str, Any]:
+        return self._request_with_descriptors(**request)[0]
 
-    def _ask_with_descriptors(self, timeout: float = ANSWER_LIMIT,
-                              **request: Any) -> tuple[Dict[str, Any], List[int]]:
-        """Send the supervisor a request; return its answer and the descriptors that came along."""
+    def _request_with_descriptors(self, timeout: float = ANSWER_LIMIT,
+                                  **request: Any) -> tuple[Dict[str, Any], List[int]]:
+        """Send a request to the supervisor. Return its reply and the attached descriptors."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
             connection.settimeout(timeout)
             try:
@@ -408,7 +409,7 @@ class Lab:
                 connection.send(json.dumps(request).encode())
                 packet, descriptors = _receive(connection)
             except socket.timeout as error:
-                raise LabError(f"lab {self.name}: {request} is not done after {timeout:.0f} s"
+                raise LabError(f"lab {self.name}: {request} timed out after {timeout:.0f} s"
                                ) from error
             except OSError as error:
                 raise LabError(f"lab {self.name} is not up") from error
@@ -419,10 +420,10 @@ class Lab:
 
 
 def members(crm_mon: str) -> set[str]:
-    """Return the nodes that XML of crm_mon shows as full members of the cluster.
+    """Return the nodes that the XML of crm_mon shows as full members of the cluster.
 
-    "online" alone does not mean that: a node that is still joining is "pending" as well, and if it
-    is cut off at that moment the others see no reason to fence it.
+    A node that is still joining is both "online" and "pending". If it is cut off at that moment,
+    the other nodes do not fence it.
     """
     try:
         nodes = ElementTree.fromstring(crm_mon).iterfind("nodes/node")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether this machine can run a lab: every finding a sentence that ends in what to do about it.
+"""Check whether this machine can run a lab. Each finding ends with a remedy.
 
-Where it is cheap the thing itself is tried, in namespaces that vanish with the trial, because a
-kernel's configuration or a container's limits show in no file that could be read instead.
+Cheap features are tested directly, in temporary namespaces. No file reliably shows the kernel's
+configuration or a container's limits.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ TRIAL_LIMIT = 10.0
 
 PROGRAMS = {"ip": "iproute2", "unshare": "util-linux", "nsenter": "util-linux",
             "setpriv": "util-linux", "mkfs.ext4": "e2fsprogs", "apt-config": "apt"}
-"""What the lab runs on the host -> the package of Debian that has it."""
+"""Program that the lab runs on the host -> its Debian package."""
 
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-# Each is tried in a child with namespaces of its own; $1 is a directory where the nodes' disks are
-# going to be.
+# Each script runs in a child with new namespaces. $1 is a directory on the file system of the
+# nodes' disks.
 RIGHTS = {
     "namespaces": ("true", "start the container with all rights (--privileged)"),
     "loop devices": ("[ -e /dev/loop-control ]", "run modprobe loop on the host"),
 }
 TRIALS = {
     "cgroup version 2": (
-        # Not on /sys/fs/cgroup: where the host has it mounted there, that would be refused.
+        # Not on /sys/fs/cgroup: that fails if the host has cgroup2 mounted there.
         'mkdir "$1/c" && mount -t cgroup2 cgroup2 "$1/c"',
         "boot a kernel with CONFIG_CGROUPS, and without cgroup_no_v1=all for containers"),
     "an overlay below /var/lib": (
@@ -48,17 +48,17 @@ TRIALS = {
         "boot a kernel with overlayfs"),
     "a bridge and a virtual network card": (
         "ip link add t0 type bridge && ip link add t1 type veth peer name t2",
-        "boot Debian's own kernel, which has the modules bridge and veth"),
+        "boot a Debian kernel, which has the modules bridge and veth"),
 }
 
 
 def check(suite: str = "bookworm") -> List[str]:
-    """Return what stands against running a lab with nodes of `suite` here; nothing if all is well.
+    """Return the reasons why a lab with nodes of `suite` cannot run here; empty if it can.
 
-    Takes less than 2 s and changes nothing, but for what backing.ensure() mounts in a container.
+    Takes less than 2 s. It changes nothing, except that backing.ensure() may mount a file system.
     """
     if os.geteuid() != 0:
-        return ["only root can make machines: run this with sudo"]
+        return ["only root can create machines: run this with sudo"]
     findings = [*_kernel(), *_programs(suite), *_memory(), *_disk(suite)]
     return findings or _try(RIGHTS) or _backing() or _try(TRIALS)
 
@@ -87,8 +87,8 @@ def _memory() -> List[str]:
     available = int(facts["MemAvailable"].split()[0]) // 1024
     if available >= MEMORY_MEBIBYTES:
         return []
-    return [f"{available} MiB of memory are available and two nodes want {MEMORY_MEBIBYTES}: "
-            f"end something, or use a larger machine"]
+    return [f"{available} MiB of memory are available, but two nodes need {MEMORY_MEBIBYTES}: "
+            f"stop other programs, or use a larger machine"]
 
 
 def _disk(suite: str) -> List[str]:
@@ -99,7 +99,7 @@ def _disk(suite: str) -> List[str]:
             path = path.parent
         free = shutil.disk_usage(path).free >> 20
         if free < wanted:
-            findings.append(f"{path} has {free} MiB free and the lab wants {wanted}: make room")
+            findings.append(f"{path} has {free} MiB free, but the lab needs {wanted}: free space")
     return findings
 
 
@@ -107,13 +107,13 @@ def _backing() -> List[str]:
     try:
         backing.ensure()
     except (OSError, subprocess.CalledProcessError) as error:
-        return [f"images and machines have no file system for overlays here ({error}): let /var be "
-                "on ext4, xfs or btrfs"]
+        return [f"no file system here supports overlays for images and machines ({error}): put "
+                "/var on ext4, xfs or btrfs"]
     return []
 
 
 def _try(trials: Mapping[str, Tuple[str, str]]) -> List[str]:
-    """Return what the first trial that fails says."""
+    """Return the finding of the first trial that fails."""
     DATA.mkdir(parents=True, exist_ok=True)
     for what, (script, remedy) in trials.items():
         with tempfile.TemporaryDirectory(prefix=".trial-", dir=DATA) as directory:
@@ -123,6 +123,6 @@ def _try(trials: Mapping[str, Tuple[str, str]]) -> List[str]:
                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                 encoding="utf-8", errors="replace")
         if trial.returncode != 0:
-            said = " ".join(trial.stdout.split())
-            return [f"{what} cannot be used here{said and f' ({said})'}: {remedy}"]
+            output = " ".join(trial.stdout.split())
+            return [f"{what} cannot be used here{output and f' ({output})'}: {remedy}"]
     return []

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""chaos: random faults against two nodes with mail running; `tests/run chaos` calls it.
+"""Random faults on two nodes while mail is delivered; `tests/run chaos` runs this package.
 
 ==========  =======================================================================================
-faults      the table: what is done to a node, how it is healed, and what may come of it
-laboratory  the cluster, the mail, what each node holds all the while, and what a person would mend
-judge       what must hold, whatever was broken
-rounds      one round: hurt, heal, wait until all is well, judge
+faults      the table of faults: how to inject and heal each one, and what it may cause
+harm        faults of power, network, BMC and the whole machine
+scarcity    shortages of disk I/O, CPU, memory and processes
+laboratory  the cluster, its mail, a record of each node's disks and addresses, and manual repair
+judge       the invariants that must hold after any fault
+rounds      one round: inject, heal, wait for the recovery, check the invariants
 ==========  =======================================================================================
 """

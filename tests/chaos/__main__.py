@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Play rounds as the command line says."""
+"""The command line of `tests/run chaos`."""
 
 from __future__ import annotations
 
@@ -21,28 +21,30 @@ from twonode import evidence
 from twonode.lab import Lab
 
 NAME = "chaos"
-"""Of the laboratory: sudo lab/lab --name chaos exec alice crm_mon -1. Where a product is named it
-is c-PRODUCT, so that several can be played side by side."""
+"""The name of the lab, as in: sudo lab/lab --name chaos exec alice crm_mon -1
+
+With a product argument the name is c-PRODUCT, so that several can run at the same time.
+"""
 
 
 def parser() -> argparse.ArgumentParser:
     """Return the parser of the command line."""
-    made = argparse.ArgumentParser(
-        prog="tests/run chaos", description="Hurt two nodes at random, with mail running.")
-    made.add_argument("product", nargs="?", choices=sorted(faults.SERVICES),
-                      help="the mail server; without it all of them, one after the other")
-    made.add_argument("--minutes", type=float, default=60.0, metavar="N",
-                      help="begin no round after this time, for all products (%(default)g)")
-    made.add_argument("--seed", type=int, metavar="S",
-                      help="draw the same faults as another run, which has said its seed")
-    made.add_argument("--only", metavar="FAULT[:NODE][+FAULT[:NODE]@SECONDS]", action="append",
-                      default=[], help="play one round with these faults; several times for more")
-    made.add_argument("--list", action="store_true", help="say which faults there are")
-    return made
+    top = argparse.ArgumentParser(
+        prog="tests/run chaos", description="Inject random faults while mail is delivered.")
+    top.add_argument("product", nargs="?", choices=sorted(faults.SERVICES),
+                     help="the mail server (default: all, one after the other)")
+    top.add_argument("--minutes", type=float, default=60.0, metavar="N",
+                     help="start no round after this time, in total (default: %(default)g)")
+    top.add_argument("--seed", type=int, metavar="S",
+                     help="repeat the faults of the run that printed this seed")
+    top.add_argument("--only", metavar="FAULT[:NODE][+FAULT[:NODE]@SECONDS]", action="append",
+                     default=[], help="run one round with these faults; may be repeated")
+    top.add_argument("--list", action="store_true", help="list the faults")
+    return top
 
 
 def main(arguments: Optional[Sequence[str]] = None) -> int:
-    """Play, and return the exit code."""
+    """Run the rounds, and return the exit code."""
     options = parser().parse_args(arguments)
     products = [options.product] if options.product else sorted(faults.SERVICES)
     if options.list:
@@ -50,32 +52,31 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
             print("\n".join(describe(product)))
         return 0
     try:
-        only = {product: [faults.parse(each, product) for each in options.only]
+        only = {product: [faults.parse(text, product) for text in options.only]
                 for product in products}
     except ValueError as error:
         parser().error(str(error))
     name = f"c-{options.product}" if options.product else NAME
     if Lab(name).is_up():
-        parser().error(f"a laboratory {name} is up; take it down: lab/lab --name {name} down")
+        parser().error(f"the lab {name} is already up; remove it: lab/lab --name {name} down")
     seed = random.randrange(10000) if options.seed is None else options.seed
     if not options.only:
         print(f"seed {seed}", flush=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    played: List[bool] = []
+    results: List[bool] = []
     guardian = Guardian(name)
     try:
         for product in products:
             ends = time.monotonic() + 60 * options.minutes / len(products)
-            for passed in play(name, product, only[product] or drawn(product, seed),
-                               ends):
-                played.append(passed)
+            for passed in run_rounds(name, product, only[product] or drawn(product, seed), ends):
+                results.append(passed)
     except KeyboardInterrupt:
         print("interrupted", flush=True)
     finally:
         guardian.dismiss(keep=False)
-    print(f"{len(played)} rounds, {played.count(False)} failed", flush=True)
-    return 0 if played and all(played) else 1
+    print(f"{len(results)} rounds, {results.count(False)} failed", flush=True)
+    return 0 if results and all(results) else 1
 
 
 def drawn(product: str, seed: int) -> Iterator[Sequence[Strike]]:
@@ -83,49 +84,50 @@ def drawn(product: str, seed: int) -> Iterator[Sequence[Strike]]:
     return (faults.draw(product, seed, number) for number in itertools.count())
 
 
-def play(name: str, product: str, wanted: Iterable[Sequence[Strike]],
-         ends: float) -> Iterator[bool]:
-    """Play rounds with these faults; yield for each whether it was passed.
+def run_rounds(name: str, product: str, wanted: Iterable[Sequence[Strike]],
+               ends: float) -> Iterator[bool]:
+    """Run rounds with these faults, and yield True for each round that passed.
 
-    name: of the laboratory. ends: when no further round begins, of time.monotonic().
+    name: the name of the lab. ends: no round starts after this time.monotonic().
     """
     laboratory: Optional[Laboratory] = None
     for number, strikes in enumerate(wanted):
         if number and time.monotonic() > ends:
             break
-        new = laboratory is None
+        is_new = laboratory is None
         laboratory = laboratory or Laboratory(product, name)
-        this = Round(strikes)
+        current = Round(strikes)
         logs = evidence.PLACE / f"chaos-{product}-{time.strftime('%m%d-%H%M%S')}"
         try:
-            if new:
-                print(f"{product}: making a laboratory", flush=True)
+            if is_new:
+                print(f"{product}: creating the lab", flush=True)
                 laboratory.up(lambda line: None)
             laboratory.send_home()
-            this.play(laboratory, product, logs)
+            current.run(laboratory, product, logs)
         except TROUBLE as error:
-            this.findings.append(f"{type(error).__name__}: {error}")
-            this.beyond_repair = True
-        if this.findings and laboratory.lab.is_up():
-            this.keep(laboratory, logs)
-        print("\n".join(report(product, this, logs)), flush=True)
-        yield not this.findings
-        if this.beyond_repair:
+            current.findings.append(f"{type(error).__name__}: {error}")
+            current.beyond_repair = True
+        if current.findings and laboratory.lab.is_up():
+            current.keep(laboratory, logs)
+        print("\n".join(report(product, current, logs)), flush=True)
+        yield not current.findings
+        if current.beyond_repair:
             laboratory.down()
             laboratory = None
     if laboratory:
         laboratory.down()
 
 
-def report(product: str, this: Round, logs: Path) -> List[str]:
-    """Return what came of a round as lines of text."""
-    faults = "+".join(map(str, this.strikes))
-    lines = [f"{time.strftime('%H:%M:%S')}  {'FAILED' if this.findings else 'passed'}  {faults}: "
-             f"{this.silence:.0f} s without mail, all well after {this.took:.0f} s"]
-    if this.findings:
-        lines += [f"    {finding}" for finding in this.findings]
-        lines += [f"    what the nodes had to say: {logs}",
-                  f"    once more: sudo tests/run chaos --only {faults} {product}"]
+def report(product: str, current: Round, logs: Path) -> List[str]:
+    """Return the result of a round as lines of text."""
+    faults = "+".join(map(str, current.strikes))
+    lines = [f"{time.strftime('%H:%M:%S')}  {'FAILED' if current.findings else 'passed'}  "
+             f"{faults}: {current.silence:.0f} s without mail, "
+             f"recovered after {current.took:.0f} s"]
+    if current.findings:
+        lines += [f"    {finding}" for finding in current.findings]
+        lines += [f"    logs of the nodes: {logs}",
+                  f"    to repeat it: sudo tests/run chaos --only {faults} {product}"]
     return lines
 
 

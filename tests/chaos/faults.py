@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The faults: what is done to a node, how it is healed, and what may come of it.
+"""The table of faults: how to inject and heal each one, and what it may cause.
 
-A script runs on the node as root, below PREAMBLE. What heals runs on both nodes, because a group
-may have moved, and it has to do no harm where there is nothing to heal.
+A script runs on the node as root, after PREAMBLE. A healing script runs on both nodes, because a
+group may have moved. It must be harmless on a node without the fault.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from chaos.harm import NODES, Harm
 from twonode.lab import Lab
 
 NOTHING_HERE = 3
-"""Exit code of a script that finds nothing to hurt on its node; then it hits the other one."""
+"""Exit code of a script that has no target on its node. It then runs on the other node."""
 
 HARDLY = 15.0
-"""Seconds for which mail may be away where a fault is no reason to interrupt it: a busy machine."""
+"""Allowed outage in seconds for a fault that should not interrupt mail; a busy machine stalls."""
 
 UNTIL_HEALED = math.inf
 
 DISK_AWAY = 240.0
-"""A disk that hangs has two minutes to come back, from the time at which a monitor has failed."""
+"""Allowed outage in seconds. After a failed monitor, a hung disk has two minutes to recover."""
 
 CABLES = ("management", "lan", "interconnect")
 
@@ -34,12 +34,12 @@ CABLES = ("management", "lan", "interconnect")
 class Fault(NamedTuple):
     """One kind of fault.
 
-    text: what it is, after the name of the node; and why where something is by design.
-    hurt, heal: a script for the node, or a function of the laboratory.
-    lasts: seconds until it is healed, at least. Alone it is healed when mail is back in spite of
-        it, so that nobody's help is taken for the cluster's own.
-    away: seconds for which mail may be away before it is healed.
-    fenced: a node may be fenced for it.
+    text: the description, which follows the node's name. It also explains intended behaviour.
+    hurt, heal: a script for the node, or a function that takes the lab and the node.
+    lasts: minimum seconds until it is healed. A single fault is healed only after mail works
+        again, so that the cluster must recover without help.
+    away: the allowed mail outage in seconds before it is healed.
+    fenced: True if the fault may cause fencing.
     """
 
     text: str
@@ -61,8 +61,8 @@ class Strike(NamedTuple):
         return f"{self.name}:{self.node}" + (f"@{self.after:g}" if self.after else "")
 
 
-# NODE and OTHER are the nodes' names. NAME is that of a shared disk with mail that is mounted on
-# this node, and DISK where.
+# NODE and OTHER are the names of the nodes. NAME is a shared mail disk that is mounted on this
+# node, and DISK is its mount point.
 PREAMBLE = r"""
 disks() { sed -n 's!^/dev/san-\([^ ]*\) \([^ ]*\) .*!\1 \2!p' /proc/mounts; }
 mail=$(disks | grep -v ^mysql | head -n 1)
@@ -92,9 +92,9 @@ fill() {
     for size in 64k 512; do dd if=/dev/zero of="$1/chaos-fill.$size" bs=$size 2>/dev/null; done
     :
 }
-# Kills the first of our agents that does so, within half a minute.
+# Kills the first mailha agent that runs this action within 30 s.
 kill_agent() {
-    for look in $(seq 600); do
+    for attempt in $(seq 600); do
         agent=$(pgrep -of "resource.d/mailha/[a-z-]* $1") && kill -s KILL "$agent" && return
         sleep 0.05
     done
@@ -104,7 +104,7 @@ kill_agent() {
 
 EMPTY = 'disks | while read -r group disk; do rm -rf "$disk"/chaos-fill*; done'
 
-# 20 clients that come and go, as those of a webmail do, each twice a second.
+# 20 clients that connect and disconnect twice a second, as a webmail server does.
 CROWD = r"""
 mail_is_here
 ip -o -4 address | grep -o '198\.51\.100\.10[0-9]' >/run/chaos-addresses
@@ -126,8 +126,8 @@ sleep 4
 move
 """
 
-# The root of a node lies on the host's disk, which must not fill up: each directory gets a small
-# file system of its own, with what was in it.
+# A node's root is on the host's disk, which must not fill up. So each directory is copied to a
+# small tmpfs.
 FILL_VAR = r"""
 for directory in /var/lib/pacemaker /var/lib/corosync /var/log /var/tmp; do
     size=$(($(du -sk $directory | cut -f 1) * 5 / 4 + 64))
@@ -160,7 +160,7 @@ mariadb -N -e "SELECT CONCAT('ALTER USER ', QUOTE(User), '@', QUOTE(Host), ' ACC
 """
 
 
-# What needrestart restarts after an upgrade of the C library: all that runs, but for a few.
+# Restart what needrestart would after an upgrade of the C library: almost all running services.
 RESTART_ALL = r"""
 systemctl list-units --type=service --state=running --plain --no-legend | cut -d ' ' -f 1 |
     grep -vE '^(dbus|systemd-|getty|user@|serial|console)' | xargs systemctl restart
@@ -175,19 +175,19 @@ number=0
 while touch "$number" 2>/dev/null; do number=$((number + 1)); done
 """
 
-# All services of the group that have a main process may open one file more.
+# Each matching service may open only one more file.
 NO_DESCRIPTORS = r"""
 mail_is_here
 for unit in $(units %s); do
     process=$(systemctl show --value --property=MainPID "$unit")
-    # A node's root may not change the limits of others.
+    # Root on a node may not change the limits of other users.
     setpriv --reuid="$(stat -c %%u "/proc/$process")" --regid="$(stat -c %%g "/proc/$process")" \
         --clear-groups \
         prlimit --nofile=$(($(ls "/proc/$process/fd" | wc -l) + 1)) --pid "$process"
 done
 """
 
-# FS_IOC_SHUTDOWN: from now on each access is an error, as where the path to a disk is broken.
+# After FS_IOC_SHUTDOWN every access fails, as with a broken path to the disk.
 DISK_DIES = r"""
 mail_is_here
 python3 -c 'import fcntl, os, struct, sys
@@ -203,21 +203,20 @@ echo nameserver 198.51.100.77 >/etc/resolv.conf
 
 FAULTS: Dict[str, Fault] = {
     # -- power and cables
-    "poweroff": Fault("loses its power", Lab.poweroff, fenced=True),
+    "poweroff": Fault("loses power", Lab.poweroff, fenced=True),
     "reset": Fault("is reset", Lab.reset, fenced=True),
-    "pull-plug": Fault("loses its power, and its BMC too: by design nobody takes over before the "
-                       "BMC is back", Lab.pull_plug, harm.plug_in, 40, UNTIL_HEALED, fenced=True),
-    "blink": Fault("loses its power, and boots before anybody has noticed", harm.blink,
-                   fenced=True),
-    "both-off": Fault("loses its power, as the other one does", harm.both(Lab.poweroff),
+    "pull-plug": Fault("loses power together with its BMC; by design, the failover waits for the "
+                       "BMC", Lab.pull_plug, harm.plug_in, 40, UNTIL_HEALED, fenced=True),
+    "blink": Fault("loses power, and boots before the cluster notices", harm.blink, fenced=True),
+    "both-off": Fault("loses power together with its peer", harm.both(Lab.poweroff),
                       harm.both(Lab.poweron), 5, UNTIL_HEALED, fenced=True),
-    "both-off-one-late": Fault("loses its power, as the other one does, and is back long before it:"
-                               " by design it waits for that (wait_for_all)", harm.late_return,
+    "both-off-one-late": Fault("loses power together with its peer, and returns long before it; "
+                               "by design, it waits (wait_for_all)", harm.late_return,
                                harm.start_other, 60, UNTIL_HEALED, fenced=True),
     "reboot": Fault("is rebooted", "systemctl reboot"),
     "shutdown": Fault("is shut down", Lab.shutdown, Lab.poweron, 20),
-    "restart-alone": Fault("has its cluster restarted while the other one is away for repair: by "
-                           "design it waits for that (wait_for_all)", harm.restart_alone,
+    "restart-alone": Fault("restarts the cluster while its peer is off for repair; by design, it "
+                           "waits (wait_for_all)", harm.restart_alone,
                            harm.start_other, 20, UNTIL_HEALED, fenced=True),
     "cut-all": Fault("has no network", harm.cut(*CABLES), harm.heal(*CABLES), 40, fenced=True),
     "cut-lan": Fault("has lost the mail network, but not the cluster's second one",
@@ -225,47 +224,47 @@ FAULTS: Dict[str, Fault] = {
     "cut-interconnect": Fault("has lost the cluster's second network",
                               harm.cut("interconnect"), harm.heal("interconnect"), 20, HARDLY),
     "flap": Fault("has a loose plug in the mail network", harm.flap),
-    "lose-packets": Fault("loses three packets of ten", harm.lose(30), harm.deliver, 60,
+    "lose-packets": Fault("loses 30 % of its packets", harm.lose(30), harm.deliver, 60,
                           fenced=True),
-    "deaf": Fault("hears nothing, and is heard", harm.lose(100, [harm.RECEIVES]), harm.deliver, 60,
-                  fenced=True),
-    "mute": Fault("is not heard, and hears", harm.lose(100, [harm.SENDS]), harm.deliver, 60,
-                  fenced=True),
-    "deaf-lan": Fault("hears nothing in the mail network, and is heard",
+    "deaf": Fault("can send packets, but receives none", harm.lose(100, [harm.RECEIVES]),
+                  harm.deliver, 60, fenced=True),
+    "mute": Fault("receives packets, but cannot send", harm.lose(100, [harm.SENDS]),
+                  harm.deliver, 60, fenced=True),
+    "deaf-lan": Fault("can send packets on the mail network, but receives none",
                       harm.lose(100, [harm.RECEIVES], ["eth0"]), harm.deliver, 60),
-    "mute-lan": Fault("is not heard in the mail network, and hears",
+    "mute-lan": Fault("receives packets on the mail network, but cannot send",
                       harm.lose(100, [harm.SENDS], ["eth0"]), harm.deliver, 60),
-    "double-packets": Fault("has each of its packets arrive twice", harm.double_packets,
+    "double-packets": Fault("sends each packet twice", harm.double_packets,
                             harm.deliver, 40, HARDLY),
-    "same-address": Fault("shares the address of the mail with a third machine", harm.take_address,
+    "same-address": Fault("shares the floating address with a third machine", harm.take_address,
                           away=UNTIL_HEALED),
-    "switch-restarts": Fault("has lost the mail network, as the other one has",
+    "switch-restarts": Fault("has lost the mail network, and so has its peer",
                              harm.both(harm.cut("lan", "management")),
                              harm.both(harm.heal("lan", "management")), 45, UNTIL_HEALED),
-    "all-switches-restart": Fault("has no network, as the other one has",
+    "all-switches-restart": Fault("has lost all networks, and so has its peer",
                                   harm.both(harm.cut(*CABLES)), harm.both(harm.heal(*CABLES)), 45,
                                   UNTIL_HEALED, fenced=True),
-    "no-pings": Fault("gets no answer to its pings, as the other one does", harm.no_pings,
+    "no-pings": Fault("gets no ping replies, and neither does its peer", harm.no_pings,
                       harm.deliver, 60, HARDLY),
-    "no-names": Fault("asks a name server that does not answer: greetings wait for it", NO_NAMES,
+    "no-names": Fault("has a name server that does not respond, which delays banners", NO_NAMES,
                       "[ ! -e /etc/resolv.conf.chaos ] || "
                       "mv /etc/resolv.conf.chaos /etc/resolv.conf", 60, UNTIL_HEALED),
     # -- fencing
-    "late-bmc": Fault("hangs, and its BMC takes 20 s for the first order",
+    "late-bmc": Fault("hangs, and its BMC takes 20 s for the first command",
                       harm.each(harm.wake_slowly(20), harm.hang), harm.each(harm.obey, harm.go_on),
                       60, fenced=True),
-    "too-late-bmc": Fault("hangs, and its BMC takes 150 s for the first order: more than a fencing "
-                          "may take", harm.each(harm.wake_slowly(150), harm.hang),
+    "too-late-bmc": Fault("hangs, and its BMC takes 150 s for the first command, longer than the "
+                          "fencing timeout", harm.each(harm.wake_slowly(150), harm.hang),
                           harm.each(harm.obey, harm.go_on), 170, 240, fenced=True),
-    "bmc-restarts": Fault("hangs, and its BMC restarts at the first order", harm.restart_at_order,
+    "bmc-restarts": Fault("hangs, and its BMC restarts at the first command", harm.restart_at_order,
                           harm.each(harm.obey, harm.go_on), 30, fenced=True),
-    "cut-management": Fault("has lost the way to the BMCs",
+    "cut-management": Fault("cannot reach the BMCs",
                             harm.cut("management"), harm.heal("management"), 40, HARDLY),
     "mute-bmc": Fault("has a BMC that does not answer",
                       Lab.mute_ipmi, Lab.unmute_ipmi, 40, HARDLY),
-    "bmc-ignores": Fault("has a BMC that says yes and does nothing",
+    "bmc-ignores": Fault("has a BMC that acknowledges commands and ignores them",
                          harm.ignore_orders, harm.obey, 40, HARDLY),
-    "no-fencing": Fault("is where somebody switches fencing off",
+    "no-fencing": Fault("runs a command that disables fencing",
                         "crm_attribute --type crm_config --name stonith-enabled --update false",
                         "crm_attribute --type crm_config --name stonith-enabled --update true",
                         40, HARDLY),
@@ -273,7 +272,7 @@ FAULTS: Dict[str, Fault] = {
                            "mv /etc/mailha/bmc-password /etc/mailha/bmc-password.away",
                            "mv /etc/mailha/bmc-password.away /etc/mailha/bmc-password",
                            40, HARDLY),
-    # -- agents that are killed, as by the kernel when memory runs out
+    # -- killed agents, as with the OOM killer
     "kill-monitor": Fault("kills a monitor", "kill_agent monitor"),
     "kill-start": Fault("kills a start", "restart; kill_agent start", fenced=True),
     "kill-stop": Fault("kills a stop: Pacemaker then fences the node", "move; kill_agent stop",
@@ -290,11 +289,11 @@ FAULTS: Dict[str, Fault] = {
     "full-var": Fault("has a full /var", FILL_VAR,
                       "grep ^chaos-var /proc/mounts | cut -d ' ' -f 2 | xargs -r umount -l", 40),
     "readonly-run": Fault("has a read-only /run", READ_ONLY_RUN, WRITABLE_RUN, 40),
-    "readonly-run-and-move": Fault("hands its mail over while its /run is read-only, and somebody "
-                                   "refreshes all resources after that",
+    "readonly-run-and-move": Fault("switches over while its /run is read-only; then all resources "
+                                   "are refreshed",
                                    f"mail_is_here; {READ_ONLY_RUN} && move",
                                    f"{WRITABLE_RUN} && crm_resource --refresh", 20),
-    "no-inodes": Fault("has a mail disk with room, but not for one more file", NO_INODES, EMPTY, 40,
+    "no-inodes": Fault("has a mail disk with free space, but no free inode", NO_INODES, EMPTY, 40,
                        UNTIL_HEALED),
     # -- processes, memory, processor
     "no-processes": Fault("can start hardly any process", scarcity.limit_processes(60),
@@ -302,51 +301,51 @@ FAULTS: Dict[str, Fault] = {
     "no-memory": Fault("has hardly any memory left", scarcity.limit_memory(45), away=UNTIL_HEALED,
                        fenced=True),
     "starved": Fault("runs a tenth of the time", scarcity.starve(60), fenced=True),
-    # -- what hangs or dies
-    "hang": Fault("hangs as a whole, as with a kernel that does", harm.hang, harm.go_on, 25,
+    # -- hangs and crashes
+    "hang": Fault("hangs completely, as in a kernel lockup", harm.hang, harm.go_on, 25,
                   fenced=True),
     "disk-dies": Fault("gets nothing but errors from the mail disk", DISK_DIES, fenced=True),
-    "disk-hangs": Fault("has a mail disk that takes no write any more", scarcity.stall_disks(600),
+    "disk-hangs": Fault("has a mail disk on which all writes block", scarcity.stall_disks(600),
                         away=DISK_AWAY, fenced=True),
-    "disk-stalls": Fault("has a mail disk that takes no write for a minute, as for a snapshot",
+    "disk-stalls": Fault("has a mail disk on which writes block for a minute, as for a snapshot",
                          scarcity.stall_disks(60), away=60 + HARDLY),
     "slow-disk": Fault("has a mail disk on which a write takes seconds",
                        scarcity.stall_disks(2, times=30), away=UNTIL_HEALED),
     "freeze-systemd": Fault("has a systemd that hangs", harm.send_systemd(signal.SIGSTOP),
                             harm.send_systemd(signal.SIGCONT), 60, fenced=True),
-    "freeze-journald": Fault("has a journal that hangs: whoever logs much waits for it",
+    "freeze-journald": Fault("has a hung journald, which blocks programs that log much",
                              "signal STOP systemd-journald", "signal CONT systemd-journald", 60,
                              UNTIL_HEALED),
     "kill-dbus": Fault("has D-Bus killed", "signal KILL dbus-daemon", away=HARDLY),
-    # -- what holds the disk
+    # -- a busy disk
     "busy-namespace": Fault("has another mount namespace that keeps the disk when it moves",
                             "mail_is_here; unshare --mount --propagation private sleep 90 "
                             ">/dev/null 2>&1 & sleep 1; move", fenced=True),
     "busy-process": Fault("has a process on the disk that ignores SIGTERM when it moves",
                           'mail_is_here; (cd "$DISK"; trap "" TERM; exec sleep 300) >/dev/null 2>&1'
                           " & sleep 1; move"),
-    "mounted-by-hand": Fault("gets a group whose disk somebody has left mounted here, read-only",
+    "mounted-by-hand": Fault("gets a group whose disk is still mounted read-only by hand",
                              MOUNT_BY_HAND, "umount /run/chaos-disk 2>/dev/null"),
     # -- administrators
-    "move": Fault("hands its mail to the other node", "move"),
-    "crowd-and-move": Fault("hands its mail over while 20 clients come and go", CROWD),
+    "move": Fault("switches over to its peer", "move"),
+    "crowd-and-move": Fault("switches over while 20 clients connect and disconnect", CROWD),
     "standby": Fault("goes to standby", 'crm_standby -N "$NODE" -v on', 'crm_standby -N "$NODE" -D',
                      15),
-    "cleanup": Fault("is where somebody cleans up", "crm_resource --cleanup", away=HARDLY),
-    "refresh": Fault("is where somebody refreshes all resources", "crm_resource --refresh",
+    "cleanup": Fault("cleans up all resources", "crm_resource --cleanup", away=HARDLY),
+    "refresh": Fault("refreshes all resources", "crm_resource --refresh",
                      away=HARDLY),
-    "upgrade": Fault("gets the package once more, as the other one does", harm.reinstall,
+    "upgrade": Fault("reinstalls mailha, and so does its peer", harm.reinstall,
                      away=HARDLY),
     "half-upgrade": Fault("has an upgrade of mailha killed in the middle", harm.upgrade_halfway,
                           harm.reinstall, 40, HARDLY),
-    "upgrade-cluster": Fault("has Corosync and Pacemaker upgraded, by somebody who starts them "
-                             "again if another fault kept them down",
+    "upgrade-cluster": Fault("upgrades Corosync and Pacemaker, and starts them again if another "
+                             "fault kept them down",
                              "dpkg-reconfigure --frontend=noninteractive corosync pacemaker",
                              "systemctl start corosync pacemaker", 60),
-    "reload-and-move": Fault("hands its mail over while systemd reads its units anew",
+    "reload-and-move": Fault("switches over during systemctl daemon-reload",
                              "mail_is_here; move & "
                              "for n in $(seq 15); do systemctl daemon-reload; done; wait"),
-    "reexec-and-move": Fault("hands its mail over while systemd starts anew",
+    "reexec-and-move": Fault("switches over during systemctl daemon-reexec",
                              "mail_is_here; move & sleep 1; systemctl daemon-reexec; sleep 1; "
                              "systemctl daemon-reexec; wait"),
     "restart-all": Fault("has all its services restarted, as after an upgrade of the C library",
@@ -365,54 +364,55 @@ SERVICES: Dict[str, List[str]] = {
     "bluemind": ["bm-core", "bm-node", "bm-cyrus-imapd", "bm-lmtpd", "bm-nginx", "postfix",
                  "postgresql"],
 }
-"""Product -> names of units, or of processes that have none of their own. The first is the unit
-that somebody stops by hand."""
+"""Product -> names of units, or of processes without a unit. systemctl-stop uses the first."""
 
 PACKAGES = {"kopano": "mariadb-server", "cyrus": "cyrus-common postfix", "buddies": "cyrus-common",
             "dovecot": "dovecot-core postfix", "bluemind": "postgresql-common postfix"}
-"""Product -> Debian's packages whose upgrade restarts something of it."""
+"""Product -> the Debian packages whose upgrade restarts some of its services."""
 
 DATABASES = ("mariadb", "postgresql")
 
 DATABASE_AWAY = 480.0
-"""A database that hangs may be recovering: it is left alone for 5 minutes. Its monitor, the stop of
-the mail server and its own stop take up to three more."""
+"""Allowed outage in seconds. A hung database may be recovering, so the agent waits 5 minutes.
+
+Its monitor, the stop of the mail server and its stop take up to three more minutes.
+"""
 
 
 def of(product: str) -> Dict[str, Fault]:
     """Return the faults of a product by their names."""
-    found = dict(FAULTS)
+    faults = dict(FAULTS)
     for name in (*DAEMONS, *SERVICES[product]):
         fenced = name in DAEMONS
         away = DATABASE_AWAY if name in DATABASES else 120.0
-        found[f"kill-{name}"] = Fault(f"has {name} killed", f"signal KILL {name}", fenced=fenced)
-        found[f"freeze-{name}"] = Fault(f"has {name} frozen", f"signal STOP {name}",
-                                        f"signal CONT {name}", 60, away, fenced)
+        faults[f"kill-{name}"] = Fault(f"has {name} killed", f"signal KILL {name}", fenced=fenced)
+        faults[f"freeze-{name}"] = Fault(f"has {name} frozen", f"signal STOP {name}",
+                                         f"signal CONT {name}", 60, away, fenced)
     unit = SERVICES[product][0]
     for verb in ("stop", "restart"):
-        found[f"systemctl-{verb}"] = Fault(f"is where somebody calls systemctl {verb} {unit}",
-                                           f"mail_is_here; systemctl {verb} $(units {unit})")
-    found["upgrade-server"] = Fault(
+        faults[f"systemctl-{verb}"] = Fault(f"runs systemctl {verb} {unit}",
+                                            f"mail_is_here; systemctl {verb} $(units {unit})")
+    faults["upgrade-server"] = Fault(
         f"has {PACKAGES[product]} upgraded",
         f"mail_is_here; dpkg-reconfigure --frontend=noninteractive {PACKAGES[product]}")
-    found["no-descriptors"] = Fault("has a mail server that may open one more file",
-                                    NO_DESCRIPTORS % unit)
+    faults["no-descriptors"] = Fault("has a mail server that may open one more file",
+                                     NO_DESCRIPTORS % unit)
     if product == "kopano":
-        found["database-refuses"] = Fault("has a database that refuses Kopano for some seconds",
-                                          LOCK_ACCOUNT % "LOCK", LOCK_ACCOUNT % "UNLOCK", 15,
-                                          UNTIL_HEALED)
+        faults["database-refuses"] = Fault("has a database that refuses Kopano for some seconds",
+                                           LOCK_ACCOUNT % "LOCK", LOCK_ACCOUNT % "UNLOCK", 15,
+                                           UNTIL_HEALED)
     database = SERVICES[product][-1]
     if database in DATABASES:
-        found["database-hangs"] = Fault("has a database that hangs for some seconds",
-                                        f"signal STOP {database}", f"signal CONT {database}", 15,
-                                        UNTIL_HEALED)
-    return found
+        faults["database-hangs"] = Fault("has a database that hangs for some seconds",
+                                         f"signal STOP {database}", f"signal CONT {database}", 15,
+                                         UNTIL_HEALED)
+    return faults
 
 
 def parse(text: str, product: str) -> List[Strike]:
-    """Return the strikes that FAULT[:NODE][@SECONDS][+...] stands for; without a node it is bob.
+    """Parse FAULT[:NODE][@SECONDS][+...]. The default node is bob.
 
-    Raises ValueError for what there is not.
+    Raises ValueError for an unknown fault or node.
     """
     strikes = []
     for part in text.split("+"):
@@ -420,23 +420,23 @@ def parse(text: str, product: str) -> List[Strike]:
         if not match or match[1] not in of(product):
             raise ValueError(f"{product} has no fault {part!r}; --list shows them")
         if match[2] not in (None, *NODES):
-            raise ValueError(f"there is no node {match[2]}, but {' and '.join(NODES)}")
+            raise ValueError(f"unknown node {match[2]}; the nodes are {' and '.join(NODES)}")
         strikes.append(Strike(match[1], match[2] or NODES[1], float(match[3] or 0)))
     return strikes
 
 
 def draw(product: str, seed: int, number: int) -> List[Strike]:
-    """Return the strikes of a round: the same ones for the same seed.
+    """Return the strikes of a round. The same seed gives the same strikes.
 
-    Every other round has two faults. Those of the others are dealt like cards, so that each comes
-    once before any comes twice.
+    Odd rounds have two random faults. Even rounds go through a shuffled list, so that each fault
+    occurs once before any occurs twice.
     """
     names = sorted(of(product))
-    dice = random.Random(f"{seed} {number}")
+    generator = random.Random(f"{seed} {number}")
     if number % 2:
-        first, second = dice.sample(names, 2)
-        return [Strike(first, dice.choice(NODES)),
-                Strike(second, dice.choice(NODES), round(dice.uniform(0, 20), 1))]
+        first, second = generator.sample(names, 2)
+        return [Strike(first, generator.choice(NODES)),
+                Strike(second, generator.choice(NODES), round(generator.uniform(0, 20), 1))]
     deal, place = divmod(number // 2, len(names))
     cards = random.Random(f"{seed} cards {deal}").sample(names, len(names))
-    return [Strike(cards[place], dice.choice(NODES))]
+    return [Strike(cards[place], generator.choice(NODES))]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is done to a node from outside: to its power, cables and BMC, and to the machine as a whole.
+"""Faults that are injected from outside a node: power, cables, BMC, and the whole machine.
 
-Each function takes the laboratory and the node's name. The switches lose packets by rules of
-nftables, which are the host's, in the network namespace of the laboratory.
+Each function takes the lab and the node's name. The switches drop packets by nftables rules, which
+the host's nft loads into the lab's network namespace.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ CARDS = ("eth0", "eth1", "eth2")
 """The cards of a node: the mail network, the cluster's second one, and that of the BMCs."""
 
 RECEIVES, SENDS = "oifname", "iifname"
-"""What a node's cable is to the switch, for packets to the node and from it."""
+"""The nftables matches for packets to a node and from it."""
 
 UNTIL_HALF = r"""
 file=$(ls -t /var/cache/apt/archives/mailha_*.deb | head -n 1)
 setsid dpkg --force-unsafe-io --install "$file" >/dev/null 2>&1 &
-for look in $(seq 3000); do
+for attempt in $(seq 3000); do
     [ -z "$(find /usr/lib/python3 /usr/lib/ocf -name '*.dpkg-new' -print -quit)" ] || break
 done
 pkill -KILL dpkg
@@ -49,8 +49,10 @@ for second in $(seq 40); do
     sleep 1
 done
 """
-"""Be a machine with the address of the mail. Each question by ARP says who has it. Its input is
-the network namespace of the switches."""
+"""Act as a third machine with the floating address. Each ARP request announces it.
+
+The script's stdin is the network namespace of the switches.
+"""
 
 
 def other(node: str) -> str:
@@ -83,14 +85,14 @@ def plug_in(lab: Lab, node: str) -> None:
 
 
 def blink(lab: Lab, node: str) -> None:
-    """Take the node's power away for so short a time that it boots before anybody fences it."""
+    """Cut the power so briefly that the node boots before it is fenced."""
     lab.poweroff(node)
     time.sleep(2.5)
     lab.poweron(node)
 
 
 def late_return(lab: Lab, node: str) -> None:
-    """Take the power of both nodes away, and give it back to this one alone."""
+    """Power off both nodes, and power on only this one."""
     for name in NODES:
         lab.poweroff(name)
     lab.poweron(node)
@@ -104,12 +106,12 @@ def cut(*links: str) -> Harm:
 
 
 def heal(*links: str) -> Harm:
-    """Return a function that mends these cables of a node."""
+    """Return a function that reconnects these cables of a node."""
     return each(*(lambda lab, node, link=link: lab.heal(node, link) for link in links))
 
 
 def flap(lab: Lab, node: str) -> None:
-    """Let the plug of the mail network have a loose contact."""
+    """Disconnect and reconnect the mail network several times."""
     for _ in range(8):
         lab.cut(node, "lan")
         time.sleep(1.5)
@@ -119,30 +121,30 @@ def flap(lab: Lab, node: str) -> None:
 
 def lose(percent: int, ways: Sequence[str] = (RECEIVES, SENDS),
          cards: Sequence[str] = CARDS) -> Harm:
-    """Return a function that lets the switches lose so many of a node's packets."""
-    some = "" if percent == 100 else f"numgen random mod 100 < {percent} "
+    """Return a function that makes the switches drop a percentage of a node's packets."""
+    sample = "" if percent == 100 else f"numgen random mod 100 < {percent} "
 
     def do(lab: Lab, node: str) -> None:
-        rules = "\n".join(f'{way} "{node}-{card}" {some}drop' for way in ways for card in cards)
+        rules = "\n".join(f'{way} "{node}-{card}" {sample}drop' for way in ways for card in cards)
         _filter(lab, "\n".join(f"chain {hook} {{ type filter hook {hook} priority 0; {rules}\n}}"
                                for hook in ("forward", "input", "output")))
     return do
 
 
 def double_packets(lab: Lab, node: str) -> None:
-    """Let each packet of a node reach the other one twice."""
+    """Duplicate each packet that a node sends to its peer."""
     _filter(lab, "\n".join(
         f'chain {card} {{ type filter hook ingress device "{node}-{card}" priority 0; '
         f'dup to "{other(node)}-{card}"\n}}' for card in CARDS[:2]), "netdev")
 
 
 def no_pings(lab: Lab, node: str) -> None:
-    """Let the switches lose every ping."""
+    """Make the switches drop every ping."""
     _filter(lab, "chain pings { type filter hook input priority 0; ip protocol icmp drop\n}")
 
 
 def deliver(lab: Lab, node: str) -> None:
-    """Let the switches lose nothing any more."""
+    """Remove all packet filters from the switches."""
     for family in ("bridge", "netdev"):
         _filter(lab, "", family)
 
@@ -155,7 +157,7 @@ def _filter(lab: Lab, chains: str, family: str = "bridge") -> None:
 
 
 def take_address(lab: Lab, node: str) -> None:
-    """Let a third machine of the mail network have the address of the mail for 40 s."""
+    """Give the floating address to a third machine on the mail network for 40 s."""
     with lab.network(), open("/proc/thread-self/ns/net") as switches:
         subprocess.run(["unshare", "--net", "sh", "-euc", STRANGER], stdin=switches, check=True,
                        timeout=120)
@@ -168,24 +170,24 @@ ORDERED = """\
 [ "$2" = get ] || {{ {what}; }}
 exec {place}/chassis.real "$@"
 """
-"""What the BMC calls for all that it does to its machine."""
+"""A wrapper for the chassis script, which the BMC calls for each power command."""
 
 
 def ignore_orders(lab: Lab, node: str) -> None:
-    """Let the BMC of a node say yes to every order, and do nothing."""
-    _at_an_order(lab, node, "exit 0")
+    """Make the BMC of a node acknowledge every power command, and do nothing."""
+    _on_command(lab, node, "exit 0")
 
 
 def wake_slowly(seconds: int) -> Harm:
-    """Return a function that lets a BMC take so long for its next order, and answer nothing."""
+    """Return a function that makes a BMC hang for some seconds on its next power command."""
     def do(lab: Lab, node: str) -> None:
-        _at_an_order(lab, node, f"mkdir /run/ordered-{node} 2>/dev/null && sleep {seconds}")
+        _on_command(lab, node, f"mkdir /run/ordered-{node} 2>/dev/null && sleep {seconds}")
     return do
 
 
 def restart_at_order(lab: Lab, node: str) -> None:
-    """Let the BMC of a node forget its next order, and be away for 30 s after it."""
-    _at_an_order(lab, node, f"mkdir /run/ordered-{node} 2>/dev/null && exit 0")
+    """Make the BMC of a node drop its next power command, and go offline for 30 s."""
+    _on_command(lab, node, f"mkdir /run/ordered-{node} 2>/dev/null && exit 0")
     hang(lab, node)
     lab.client("timeout", "120", "sh", "-c",
                f"until [ -e /run/ordered-{node} ]; do sleep 0.1; done", timeout=150, check=False)
@@ -194,7 +196,7 @@ def restart_at_order(lab: Lab, node: str) -> None:
     lab.bmc_on(node)
 
 
-def _at_an_order(lab: Lab, node: str, what: str) -> None:
+def _on_command(lab: Lab, node: str, what: str) -> None:
     place = f"{bmc.DIRECTORY}/{node}"
     lab.client("/bin/sh", "-euc", f"cd {place}; rm -rf /run/ordered-{node}; "
                "[ -e chassis.real ] || mv chassis chassis.real; cat >chassis; chmod 755 chassis",
@@ -202,7 +204,7 @@ def _at_an_order(lab: Lab, node: str, what: str) -> None:
 
 
 def obey(lab: Lab, node: str) -> None:
-    """Let the BMC of a node do what it is told."""
+    """Make the BMC of a node execute its commands again."""
     lab.client("/bin/sh", "-euc", f"cd {bmc.DIRECTORY}/{node}; "
                "[ ! -e chassis.real ] || mv chassis.real chassis")
 
@@ -210,7 +212,7 @@ def obey(lab: Lab, node: str) -> None:
 # -- the machine as a whole ----------------------------------------------------------------------
 
 def hang(lab: Lab, node: str) -> None:
-    """Let nothing of a node go on, as a kernel that hangs or a hypervisor that pauses it."""
+    """Freeze a node, as in a kernel lockup or a paused virtual machine."""
     _freeze(lab, node, "1")
 
 
@@ -220,14 +222,14 @@ def go_on(lab: Lab, node: str) -> None:
 
 
 def _freeze(lab: Lab, node: str, value: str) -> None:
-    """Freeze all but what the laboratory has sent in, for which a node waits when it dies."""
+    """Freeze or thaw a node, except the lab's commands: a dying node waits for those."""
     for place in group_of(lab, node).glob("*/cgroup.freeze"):
         if place.parent.name != cgroup.EXECUTE:
             place.write_text(value)
 
 
 def send_systemd(number: signal.Signals) -> Harm:
-    """Return a function that sends a node's systemd a signal, which nobody in the node can."""
+    """Return a function that signals a node's systemd. Only the host can do that."""
     def do(lab: Lab, node: str) -> None:
         with contextlib.suppress(OSError):      # it was fenced
             os.kill(systemd_of(lab, node), number)
@@ -235,10 +237,10 @@ def send_systemd(number: signal.Signals) -> Harm:
 
 
 def wake(lab: Lab, node: str) -> None:
-    """Let programs go on that the laboratory has sent into a node that is shutting down.
+    """Continue the lab's commands in a node that is shutting down.
 
-    systemd stops all processes for a moment, nsenter(1) stops with its child, and nobody tells it
-    to go on: the node would wait for it for ever.
+    systemd stops all processes for a moment. nsenter(1) stops with its child, and gets no SIGCONT.
+    The node would wait for it forever.
     """
     try:
         processes = (group_of(lab, node) / cgroup.EXECUTE / "cgroup.procs").read_text().split()
@@ -253,7 +255,7 @@ def wake(lab: Lab, node: str) -> None:
 
 
 def systemd_of(lab: Lab, node: str) -> int:
-    """Return the number of a node's systemd on the host. Raises OSError if the node is off."""
+    """Return the host's PID of a node's systemd. Raises OSError if the node is off."""
     processes = (group_of(lab, node) / "init.scope" / "cgroup.procs").read_text().split()
     if not processes:
         raise ProcessLookupError(f"{node} has no systemd")
@@ -268,9 +270,9 @@ def group_of(lab: Lab, node: str) -> Path:
 
 
 def upgrade_halfway(lab: Lab, node: str) -> None:
-    """Upgrade mailha, and kill that in the middle."""
-    made = package.ensure(lab.plan.suite)
-    lab.copy_in(node, f"{package.ARRIVED}/{made.name}", made.read_bytes())
+    """Start an upgrade of mailha, and kill it halfway."""
+    deb = package.ensure(lab.plan.suite)
+    lab.copy_in(node, f"{package.ARRIVED}/{deb.name}", deb.read_bytes())
     lab.execute(node, ["/bin/sh", "-c", UNTIL_HALF], timeout=120, check=False)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What must hold, whatever was broken."""
+"""The invariants that must hold after any fault."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Iterator, List, Sequence, Set, Tuple
 from twonode.chassislog import POWER, Entry
 
 FENCING_TAKES = 180.0
-"""Seconds from the loss of power until the cluster says so, at most; the examples allow 120."""
+"""Maximum seconds from the power loss to the report of the fencing; the examples allow 120."""
 
 
 @dataclass
 class Spell:
-    """A time in which a node certainly held something without a break."""
+    """A period in which a node is known to have held a disk or an address without a break."""
 
     node: str
     thing: str          # a shared disk that is mounted read-write, or an address
@@ -24,46 +24,46 @@ class Spell:
 
 @dataclass
 class Seen:
-    """What was seen in a round. Times are seconds since the epoch."""
+    """The observations of one round. Times are seconds since the epoch."""
 
     began: float
     lost: Set[str] = field(default_factory=set)
-    unread: str = ""                            # why the letters cannot be looked for
+    unread: str = ""                            # why the messages cannot be read
     spells: Sequence[Spell] = ()
-    fencings: Sequence[Tuple[float, str]] = ()  # when one was said to have succeeded, and of whom
+    fencings: Sequence[Tuple[float, str]] = ()  # time and target of each reported success
     chassis: Sequence[Entry] = ()
     tracebacks: Sequence[str] = ()
-    trouble: str = ""                           # what is wrong long after all was healed
-    silence: float = 0.0                        # seconds without mail before anything was healed
-    away: float = 0.0                           # what the fault allows of that
+    trouble: str = ""                           # what is still wrong long after the healing
+    silence: float = 0.0                        # mail outage in seconds
+    away: float = 0.0                           # the outage that the fault allows
     may_fence: bool = False
 
 
 def judge(seen: Seen) -> List[str]:
-    """Return what was not as it must be, the worst first."""
+    """Return the violated invariants, the worst first."""
     findings = []
     if seen.lost:
-        findings.append(f"{len(seen.lost)} acknowledged letters are lost or damaged: "
+        findings.append(f"{len(seen.lost)} acknowledged messages are lost or damaged: "
                         f"{' '.join(sorted(seen.lost)[:3])}")
     findings += active_twice(seen.spells, seen.began)
     for when, node in seen.fencings:
         if not was_off(node, when, seen.chassis):
-            findings.append(f"a fencing of {node} said success, and {node} had power")
+            findings.append(f"the fencing of {node} reported success, but {node} had power")
     if seen.trouble:
-        findings.append(f"not well by itself: {seen.trouble}")
+        findings.append(f"the cluster did not recover by itself: {seen.trouble}")
     if seen.unread:
-        findings.append(f"the letters cannot be read: {seen.unread}")
+        findings.append(f"the messages cannot be read: {seen.unread}")
     if seen.silence > seen.away:
-        findings.append(f"{seen.silence:.0f} s without mail, and the fault allows {seen.away:.0f}")
+        findings.append(f"{seen.silence:.0f} s without mail; the fault allows {seen.away:.0f} s")
     if seen.fencings and not seen.may_fence:
-        findings.append(f"{seen.fencings[0][1]} was fenced, for which the fault is no reason")
+        findings.append(f"{seen.fencings[0][1]} was fenced, but the fault must not cause fencing")
     if seen.tracebacks:
         findings.append(f"{len(seen.tracebacks)} tracebacks, the first one: {seen.tracebacks[0]}")
     return findings
 
 
 def active_twice(spells: Sequence[Spell], began: float) -> Iterator[str]:
-    """Yield what two nodes held at the same time."""
+    """Yield a finding for each disk or address that two nodes held at the same time."""
     spells = [spell for spell in spells if spell.until >= began]
     for one in spells:
         for other in spells:
@@ -74,7 +74,7 @@ def active_twice(spells: Sequence[Spell], began: float) -> Iterator[str]:
 
 
 def was_off(node: str, when: float, chassis: Sequence[Entry]) -> bool:
-    """Say whether a node was without power at a moment, or shortly before."""
+    """Return True if a node had no power at a given time, or shortly before."""
     states = [entry for entry in chassis
               if entry.node == node and entry.who == POWER and entry.when <= when + 1]
     return bool(states) and (states[-1].what == "off" or any(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A cluster with mail running, whose nodes are watched all the while."""
+"""A cluster with continuous mail delivery, and a record of each node's disks and addresses."""
 
 from __future__ import annotations
 
@@ -19,27 +19,27 @@ from failover.mail import Postman
 from failover.product import CannotLook, Move, places
 from twonode.lab import LabError
 
-LETTERS_PER_SECOND = 1.0
-"""To each address. Each round reads all letters since the first one."""
+MESSAGES_PER_SECOND = 1.0
+"""For each address. Each round reads all messages since the start."""
 
 CALM = 10.0
-"""Seconds for which all has to be well without a break."""
+"""Seconds for which the cluster must be healthy without a break."""
 
 SILENCE = 5.0
-"""Seconds after which an address that has acknowledged nothing is no longer well."""
+"""An address counts as down after this many seconds without an acknowledgement."""
 
-MENDED_WITHIN = 240.0
+REPAIRED_WITHIN = 240.0
 
 OVER = {"kopano": ("../config-sync/kopano.crm",)}
-"""What is loaded over an example, so that its agents are hurt as well."""
+"""Configurations that are added to an example, so that their agents are tested too."""
 
 BOOTED = time.time() - time.monotonic()
 """When the monotonic clock began. The nodes share it with us, whatever their time of day is."""
 
 TROUBLE = (LabError, NotInTime, NotPassed, subprocess.SubprocessError)
 
-# Says several times a second, from when to when it has looked, and what it has seen: which shared
-# disks are mounted read-write in any mount namespace, and which addresses are here.
+# Prints several times a second: the start and end of the scan, the shared disks that are mounted
+# read-write in any mount namespace, and the local addresses.
 WITNESS = r"""
 import json, os, re, time
 while True:
@@ -65,7 +65,7 @@ while True:
 
 
 class Witness(threading.Thread):
-    """Notes what a node holds. spells: in order; only ever appended to."""
+    """Records the disks and addresses of a node. spells: in order; append-only."""
 
     def __init__(self, cluster: Cluster, node: str) -> None:
         super().__init__(name=f"witness on {node}", daemon=True)
@@ -75,7 +75,7 @@ class Witness(threading.Thread):
         self._node = node
 
     def run(self) -> None:
-        """Look again after each end of the node."""
+        """Run the script on the node, and start it again after each reboot."""
         while not self.dismissed:
             try:
                 with self._cluster.lab.door(self._node) as door, door.popen(
@@ -90,10 +90,10 @@ class Witness(threading.Thread):
         assert child.stdout is not None
         for line in child.stdout:
             if not line.endswith(b"\n"):
-                return      # the node died while it spoke
+                return      # the node died in the middle of a line
             before, after, held = json.loads(line)
             before, after = before + BOOTED, after + BOOTED
-            now = {thing: now.get(thing) or Spell(self._node, thing, after) for thing in held}
+            now = {item: now.get(item) or Spell(self._node, item, after) for item in held}
             for spell in now.values():
                 if not spell.until:
                     self.spells.append(spell)
@@ -104,23 +104,23 @@ class Laboratory:
     """The cluster of a product's example, with mail to each of its addresses."""
 
     def __init__(self, product: str, name: str) -> None:
-        """Describe it; `up` makes it."""
-        made = products.load(product)
-        made.over = made.over or OVER.get(product, ())
-        self.cluster = Cluster(made, name)
+        """Describe the lab; `up` creates it."""
+        server = products.load(product)
+        server.over = server.over or OVER.get(product, ())
+        self.cluster = Cluster(server, name)
         self.lab = self.cluster.lab
         self.postmen: List[Postman] = []
         self._witnesses: List[Witness] = []
         self._lost: Set[str] = set()
 
     def up(self, say: Callable[[str], None]) -> None:
-        """Make it and let mail run."""
+        """Create the lab, and start the senders."""
         self.cluster.up(say)
         self.postmen = self.cluster.product.postmen(self.cluster.connect)
         self._witnesses = [Witness(self.cluster, node) for node in NODES]
         threading.Thread(target=self._wake, name="waker", daemon=True).start()
         for postman in self.postmen:
-            postman.per_second = LETTERS_PER_SECOND
+            postman.per_second = MESSAGES_PER_SECOND
         for thread in (*self.postmen, *self._witnesses):
             thread.start()
 
@@ -131,27 +131,27 @@ class Laboratory:
             time.sleep(1)
 
     def down(self) -> None:
-        """End the mail and remove the laboratory."""
+        """Stop the senders, and remove the lab."""
         for witness in self._witnesses:
             witness.dismissed = True
         for postman in self.postmen:
             postman.finish(0)
         self.lab.down()
 
-    # -- how things stand ---------------------------------------------------------------------
+    # -- state --------------------------------------------------------------------------------
 
     def trouble(self) -> str:
-        """Return what is not as it should be, "" if all is well."""
+        """Return what is wrong, or "" if the cluster is healthy."""
         if not self.cluster.all_run():
-            return self.cluster.in_words()
-        return "" if self.mail_flows() else "an address takes no mail"
+            return self.cluster.summary()
+        return "" if self.mail_flows() else "an address accepts no mail"
 
     def mail_flows(self) -> bool:
-        """Say whether each address has taken a letter in the last seconds."""
+        """Return True if each address has accepted a message in the last seconds."""
         return all(postman.acknowledged_since(time.time() - SILENCE) for postman in self.postmen)
 
     def wait_until_well(self, within: float) -> str:
-        """Return "" as soon as all has been well for a while, or what is wrong at the limit."""
+        """Return "" once the cluster has been healthy for CALM, or the problem at the timeout."""
         limit, well_since = time.monotonic() + within, 0.0
         while True:
             trouble = self.trouble()
@@ -165,22 +165,22 @@ class Laboratory:
                     return ""
             time.sleep(0.5)
 
-    # -- what is judged -----------------------------------------------------------------------
+    # -- observations -------------------------------------------------------------------------
 
     def spells(self) -> List[Spell]:
-        """Return all that the nodes have held."""
+        """Return the periods in which the nodes held disks and addresses."""
         return [spell for witness in self._witnesses for spell in witness.spells]
 
     def fencings(self, since: float) -> List[Tuple[float, str]]:
-        """Return when a fencing was said to have succeeded, and of whom."""
-        return sorted({(round(each.when), each.subject) for node in NODES
-                       for each in record.since(self.lab, [node], since, node)
-                       if each.kind == "fenced"})
+        """Return the time and target of each fencing that reported success."""
+        return sorted({(round(event.when), event.subject) for node in NODES
+                       for event in record.since(self.lab, [node], since, node)
+                       if event.kind == "fenced"})
 
     def tracebacks(self, since: float) -> List[str]:
-        """Return the lines that say in a node's journal that a program has ended by an error.
+        """Return the journal lines that start a Python traceback.
 
-        The stand-ins for BlueMind's and Kopano's programs do not count: they may die of a fault.
+        The stand-ins for BlueMind and Kopano are ignored, because a fault may crash them.
         """
         return [f"{node}: {line}" for node in NODES for line in self.lab.execute(
             node, ["journalctl", "--quiet", "--no-pager", "--output=short", f"--since=@{since:.0f}",
@@ -189,7 +189,7 @@ class Laboratory:
             if not re.search(r" (java|kopano-\w+)\[", line)]
 
     def lost(self, say: Callable[[str], None]) -> Set[str]:
-        """Return the letters that were acknowledged and are not there as they were sent; each once.
+        """Return the acknowledged messages that are missing or damaged, each only once.
 
         Raises CannotLook.
         """
@@ -198,25 +198,25 @@ class Laboratory:
         state = self.cluster.state()
         if state is None:
             raise CannotLook("no node answers")
-        found = self.cluster.product.look_for(wanted, self.lab, places(state.active),
-                                              self.cluster.connect, say)
-        new = wanted - found - self._lost
+        readable = self.cluster.product.look_for(wanted, self.lab, places(state.active),
+                                                 self.cluster.connect, say)
+        new = wanted - readable - self._lost
         self._lost |= new
         return new
 
-    # -- what a person does -------------------------------------------------------------------
+    # -- manual repair ------------------------------------------------------------------------
 
-    def mend(self) -> str:
-        """Do what a person would until all is well; return what has helped, "" if nothing."""
-        for what, do in (("a cleanup", self._clean_up), ("a reset of both nodes", self._reset)):
+    def repair(self) -> str:
+        """Repair the cluster as an administrator would. Return the step that helped, or ""."""
+        for what, action in (("a cleanup", self._clean_up), ("a reset of both nodes", self._reset)):
             for node in NODES:
                 self.lab.bmc_on(node)
                 self.lab.unmute_ipmi(node)
                 self.lab.heal(node)
                 self.lab.heal(node, "management")
                 self.lab.poweron(node)
-            do()
-            if not self.wait_until_well(MENDED_WITHIN):
+            action()
+            if not self.wait_until_well(REPAIRED_WITHIN):
                 return what
         return ""
 
@@ -229,12 +229,12 @@ class Laboratory:
             self.lab.reset(node)
 
     def send_home(self) -> None:
-        """Forgive all failures and move each group to the node that it prefers.
+        """Clean up all failures, and move each group to its preferred node.
 
-        So a round does not depend on those before it. Raises one of TROUBLE.
+        This makes a round independent of the earlier ones. Raises one of TROUBLE.
         """
         self.cluster.clean_up()
-        # Where they do not answer yet, a group would go away again.
+        # A group would leave again a node whose pings get no reply yet.
         self.cluster.wait_until("the pings of both nodes are answered", lambda: all(
             self.lab.execute(NODES[0], ["crm_attribute", "--query", "--quiet", "--lifetime",
                                         "reboot", "--node", node, "--name", "pingd"],
@@ -242,7 +242,7 @@ class Laboratory:
         for group, home in re.findall(r"(?m)^location \S+ (\S+) \d+: (\S+)$", self.cluster.text):
             self.lab.execute(NODES[0], ["crm_resource", "--clear", "--resource", group], timeout=60)
             members = re.search(rf"(?m)^group {group} ((?:.*\\\n)*.*)$", self.cluster.text)
-            assert members, f"{group} is no group"
+            assert members, f"{group} is not a group"
             last = members[1].split()[-1]
             state = self.cluster.state()
             if state is None or state.only_place(last) != home:

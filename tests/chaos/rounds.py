@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One round: hurt, heal, wait until all is well, judge."""
+"""One round: inject the faults, heal them, wait for the recovery, and check the invariants."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ from twonode import evidence
 from twonode.lab import Lab, LabError
 
 WELL_WITHIN = 720.0
-"""Seconds from the last healing until all has to be well, without anybody's help. Two faults may
-use up both nodes for a resource, and the examples forget a failure after ten minutes."""
+"""Seconds from the last healing until the cluster must have recovered without help.
+
+Two faults may ban a resource from both nodes, and the examples expire a failure after ten minutes.
+"""
 
 SCRIPT_TAKES = 120.0
 
 
 class Round:
-    """A round and what came of it.
+    """A round and its result.
 
-    findings: what was not as it must be. silence: seconds without mail at one address. took:
-    seconds until all was well. beyond_repair: only a new laboratory helps.
+    findings: the violated invariants. silence: the longest mail outage of any address, in seconds.
+    took: seconds until the recovery. beyond_repair: the next round needs a new lab.
     """
 
     def __init__(self, strikes: Sequence[Strike]) -> None:
@@ -42,20 +44,20 @@ class Round:
         self.silence = self.took = 0.0
         self.beyond_repair = False
         self._began = time.time()
-        self._notes: List[str] = []     # what was done, when, and what it said
+        self._notes: List[str] = []     # each action, with its time and output
         self._kept = False
 
-    def play(self, laboratory: Laboratory, product: str, logs: Path) -> None:
-        """Play it, and leave all well if that is possible. Raises one of laboratory.TROUBLE.
+    def run(self, laboratory: Laboratory, product: str, logs: Path) -> None:
+        """Run the round, and repair the cluster if necessary. Raises one of laboratory.TROUBLE.
 
-        logs: where to keep what the nodes had to say before somebody mended them.
+        logs: the directory for the logs of the nodes, which are saved before a repair.
         """
         kinds = [faults.of(product)[strike.name] for strike in self.strikes]
         self._began = time.time()
         with concurrent.futures.ThreadPoolExecutor() as pool:
             list(pool.map(functools.partial(self._strike, laboratory), kinds, self.strikes))
         if len(kinds) > 1:
-            for node in NODES:      # with both nodes off there is nobody who could switch one on
+            for node in NODES:      # if both nodes are off, neither can power the other on
                 laboratory.lab.poweron(node)
         seen = Seen(self._began, trouble=laboratory.wait_until_well(WELL_WITHIN),
                     away=kinds[0].away if len(kinds) == 1 else faults.UNTIL_HEALED,
@@ -65,9 +67,9 @@ class Round:
             _silence(postman.receipts, self._began, time.time()) for postman in laboratory.postmen)
         if seen.trouble:
             self.keep(laboratory, logs)
-            mended = laboratory.mend()
-            self._note(f"mended by {mended or 'nothing'}")
-            self.beyond_repair = not mended
+            remedy = laboratory.repair()
+            self._note(f"repaired by {remedy or 'nothing'}")
+            self.beyond_repair = not remedy
         try:
             seen.lost = laboratory.lost(self._note)
         except CannotLook as error:
@@ -81,7 +83,7 @@ class Round:
         self.beyond_repair |= any(active_twice(seen.spells, self._began))
 
     def keep(self, laboratory: Laboratory, logs: Path) -> None:
-        """Keep what was done, what happened and what the nodes have to say, at the first call."""
+        """Save the actions and events. The first call also saves the logs of the nodes."""
         if not self._kept:
             evidence.save(laboratory.lab, logs)
             self._kept = True
@@ -89,13 +91,13 @@ class Round:
                                 NODES[0])
         (logs / "round").write_text("\n".join([
             *map(str, self.strikes), *self.findings, "", *self._notes, "",
-            *(f"{each.when - self._began:6.1f} s  {each.text}" for each in happened)]) + "\n")
+            *(f"{event.when - self._began:6.1f} s  {event.text}" for event in happened)]) + "\n")
 
     def _note(self, text: str) -> None:
         self._notes.append(f"{time.time() - self._began:6.1f} s  {text}")
 
     def _strike(self, laboratory: Laboratory, fault: Fault, strike: Strike) -> None:
-        """Hurt a node and heal it."""
+        """Inject a fault, and heal it."""
         time.sleep(strike.after)
         node, alone = strike.node, len(self.strikes) == 1
         code = self._do(laboratory.lab, fault.hurt, node)
@@ -103,7 +105,7 @@ class Round:
             node = other(node)
             code = self._do(laboratory.lab, fault.hurt, node)
         if code > 0 and alone:
-            self.findings.append(f"{strike.name} has hurt nothing: its script ended with {code}")
+            self.findings.append(f"{strike.name} had no effect: its script exited with {code}")
         if not fault.heal:
             return
         limit = time.time() + fault.away + SILENCE
@@ -112,13 +114,13 @@ class Round:
             while not laboratory.mail_flows() and time.time() < limit:
                 time.sleep(0.5)
         # A group may have moved, but a cable has not.
-        for each in (node,) if callable(fault.heal) else NODES:
-            self._do(laboratory.lab, fault.heal, each, struck=node)
+        for target in (node,) if callable(fault.heal) else NODES:
+            self._do(laboratory.lab, fault.heal, target, struck=node)
 
     def _do(self, lab: Lab, harm: Union[str, Harm], node: str, struck: str = "") -> int:
-        """Call a function, or run a script on a node; return its exit code, below 0 if it died.
+        """Call a function, or run a script on a node. Return the exit code, negative if it died.
 
-        struck: the node that was hurt, where that is another one.
+        struck: the node with the fault, if that is not `node`.
         """
         if callable(harm):
             self._note(f"{node}: {harm}")
@@ -126,14 +128,15 @@ class Round:
             return 0
         struck = struck or node
         try:
-            done = lab.execute(node, ["/bin/sh", "-c", faults.PREAMBLE + harm], check=False,
-                               timeout=SCRIPT_TAKES,
-                               environment={"NODE": struck, "OTHER": other(struck)})
+            result = lab.execute(node, ["/bin/sh", "-c", faults.PREAMBLE + harm], check=False,
+                                 timeout=SCRIPT_TAKES,
+                                 environment={"NODE": struck, "OTHER": other(struck)})
         except (LabError, subprocess.SubprocessError) as error:
             self._note(f"{node}: {harm.strip()}: {error}")
             return -1       # the node has gone, perhaps by the other fault of the round
-        self._note(f"{node}: {harm.strip()}: {done.returncode} {done.stdout}{done.stderr}".rstrip())
-        return done.returncode
+        self._note(
+            f"{node}: {harm.strip()}: {result.returncode} {result.stdout}{result.stderr}".rstrip())
+        return result.returncode
 
 
 def _silence(receipts: Sequence[Receipt], begin: float, end: float) -> float:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node runs short of: a disk that answers, a processor, memory, processes.
+"""Shortages on a node: disk I/O, CPU, memory and processes.
 
-Each function returns a fault that ends by itself: after its seconds, or with the node's power. A
-node whose disk hangs could not even die before that.
+Each function returns a fault that ends by itself, after its time or when the node loses power. A
+node with a hung disk cannot die until the fault ends.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ VERSION_1 = Path("/sys/fs/cgroup")
 
 
 def _stays_on(lab: Lab, node: str, seconds: float) -> bool:
-    """Wait, at most as long as the node is on; say whether it still is."""
+    """Wait for some seconds, or until the node is off. Return True if it is still on."""
     end = time.monotonic() + seconds
     while lab.status()["nodes"][node]["power"] == "on":
         if time.monotonic() >= end:
@@ -39,10 +39,10 @@ def _stays_on(lab: Lab, node: str, seconds: float) -> bool:
 # -- disks ---------------------------------------------------------------------------------------
 
 def stall_disks(seconds: float, times: int = 1) -> Harm:
-    """Return a function that lets each write to the shared disks wait, and no signal ends that.
+    """Return a function that blocks all writes to the shared disks uninterruptibly.
 
-    It hits the other node where this one has none. The file systems are frozen, so reading goes on,
-    as it does from the cache of a real disk that hangs.
+    If this node has no shared disk mounted, the fault hits its peer. The file systems are frozen,
+    so reads still work, as they do from the cache of a real hung disk.
     """
     def do(lab: Lab, node: str) -> None:
         if not _shared_disks(lab, node):
@@ -73,7 +73,7 @@ def _shared_disks(lab: Lab, node: str) -> List[str]:
 def _frozen(place: str) -> Iterator[None]:
     descriptor = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        # Below the mount lies the node's root, and below that the host's own disk.
+        # Without the mount this is the node's root, which is on the host's disk.
         if os.major(os.fstat(descriptor).st_dev) != LOOP_MAJOR:
             raise OSError(f"nothing is mounted at {place}")
         fcntl.ioctl(descriptor, FIFREEZE, 0)
@@ -88,7 +88,7 @@ def _frozen(place: str) -> Iterator[None]:
 # -- the processor -------------------------------------------------------------------------------
 
 def starve(seconds: float) -> Harm:
-    """Return a function that lets a node run a tenth of the time, as on an overloaded host."""
+    """Return a function that runs a node only a tenth of the time, as on an overloaded host."""
     def do(lab: Lab, node: str) -> None:
         end = time.monotonic() + seconds
         with contextlib.suppress(OSError):      # it was fenced
@@ -103,7 +103,7 @@ def starve(seconds: float) -> Harm:
 # -- processes and memory ------------------------------------------------------------------------
 
 def limit_processes(seconds: float) -> Harm:
-    """Return a function that lets a node have two more processes than it has."""
+    """Return a function that allows a node only two more processes."""
     def do(lab: Lab, node: str) -> None:
         with _controlled(lab, node, "pids") as group:
             (group / "pids.max").write_text(str(int((group / "pids.current").read_text()) + 2))
@@ -112,10 +112,10 @@ def limit_processes(seconds: float) -> Harm:
 
 
 def limit_memory(seconds: float) -> Harm:
-    """Return a function that leaves a node 16 MiB more than it uses; the kernel then kills."""
+    """Return a function that allows a node only 16 MiB more memory, so that the OOM killer runs."""
     def do(lab: Lab, node: str) -> None:
         with _controlled(lab, node, "memory") as group:
-            # What it has taken before it came under the controller is not counted.
+            # Memory that the node used before it came under the cgroup controller does not count.
             name = "memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes"
             (group / name).write_text(str(16 << 20))
             _stays_on(lab, node, seconds)
@@ -124,10 +124,10 @@ def limit_memory(seconds: float) -> Harm:
 
 @contextlib.contextmanager
 def _controlled(lab: Lab, node: str, controller: str) -> Iterator[Path]:
-    """Put a node under a controller of cgroups for a while; yield the directory of its limits."""
+    """Enable a cgroup controller for a node temporarily, and yield the directory of its limits."""
     group = harm.group_of(lab, node)
-    ours = _own_of_version_1(controller)
-    if not ours:
+    current = _current_v1_cgroup(controller)
+    if not current:
         switch = group.parent / "cgroup.subtree_control"
         switch.write_text(f"+{controller}")
         try:
@@ -136,21 +136,21 @@ def _controlled(lab: Lab, node: str, controller: str) -> Iterator[Path]:
             with contextlib.suppress(FileNotFoundError):    # it was fenced
                 (group / f"{controller}.max").write_text("max")
         return
-    home = VERSION_1 / controller / ours.lstrip("/")
+    home = VERSION_1 / controller / current.lstrip("/")
     place = home / f"{lab.places.cgroup}-{node}"
     place.mkdir(exist_ok=True)
     try:
-        for each in group.rglob("cgroup.procs"):
-            if each.parent.name != cgroup.EXECUTE:
-                _move(each, place)
+        for procs_file in group.rglob("cgroup.procs"):
+            if procs_file.parent.name != cgroup.EXECUTE:
+                _move(procs_file, place)
         yield place
     finally:
         while not cgroup.remove(place, timeout=0):
             _move(place / "cgroup.procs", home)
 
 
-def _own_of_version_1(controller: str) -> str:
-    """Return the cgroup of this process under a controller, "" if that is not of version 1."""
+def _current_v1_cgroup(controller: str) -> str:
+    """Return this process's cgroup under a version 1 controller, or "" if there is none."""
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
         if controllers == controller:
@@ -159,7 +159,7 @@ def _own_of_version_1(controller: str) -> str:
 
 
 def _move(processes: Path, target: Path) -> None:
-    """Move the processes that a cgroup.procs lists; one that has ended is passed over."""
+    """Move the processes in a cgroup.procs to another cgroup. Skip those that have exited."""
     with contextlib.suppress(OSError):
         for process in processes.read_text().split():
             with contextlib.suppress(OSError):

@@ -130,7 +130,7 @@ def test_a_silent_ipmi_leaves_the_idrac_and_speaks_again(lab: Lab) -> None:
 def test_a_controller_without_power_cannot_be_silenced_and_comes_back_speaking(lab: Lab) -> None:
     lab.mute_ipmi("bob")
     lab.bmc_off("bob")
-    with pytest.raises(LabError, match="bob's controller is off"):
+    with pytest.raises(LabError, match="bob's BMC is off"):
         lab.mute_ipmi("bob")
     lab.bmc_on("bob")
     wait_for("IPMI", lambda: "is on" in lab.ipmitool("bob", "power", "status", check=False,

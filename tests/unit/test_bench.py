@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What decides whether the benchmarks say "targets met"."""
+"""The rules by which the benchmarks report "targets met"."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def measured(*cpu, systemd=0.0):
     (measured(121.0, 121.0, 121.0), False),
     (measured(400.0, 90.0, 90.0), True),            # one disturbance does not decide
     (measured(110.0, 110.0, 110.0, systemd=11.0), False)])
-def test_a_monitor_costs_at_most_twice_that_of_filesystem(ours, met):
+def test_monitor_may_cost_twice_the_filesystem_monitor(ours, met):
     assert monitor.judge(ours, measured(60.0, 60.0, 60.0)).met is met
 
 
@@ -38,14 +38,14 @@ def ran(wall=100.0, code=0, chassis=("1", "0"), datagrams=None):
 
 @pytest.mark.parametrize("action, chassis, good", [
     ("off", ("1", "0"), True),
-    ("off", ("1", "0", "0"), True),             # ordered again, as an answer was lost
-    ("off", ("1",), False),                     # never ordered
+    ("off", ("1", "0", "0"), True),             # repeated after a lost reply
+    ("off", ("1",), False),                     # no command
     ("off", ("1", "0", "1"), False),            # on again
     ("reboot", ("1", "0", "1"), True),
     ("reboot", ("1", "1"), False),              # never off
     ("reboot", ("1", "0"), False),              # left off
-    ("status", ("1", "0"), False)])             # a status that switches off
-def test_only_the_chassis_says_whether_a_fencing_was_one(action, chassis, good):
+    ("status", ("1", "0"), False)])             # a status that powers off
+def test_chassis_state_decides_fencing_success(action, chassis, good):
     run = ran(chassis=chassis)
     assert run.succeeded(action) is good and run.lied(action) is not good
     assert not ran(code=1, chassis=chassis).succeeded(action)
@@ -59,7 +59,7 @@ ROWS = {"peer_near": (PEER, networks.LOOPBACK, [ran(2000.0)]),
 
 
 def broken(left=0, **changes):
-    """Return the texts of the promises that are broken with other runs in these rows."""
+    """Return the lines of the missed targets, after replacing the runs of some rows."""
     results = {contest: fence.Measured(contest, changes.get(name, runs))
                for name, (program, network, runs) in ROWS.items()
                for contest in [Contest(program, "off", network)]}
@@ -72,27 +72,27 @@ def broken(left=0, **changes):
     ({"ours_far": [ran(900.0, datagrams=23)]}, "datagrams of an off"),
     ({"ours_bad": [ran(9.0)] * 19 + [ran(12000.1)]}, "off, 20 % loss each way"),
     ({"ours_bad": [ran(9.0)] * 19}, "off, 20 % loss each way"),         # not even tried 20 times
-    ({"ours_bad": [ran(9.0)] * 20 + [ran(chassis=("1",))]}, "success without one: 1 times"),
+    ({"ours_bad": [ran(9.0)] * 20 + [ran(chassis=("1",))]}, "false successes: 1 in"),
     ({"left": 1}, "sessions left open: 1")])
-def test_each_promise_of_the_fence_agent_can_be_broken(changes, text):
+def test_each_fencing_target_can_be_missed(changes, text):
     assert broken() == []
-    assert any(each.startswith(text) for each in broken(**changes))
+    assert any(line.startswith(text) for line in broken(**changes))
 
 
-def test_no_password_stands_in_an_agents_argv_or_environment():
-    for request in (each.request for each in contestants.ALL
-                    if isinstance(each.program, contestants.Agent)):
+def test_password_is_not_in_argv_or_environment():
+    for request in (contest.request for contest in contestants.ALL
+                    if isinstance(contest.program, contestants.Agent)):
         assert contestants.PASSWORD not in " ".join([*request.argv, *request.environment.values()])
 
 
-def test_a_message_from_before_the_outage_does_not_end_it():
+def test_old_message_does_not_end_the_outage():
     seen = clients.Clients(None, None)
     seen.accepted = {"a": 0.0, "b": 1.0, "c": 8.0, "d": 8.1}
     seen.logins, seen.seen = [0.5, 1.5, 5.5, 6.0], {"a": 0.5, "b": 7.0, "d": 10.0}
     assert seen.figures() == {"SMTP": 7.0, "IMAP": 4.0, "new message": 9.0}
 
 
-def test_the_phases_of_a_failover_add_up_to_the_outage():
+def test_failover_phases_add_up_to_the_outage():
     happenings = [Happening(when, kind, subject, "bob", "") for when, kind, subject in (
         (104, "lost", "alice"), (105, "fenced", "alice"), (105.5, "started", "guard"),
         (106, "started", "disk"), (130, "stopped", "fence_bob"))]
@@ -101,7 +101,7 @@ def test_the_phases_of_a_failover_add_up_to_the_outage():
 
 
 @pytest.mark.parametrize("seconds, lost, met", [(5.5, 0, True), (5.6, 0, False), (1.0, 1, False)])
-def test_a_slow_failover_or_a_lost_message_misses_the_target(seconds, lost, met):
+def test_slow_failover_or_lost_message_misses_the_target(seconds, lost, met):
     def runs(seconds, lost=0):
         return [rounds.Run(dict.fromkeys(clients.FIGURES, seconds), {}, lost, [])]
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""tests/run chaos: its judge can say no, and each product has faults."""
+"""tests/run chaos detects violated invariants, and has valid faults for each product."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def entry(when, what, node="bob", who=POWER):
     return Entry(BEGAN + when, node, who, what)
 
 
-def test_a_round_in_which_all_held_is_passed():
+def test_round_without_violation_passes():
     assert judge(Seen(
         BEGAN, silence=20, away=120, may_fence=True, fencings=[(BEGAN + 30, "bob")],
         chassis=[entry(5, "power off", who=BUTTON), entry(6, "off"), entry(20, "on")],
@@ -32,9 +32,9 @@ def test_a_round_in_which_all_held_is_passed():
 
 
 @pytest.mark.parametrize("wrong, finding", [
-    (dict(lost={"<1@example.com>"}), "1 acknowledged letters are lost"),
+    (dict(lost={"<1@example.com>"}), "1 acknowledged messages are lost"),
     (dict(unread="no answer"), "cannot be read: no answer"),
-    (dict(trouble="bob is offline"), "not well by itself: bob is offline"),
+    (dict(trouble="bob is offline"), "did not recover by itself: bob is offline"),
     (dict(silence=121.0), "121 s without mail"),
     (dict(tracebacks=["alice: Traceback"]), "1 tracebacks"),
     (dict(spells=[Spell("bob", DISK, BEGAN - 50, BEGAN + 6),
@@ -46,23 +46,23 @@ def test_a_round_in_which_all_held_is_passed():
     (dict(fencings=[(BEGAN + 30, "bob")], chassis=[entry(6, "off")], may_fence=False),
      "bob was fenced"),
 ])
-def test_the_judge_finds(wrong, finding):
+def test_violation_is_reported(wrong, finding):
     findings = judge(Seen(BEGAN, **{"away": 120.0, "may_fence": True, **wrong}))
     assert len(findings) == 1
     assert finding in findings[0]
 
 
-def test_what_two_nodes_held_one_after_the_other_or_before_the_round_is_no_finding():
+def test_handover_or_overlap_before_the_round_is_accepted():
     assert judge(Seen(BEGAN, spells=[
         Spell("bob", DISK, BEGAN - 50, BEGAN - 40), Spell("alice", DISK, BEGAN - 45, BEGAN + 6),
         Spell("bob", DISK, BEGAN + 7, BEGAN + 90), Spell("bob", "192.0.2.1", BEGAN, BEGAN + 90),
-        # Looked at only once: there is no time in which it was certainly held.
+        # Seen only once, so there is no period in which it was certainly held.
         Spell("alice", DISK, BEGAN + 20.01, BEGAN + 20)])) == []
 
 
 @pytest.mark.parametrize("product", sorted(faults.SERVICES))
-def test_each_fault_of_a_product_is_a_script_that_a_shell_reads(product):
-    scripts = [each.hurt for each in faults.of(product).values() if isinstance(each.hurt, str)]
+def test_fault_scripts_have_valid_shell_syntax(product):
+    scripts = [fault.hurt for fault in faults.of(product).values() if isinstance(fault.hurt, str)]
     assert scripts
     for script in scripts:
         subprocess.run(["sh", "-n"], input=script, text=True, check=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the demonstration's cluster loads: the example, with the laboratory's values."""
+"""The demo's cluster loads the example, with the lab's values."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def intervals(definition: str) -> List[str]:
     return re.findall(r"op monitor interval=(\w+)", definition)
 
 
-def test_it_is_the_example_but_for_values() -> None:
+def test_only_values_differ_from_the_example() -> None:
     example = (EXAMPLES / KOPANO.example / "cluster.crm").read_text().splitlines()
     lab = configuration.cluster(KOPANO, PLAN).splitlines()
     assert len(example) == len(lab)
@@ -38,44 +38,44 @@ def test_it_is_the_example_but_for_values() -> None:
                 re.sub(r"[\w./-]*\d[\w./-]*|/dev/\S+|username=\w+", "", new)
 
 
-def test_no_address_device_or_secret_of_elsewhere_is_left() -> None:
+def test_example_addresses_devices_and_secrets_are_replaced() -> None:
     text = configuration.cluster(KOPANO, PLAN)
     assert not re.search(r"203\.0\.113|/dev/mapper|CHANGE-ME", text)
     assert BMC_PASSWORD not in text
 
 
-def test_each_fence_device_has_the_controller_of_the_node_that_it_kills() -> None:
-    found = primitives(configuration.cluster(KOPANO, PLAN))
+def test_fence_device_uses_the_bmc_of_its_target() -> None:
+    definitions = primitives(configuration.cluster(KOPANO, PLAN))
     for node in PLAN.nodes:
-        device = found[f"fence_{node}"]
+        device = definitions[f"fence_{node}"]
         assert f" ip={PLAN.bmc_address(node)} " in device
         assert f" pcmk_host_list={node} " in device
         assert f" node={node} " in device
         assert " stonith:fence_ipmi " in device
 
 
-def test_a_fault_of_kopano_is_found_in_six_seconds() -> None:
-    found = primitives(configuration.cluster(KOPANO, PLAN))
-    assert intervals(found["kopano_services"]) == ["6s", "24s"]
-    assert "interval=24s timeout=60s OCF_CHECK_LEVEL=10" in found["kopano_services"]
+def test_kopano_is_monitored_every_six_seconds() -> None:
+    definitions = primitives(configuration.cluster(KOPANO, PLAN))
+    assert intervals(definitions["kopano_services"]) == ["6s", "24s"]
+    assert "interval=24s timeout=60s OCF_CHECK_LEVEL=10" in definitions["kopano_services"]
 
 
-def test_as_shipped_it_is_found_as_late_as_with_the_example() -> None:
+def test_as_shipped_keeps_the_monitor_intervals() -> None:
     text = configuration.cluster(KOPANO, PLAN, as_shipped=True)
     assert "monitor interval=30s timeout=60s" in text and "interval=120s" in text
 
 
 def test_no_resource_has_two_monitors_of_one_interval() -> None:
-    """Pacemaker tells operations apart by name and interval, and would keep only one."""
+    """Pacemaker identifies an operation by name and interval, and would keep only one."""
     for name, definition in primitives(configuration.cluster(KOPANO, PLAN)).items():
         assert len(set(intervals(definition))) == len(intervals(definition)), name
 
 
-def test_fence_devices_keep_their_pace() -> None:
+def test_fence_devices_keep_their_interval() -> None:
     assert intervals(primitives(configuration.cluster(KOPANO, PLAN))["fence_bob"]) == ["120s"]
 
 
-def test_resources_are_all_primitives_but_the_fence_devices() -> None:
+def test_resources_exclude_fence_devices() -> None:
     assert configuration.resources(configuration.cluster(KOPANO, PLAN)) == [
         "mysql_guard", "mysql_fs", "mysql_ip", "mysqld", "kopano_guard", "kopano_fs", "kopano_ip",
         "kopano_services", "apache", "network"]
@@ -89,12 +89,12 @@ def examples(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("old, new, complaint", [
-    ("username=fencing", "username=root", "no longer says 'username=fencing privlvl=operator'"),
-    (" privlvl=operator", "", "no longer says 'username=fencing privlvl=operator'"),
-    ("ip=203.0.113.100 ", "ip=203.0.113.99 ", r"no longer says 'ip=203\.0\.113\.100'"),
-    ("node=bob", "node=bob ip2=203.0.113.9", r"has 203\.0\.113\.9, which the laboratory"),
+    ("username=fencing", "username=root", "no longer contains 'username=fencing privlvl=operator'"),
+    (" privlvl=operator", "", "no longer contains 'username=fencing privlvl=operator'"),
+    ("ip=203.0.113.100 ", "ip=203.0.113.99 ", r"no longer contains 'ip=203\.0\.113\.100'"),
+    ("node=bob", "node=bob ip2=203.0.113.9", r"contains 203\.0\.113\.9, for which the lab"),
 ])
-def test_an_example_that_has_changed_is_not_loaded_half_replaced(
+def test_changed_example_is_refused(
         examples: Path, old: str, new: str, complaint: str) -> None:
     path = examples / KOPANO.example / "cluster.crm"
     assert old in path.read_text()
@@ -103,14 +103,14 @@ def test_an_example_that_has_changed_is_not_loaded_half_replaced(
         configuration.cluster(KOPANO, PLAN, examples)
 
 
-def test_the_password_lies_in_a_file_for_root_alone(tmp_path: Path) -> None:
+def test_password_script_is_readable_only_by_root(tmp_path: Path) -> None:
     configuration.install_secret("alice", tmp_path)
     script = tmp_path / "etc/mailha/bmc-password"
     assert script.stat().st_mode & 0o777 == 0o700
     assert f"'{BMC_PASSWORD}'" in script.read_text()
 
 
-def test_files_of_the_example_lie_on_the_nodes_with_the_values_of_the_laboratory(
+def test_node_files_are_installed_with_lab_values(
         tmp_path: Path) -> None:
     configuration.install(tmp_path, KOPANO.node_files)
     mariadb = (tmp_path / "etc/mysql/mariadb.conf.d/99-cluster.cnf").read_text()
@@ -121,7 +121,7 @@ def test_files_of_the_example_lie_on_the_nodes_with_the_values_of_the_laboratory
                                                   {"203.0.113.9": "1"})])
 
 
-def test_every_product_has_a_name_an_example_and_a_place_for_what_it_names() -> None:
+def test_every_product_matches_its_example() -> None:
     assert "kopano" in products.names()
     for name in products.names():
         product = products.load(name)
@@ -132,5 +132,5 @@ def test_every_product_has_a_name_an_example_and_a_place_for_what_it_names() -> 
             configuration.resources(text))
         for disk in product.disks:
             assert re.search(rf"/dev/san-{disk}\b", text), f"{name} never mounts its disk {disk}"
-    with pytest.raises(LookupError, match="no demonstration of exim, but of"):
+    with pytest.raises(LookupError, match="no demo of exim; choose one of"):
         products.load("exim")

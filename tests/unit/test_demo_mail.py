@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The postman of the demonstration: what counts as acknowledged, and what is tried again."""
+"""The demo's sender: which messages count as acknowledged, and which are sent again."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from failover.mail import Postman
 
 LIMIT = 20.0
 
-GREETING = "220 2.1.5 LMTP server is ready"
+BANNER = "220 2.1.5 LMTP server is ready"
 
 
 class Server:
-    """An LMTP server that gives each client, in turn, one of the scripts that it was made with.
+    """An LMTP server that follows one script for each client, in turn.
 
-    A script is the answers to greeting, LHLO, MAIL, RCPT, DATA and the text; where it ends the
-    connection ends. The last script is for all further clients.
+    A script has the banner and the replies to LHLO, MAIL, RCPT, DATA and the text. The connection
+    closes where the script ends. All further clients get the last script.
     """
 
     def __init__(self, *scripts: Sequence[str]) -> None:
@@ -68,31 +68,31 @@ class Server:
         self.texts.append(text.decode())
 
 
-GOOD = (GREETING, "250 SERVER ready", "250 2.1.0 Ok", "250 2.1.5 Ok", "354 go on",
+GOOD = (BANNER, "250 SERVER ready", "250 2.1.0 Ok", "250 2.1.5 Ok", "354 go on",
         "250 2.1.5 Ok")
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mail, "RETRY_AFTER", 0.01)
-    # No server here is silent, but a busy machine may be.
+    # The servers here always reply, but a busy machine may be slow.
     monkeypatch.setattr(mail, "ANSWER_LIMIT", LIMIT)
 
 
-def deliver(server: Server, letters: int) -> Postman:
-    """Let a postman deliver some letters and finish."""
+def deliver(server: Server, count: int) -> Postman:
+    """Send at least `count` messages, and stop the sender."""
     postman = Postman(server.connect, ["test1@example.com", "test2@example.com"], 200.0)
-    enough = wait_for(lambda: len(postman.receipts) >= letters)
+    enough = wait_for(lambda: len(postman.receipts) >= count)
     postman.start()
     enough()
     assert postman.finish(LIMIT) == 0
     return postman
 
 
-def wait_for(come: Callable[[], bool]) -> Callable[[], None]:
+def wait_for(condition: Callable[[], bool]) -> Callable[[], None]:
     def wait() -> None:
         pause, left = threading.Event(), LIMIT
-        while not come():
+        while not condition():
             assert left > 0
             pause.wait(0.005)
             left -= 0.005
@@ -103,7 +103,7 @@ def message_ids(server: Server) -> List[str]:
     return [re.findall(r"(?m)^Message-ID: (\S+)", text)[0] for text in server.texts]
 
 
-def test_letters_are_delivered_in_order_each_under_a_name_of_its_own() -> None:
+def test_messages_are_sent_in_order_with_unique_ids() -> None:
     server = Server(GOOD)
     postman = deliver(server, 10)
     sent = message_ids(server)
@@ -118,10 +118,10 @@ def test_letters_are_delivered_in_order_each_under_a_name_of_its_own() -> None:
     (("421 internal error: GetSession failed",), "421"),
     ((*GOOD[:3], "503 5.1.1 Connection error: 0x80040115"), "503"),
     ((*GOOD[:5], "450 4.2.0 test1@example.com Mailbox temporarily unavailable"), "450"),
-    # Which of the two is a matter of who is faster: our next line, or the end of the connection.
+    # The error depends on what comes first: the client's next command, or the disconnect.
     (GOOD[:2], "closed|not connected"),
 ])
-def test_what_is_not_acknowledged_is_tried_again_under_the_same_name(
+def test_unacknowledged_message_is_retried_with_the_same_id(
         bad: Sequence[str], answer: str) -> None:
     server = Server(bad, bad, GOOD)
     postman = deliver(server, 3)
@@ -132,16 +132,16 @@ def test_what_is_not_acknowledged_is_tried_again_under_the_same_name(
     assert [name for name in dict.fromkeys(message_ids(server))] == accepted
 
 
-def test_a_lost_answer_makes_a_letter_come_twice_and_count_once() -> None:
-    server = Server(GOOD[:5] + ("",), GOOD)     # takes the text, answers nothing sensible
+def test_lost_reply_causes_a_duplicate_that_counts_once() -> None:
+    server = Server(GOOD[:5] + ("",), GOOD)     # reads the text, then sends an empty reply
     postman = deliver(server, 2)
     accepted = [receipt.message_id for receipt in postman.receipts]
     assert message_ids(server)[0] == message_ids(server)[1] == accepted[0]
     assert accepted.count(accepted[0]) == 1
 
 
-def test_a_machine_that_is_too_slow_for_so_many_letters_writes_no_more_than_it_delivers() -> None:
-    """Else the postman hangs under load, with ever more to write before the next delivery."""
+def test_queue_stays_bounded_on_a_slow_machine() -> None:
+    """Otherwise the sender hangs under load, because it creates ever more messages."""
     postman = Postman(Server(GOOD).connect, ["test1@example.com"], 1e9)
     enough = wait_for(lambda: len(postman.receipts) >= 3)
     postman.start()
@@ -151,24 +151,24 @@ def test_a_machine_that_is_too_slow_for_so_many_letters_writes_no_more_than_it_d
 
 
 def read(text: bytes) -> List[bytes]:
-    """Return a letter as a mail client hands it over, with what its way has added."""
+    """Return the lines of a message as a mail client gets them, with an added header."""
     return [b"Return-Path: <postman@example.com>", *text.splitlines(), b""]
 
 
 @pytest.mark.parametrize("number", [1, mail.ATTACHED_TO], ids=["plain", "with an attachment"])
-def test_a_letter_counts_only_with_its_whole_content(number: int) -> None:
-    """After a power loss letters were listed, with sender, subject and size, and had no text."""
-    letter = mail.letter(number, "test1@example.com")
-    assert (len(letter.text) > 60_000) == (number == mail.ATTACHED_TO)
-    lines = read(letter.text)
-    assert mail.whole_letter(lines) == letter.message_id
+def test_only_a_complete_message_counts(number: int) -> None:
+    """After a power loss, messages were listed with sender, subject and size, but had no text."""
+    message = mail.letter(number, "test1@example.com")
+    assert (len(message.text) > 60_000) == (number == mail.ATTACHED_TO)
+    lines = read(message.text)
+    assert mail.whole_letter(lines) == message.message_id
     end = lines.index(b"")
     for damaged in (lines[:end], lines[:end + 1], lines[:-2], lines[:-3] + lines[-2:],
                     [*lines[:end + 1], b"\0" * 1000], [*lines[:-2], b"\0" * len(lines[-2])], []):
         assert mail.whole_letter(damaged) is None
 
 
-def test_letters_that_nobody_takes_are_waiting_at_the_end() -> None:
+def test_refused_messages_stay_queued() -> None:
     server = Server(())
     postman = Postman(server.connect, ["test1@example.com"], 100.0)
     postman.start()

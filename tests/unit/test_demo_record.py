@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the demonstration reads from journals, and the timeline that it makes of it.
+"""The events that the demo reads from the journals, and its timeline.
 
-The messages are those that Corosync 3.1.7 and Pacemaker 2.1.5 have written, but where it says so.
+The log messages come from Corosync 3.1.7 and Pacemaker 2.1.5, unless a comment names another
+version.
 """
 
 from __future__ import annotations
@@ -24,22 +25,22 @@ def entry(message: object, program: str = "pacemaker-controld",
             "__REALTIME_TIMESTAMP": str(int(when * 1e6))}
 
 
-def told(*entries: Dict[str, object]) -> List[Happening]:
+def events(*entries: Dict[str, object]) -> List[Happening]:
     return list(record.happenings(iter(entries), "alice"))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("program, message, kind, subject, text", [
     ("corosync", "  [TOTEM ] A processor failed, forming new configuration: token timed out"
      " (1000ms), waiting 1200ms for consensus.", "missed", "A processor",
-     "alice: the other node is silent"),
+     "alice: the other node does not respond"),
     ("pacemaker-controld", " notice: Node bob state is now lost", "lost", "bob",
      "alice: bob is lost"),
     ("pacemaker-controld", " notice: Node bob state is now member", "back", "bob",
      "alice: bob is back in the cluster"),
     ("pacemaker-controld", " notice: Requesting fencing (reboot) of node bob ", "asked", "bob",
-     "alice asks for the fencing of bob"),
+     "alice requests fencing of bob"),
     ("pacemaker-controld", " notice: Requesting fencing (reboot) targeting node bob ", "asked",
-     "bob", "alice asks for the fencing of bob"),
+     "bob", "alice requests fencing of bob"),
     ("pacemaker-controld", " notice: Peer bob was terminated (reboot) by alice on behalf of"
      " pacemaker-controld.101@alice: OK", "fenced", "bob", "bob fenced by alice"),
     ("pacemaker-controld", " notice: Result of start operation for mysql_fs on alice: ok",
@@ -63,11 +64,11 @@ def told(*entries: Dict[str, object]) -> List[Happening]:
     ("pacemaker-controld", " notice: Result of monitor operation for x on alice: 7 (not running)",
      "found", "x", "x on alice: not running"),
 ])
-def test_a_line_of_a_log_is_a_happening(
+def test_log_line_becomes_an_event(
         program: str, message: str, kind: str, subject: str, text: str) -> None:
-    [found] = told(entry(message, program))
-    assert (found.kind, found.subject, found.text) == (kind, subject, text)
-    assert found.when == 100.5
+    [event] = events(entry(message, program))
+    assert (event.kind, event.subject, event.text) == (kind, subject, text)
+    assert event.when == 100.5
 
 
 @pytest.mark.parametrize("program, message", [
@@ -79,15 +80,15 @@ def test_a_line_of_a_log_is_a_happening(
     ("pacemaker-fenced", " notice: Node bob state is now lost"),
     ("pacemaker-controld", [78, 111, 255]),
 ])
-def test_what_says_nothing_new_is_no_happening(program: str, message: object) -> None:
-    assert told(entry(message, program)) == []
+def test_irrelevant_log_line_is_ignored(program: str, message: object) -> None:
+    assert events(entry(message, program)) == []
 
 
 def fault(ended: float, *happenings: Happening) -> Fault:
     return Fault("Node failure", "bob's power was cut", 1000.0, list(happenings), ended)
 
 
-def test_the_timeline_counts_from_the_fault_and_is_in_order() -> None:
+def test_timeline_is_sorted_and_starts_at_the_fault() -> None:
     lines = timeline.render(
         fault(1015.0, Happening(1002.06, "lost", "bob", "alice", "alice: bob is lost"),
               Happening(1010.4, "fenced", "bob", "alice", "bob fenced by alice"),
@@ -98,36 +99,36 @@ def test_the_timeline_counts_from_the_fault_and_is_in_order() -> None:
         "0.0 s fault bob's power was cut".split(),
         "2.1 s detected alice: bob is lost".split(),
         "10.4 s fenced bob fenced by alice".split(),
-        "14.2 s mail first mail accepted again, after 14.2 s without".split(),
+        "14.2 s mail accepted again after an outage of 14.2 s".split(),
         "16.0 s restart a started on alice".split(),
         "17.0 s b started on alice".split()]
 
 
-def test_only_the_first_sign_of_a_fault_is_called_its_detection() -> None:
+def test_only_the_first_sign_is_labelled_detected() -> None:
     lines = timeline.render(fault(1003.0, Happening(1001, "missed", "A", "alice", "silent"),
                                   Happening(1002, "lost", "bob", "alice", "lost")), [[]])
     assert sum("detected" in line for line in lines) == 1
 
 
-def test_mail_that_went_on_is_not_said_to_have_stopped() -> None:
+def test_steady_delivery_reports_no_outage() -> None:
     receipts = [Receipt(1000 + tenth / 10, str(tenth)) for tenth in range(100)]
     assert "mail never stopped" in timeline.render(fault(1005.0), [receipts])[-1]
 
 
-def test_of_several_postmen_the_one_who_waited_longest_counts() -> None:
+def test_longest_outage_of_all_senders_is_reported() -> None:
     steady = [Receipt(1000 + tenth / 10, str(tenth)) for tenth in range(100)]
     patient = [Receipt(1000.2, "a"), Receipt(1004.2, "b")]
     for deliveries in ([steady, patient], [patient, steady]):
-        assert "after 4.0 s without" in timeline.render(fault(1005.0), deliveries)[-1]
+        assert "an outage of 4.0 s" in timeline.render(fault(1005.0), deliveries)[-1]
     assert "no mail was accepted" in timeline.render(fault(1005.0), [steady, []])[-1]
 
 
-def test_mail_that_never_came_back_is_said_to() -> None:
+def test_outage_without_recovery_is_reported() -> None:
     lines = timeline.render(fault(1005.0), [[Receipt(999.0, "before")]])
-    assert "no mail was accepted any more" in lines[-1]
+    assert "no mail was accepted after the fault" in lines[-1]
 
 
-def test_a_pause_that_begins_after_the_recovery_is_not_of_this_fault() -> None:
+def test_pause_after_the_recovery_is_ignored() -> None:
     pause = timeline.longest_pause(
         [Receipt(1000.5, "a"), Receipt(1001.0, "b"), Receipt(1031.0, "c")], 1000.0, 1000.9)
     assert pause == timeline.Pause(1000.0, 1000.5)
@@ -154,7 +155,7 @@ CRM_MON = """
   <failures><failure op_key="x"/></failures></pacemaker-result>"""
 
 
-def test_only_what_runs_and_is_well_and_stays_is_active() -> None:
+def test_failed_or_stopping_resource_is_not_active() -> None:
     state = parse(CRM_MON.format("false"))
     assert state is not None
     assert state.online == {"alice", "bob"}
@@ -165,30 +166,30 @@ def test_only_what_runs_and_is_well_and_stays_is_active() -> None:
     assert state.only_place("apache") is None
     assert state.failures == 1
     assert not state.idle
-    calm = parse(re.sub(' pending="(Stopp|Monitor)ing"', "", CRM_MON.format("false")))
-    assert calm is not None and calm.idle
+    idle = parse(re.sub(' pending="(Stopp|Monitor)ing"', "", CRM_MON.format("false")))
+    assert idle is not None and idle.idle
 
 
-def test_a_node_that_still_joins_is_not_online() -> None:
+def test_joining_node_is_not_online() -> None:
     state = parse(CRM_MON.format("true"))
     assert state is not None and state.online == {"alice"}
 
 
-def test_a_crm_mon_without_a_cluster_is_no_state() -> None:
+def test_crm_mon_error_gives_no_state() -> None:
     assert parse("crm_mon: Error: cluster is not available on this node") is None
 
 
-def test_the_drawing_shows_each_step_and_each_message() -> None:
+def test_drawing_shows_each_step_and_each_message() -> None:
     cut = fault(1011.0, Happening(1002.2, "asked", "bob", "alice", "asks"),
                 Happening(1003.0, "fenced", "bob", "alice", "bob fenced by alice"),
                 Happening(1009.0, "started", "a", "alice", "a started on alice"),
                 Happening(1030.0, "started", "b", "bob", "b started on bob"))
     receipts = [Receipt(when, str(when)) for when in (999.0, 1010.0, 1011.5, 1050.0)]
-    found = ElementTree.fromstring(drawing.draw(cut, [receipts], 4, "sudo lab/demo --draw"))
-    words = [each.text for each in found.iter("{http://www.w3.org/2000/svg}text")]
+    svg = ElementTree.fromstring(drawing.draw(cut, [receipts], 4, "sudo lab/demo --draw"))
+    words = [element.text for element in svg.iter("{http://www.w3.org/2000/svg}text")]
     assert words[0] == "A failover: mail is back after 10 s, 0 of 4 accepted messages lost"
-    assert words[1:9] == ["bob loses its power", "0.0 s", "alice notices it", "2.2 s",
-                          "alice switches bob off for certain", "3.0 s",
+    assert words[1:9] == ["bob loses power", "0.0 s", "alice detects the failure", "2.2 s",
+                          "alice fences bob", "3.0 s",
                           "alice starts the mail service", "9.0 s"]
-    marks = found.find("{http://www.w3.org/2000/svg}path")
-    assert marks is not None and marks.get("d", "").count("M") == 3, "the last one is out of sight"
+    marks = svg.find("{http://www.w3.org/2000/svg}path")
+    assert marks is not None and marks.get("d", "").count("M") == 3, "the last one is out of range"

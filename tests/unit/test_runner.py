@@ -49,7 +49,7 @@ def test_only_a_test_that_ran_and_found_nothing_is_passed(
     for words in ("test_bad: failure: AssertionError: one is not two",
                   "test_skipped: skipped: no reason", "test_expected_to_fail: skipped",
                   "test_with_a_broken_fixture: error", "test_that_ends_badly: error",
-                  "test_dying.py: ended with code 3", "test_broken: error: collection failure",
+                  "test_dying.py: exited with 3", "test_broken: error: collection failure",
                   "test_skipping: skipped"):
         assert re.search(f"^FAILED .*{re.escape(words)}", said, re.MULTILINE), words
 

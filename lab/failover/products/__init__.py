@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""products: what the demonstration can show, one module a product, called as on the command line.
+"""The mail servers of the demo. Each module has the name that the command line uses.
 
 Each module has a function ``product()`` that returns its Product. None of them imports another.
 """
@@ -19,9 +19,9 @@ def names() -> List[str]:
 
 
 def load(name: str) -> Product:
-    """Return a product by its name. Raises LookupError for one that is not there."""
+    """Return a product by its name. Raises LookupError for an unknown name."""
     if name not in names():
-        raise LookupError(f"there is no demonstration of {name}, but of {', '.join(names())}")
-    made = importlib.import_module(f"failover.products.{name}").product()
-    assert isinstance(made, Product)
-    return made
+        raise LookupError(f"there is no demo of {name}; choose one of {', '.join(names())}")
+    product = importlib.import_module(f"failover.products.{name}").product()
+    assert isinstance(product, Product)
+    return product

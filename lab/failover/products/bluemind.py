@@ -22,30 +22,30 @@ IMAP_PORT = 143
 SERVICES = "bluemind_services"
 
 NEW_MAILBOX = f"new@{DOMAIN}"
-"""What Postfix is told to take mail for on the active node, just before that loses its power."""
+"""A recipient that is added to Postfix on the active node just before the power cut."""
 
-LETTERS_PER_SECOND = 4.0
+MESSAGES_PER_SECOND = 4.0
 
 QUEUE_LIMIT = 60.0
-"""Seconds until what Postfix has acknowledged and kept in its queue must be in the mailboxes."""
+"""Seconds for Postfix to deliver the acknowledged messages to the mailboxes."""
 
 NEEDED = frozenset({"postgresql@15-main", "bm-core"})
 """Services that others need, so that the whole resource is restarted with them."""
 
 
 class BlueMind(Product):
-    """See above.
+    """BlueMind with one shared disk.
 
-    release: the BlueMind that is played, one of bluemind.releases.RELEASES.
+    release: the release that the stand-in simulates, one of bluemind.releases.RELEASES.
     """
 
     name = "bluemind"
     introduction = """\
-mailha keeps a mail server available on two nodes. Here they are two real systems on this machine,
-alice and bob: systemd, Corosync, Pacemaker and fencing are Debian's own, and so are PostgreSQL,
-Cyrus IMAP, Postfix and nginx, under BlueMind's unit names and paths, with one shared disk. Only the
-Java services of BlueMind 4.9 are a stand-in, because Debian has no BlueMind: bm-core and a dozen
-others, which say READY, listen, answer, write and fail as theirs do.
+mailha keeps a mail server available on two nodes. This demo boots two real systems on this machine,
+alice and bob, with one shared disk. systemd, Corosync, Pacemaker, fencing, PostgreSQL, Cyrus IMAP,
+Postfix and nginx come from Debian, with BlueMind's unit names and paths. Debian has no BlueMind, so
+the Java services of BlueMind 4.9 are stand-ins: bm-core and a dozen others. They report READY,
+listen, reply, write and fail like the originals.
 """
     example = "bluemind-shared-storage"
     disks = {"bluemind": 1024}
@@ -62,35 +62,32 @@ others, which say READY, listen, answer, write and fail as theirs do.
     reading = frozenset({"bm-cyrus-imapd", "bm-nginx"})
 
     def __init__(self, release: str = DEFAULT) -> None:
-        """Choose a release; what is said and tested of the demonstration is about the default."""
+        """Choose a release. The introduction and the tests of the demo assume the default."""
         self.release = release
-        self._made = Provision(release)
+        self._provision = Provision(release)
 
     def provision(self, node: str, disk: Path, plan: Plan) -> None:
-        """Lay BlueMind on a node's disk."""
-        self._made.node(disk, Path(plan.image), [Path(layer) for layer in plan.layers])
+        """Install BlueMind on a node's disk."""
+        self._provision.node(disk, Path(plan.image), [Path(layer) for layer in plan.layers])
 
     def prepare_shared(self, lab: Lab, say: Callable[[str], None]) -> None:
         """Make the directories, PostgreSQL's first databases and Postfix's queue."""
-        say("filling the shared disk: PostgreSQL's databases, Postfix's queue, room for Cyrus")
-        self._made.fill(lab.execute, lab.plan.nodes[0])
+        say("filling the shared disk: PostgreSQL's databases, Postfix's queue, Cyrus's directories")
+        self._provision.fill(lab.execute, lab.plan.nodes[0])
 
     def postmen(self, connect: Connect) -> List[Postman]:
-        """Return one that delivers by SMTP to the floating address."""
+        """Return one sender that delivers by SMTP to the floating address."""
         return [Postman(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
-                        [user.email for user in USERS], LETTERS_PER_SECOND, protocol=Smtp)]
+                        [user.email for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp)]
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:
-        """Return the messages that can be read whole by IMAP, once Postfix has emptied its queue.
-
-        What Postfix acknowledges it has on the shared disk; it is mail when Cyrus has it.
-        """
+        """Return the complete messages in the inboxes, once Postfix has emptied its queue."""
         say(f"looking for {len(wanted)} acknowledged messages in Cyrus, by IMAP")
         return once_delivered(lambda: by_imap(connect), wanted, QUEUE_LIMIT, say)
 
     def is_alone(self, service: str) -> bool:
-        """Say whether no other service needs it."""
+        """Return True if no other service needs this one."""
         return service not in NEEDED
 
     def read(self, connect: Connect) -> Reader:
@@ -99,19 +96,16 @@ others, which say READY, listen, answer, write and fail as theirs do.
                                 USERS[0].email, USERS[0].password)
 
     def kill(self, lab: Lab, node: str, service: str) -> None:
-        """Kill a service's main process with signal 9.
-
-        Postfix's unit does not know its main process, but the kernel does.
-        """
+        """Send SIGKILL to the main process of a service, by PID: Postfix's unit has no main PID."""
         for process in self.processes(lab, node, service):
             lab.execute(node, ["kill", "-9", process], timeout=20)
 
     def processes(self, lab: Lab, node: str, service: str) -> Set[str]:
-        """Return the number of a service's main process."""
+        """Return the main PID of a service."""
         if service.startswith("postfix"):
-            said = lab.execute(node, ["cat", "/var/spool/postfix/pid/master.pid"], timeout=20,
-                               check=False).stdout
-            return set(said.split())
+            output = lab.execute(node, ["cat", "/var/spool/postfix/pid/master.pid"], timeout=20,
+                                 check=False).stdout
+            return set(output.split())
         return super().processes(lab, node, service)
 
 
@@ -121,13 +115,13 @@ class ReplicatedBlueMind(BlueMind):
     over = ("config-sync.crm",)
 
     def change_configuration(self, lab: Lab, node: str) -> str:
-        """Give Postfix a mailbox more to accept mail for."""
+        """Add a recipient to Postfix's map."""
         lab.execute(node, ["/bin/sh", "-euc", f"echo '{NEW_MAILBOX} x' >>/etc/postfix/mailboxes; "
                            "mailha sync push"], timeout=60)
-        return f"the map /etc/postfix/mailboxes has got {NEW_MAILBOX}"
+        return f"{NEW_MAILBOX} was added to /etc/postfix/mailboxes"
 
     def serves_with_it(self, connect: Connect) -> bool:
-        """Say whether Postfix takes mail for the new mailbox; none is sent."""
+        """Return True if Postfix accepts the new recipient. Sends no message."""
         try:
             return accepts(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout), NEW_MAILBOX)
         except (OSError, LabError):
@@ -140,6 +134,6 @@ def product() -> Product:
 
 
 def by_imap(connect: Connect) -> Set[str]:
-    """Return the Message-ID of every letter that BlueMind's users can read whole."""
+    """Return the Message-ID of every complete message that BlueMind's users can read."""
     return mailboxes.by_imap(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout),
                              [(user.email, user.password) for user in USERS])

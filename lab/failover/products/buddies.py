@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two Cyrus servers, each the other's buddy, both Debian's own: examples/cyrus-buddies.
+"""Two Cyrus servers that back each other up: examples/cyrus-buddies.
 
-server1 is at home on alice and server2 on bob, each with its disk and its address. An administrator
-moves server1 to its buddy and home again; alice loses its power, and bob serves for both until the
-administrator sends server1 home.
+server1 prefers alice and server2 prefers bob; each has a disk and an address. The demo moves
+server1 to bob and back. Then alice loses power, and bob runs both servers until server1 is moved
+back.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from twonode.plan import Plan
 
 
 class Server(NamedTuple):
-    """One instance. home: its node. address: its own, floating. users: its mailboxes."""
+    """One instance. home: its preferred node. address: its floating address. users: mailboxes."""
 
     name: str
     home: str
@@ -54,7 +54,7 @@ SERVERS = (Server("server1", "alice", "198.51.100.100", ("anna", "boris", "clara
            Server("server2", "bob", "198.51.100.101", ("dora", "emil", "frida")))
 
 IMAP_PORT, LMTP_PORT = 143, 24
-LETTERS_PER_SECOND = 5.0
+MESSAGES_PER_SECOND = 5.0
 PASSWORD = "lab"
 
 NODE_FILES = EXAMPLES / "cyrus-buddies/nodes"
@@ -66,7 +66,7 @@ autocreate_quota: 0
 autocreate_post: yes
 """
 
-# What an administrator does once for each new instance, with its disk mounted.
+# An administrator runs this once for each new instance.
 NEW_INSTANCE = r"""
 blkid {device} >/dev/null 2>&1 || mkfs.ext4 -q {device}
 mount {device} {root}
@@ -90,13 +90,13 @@ sync -f {root}
 
 
 class Buddies(Product):
-    """See above."""
+    """Two instances of Cyrus, one on each node."""
 
     name = "buddies"
     introduction = """\
-mailha keeps two Cyrus servers available, each of which is the other's buddy. Here are two real
-systems on this machine, alice and bob: systemd, Corosync, Pacemaker, fencing and both Cyrus servers
-are Debian's own. server1 is at home on alice, server2 on bob.
+mailha keeps two Cyrus servers available that back each other up. This demo boots two real systems
+on this machine, alice and bob. systemd, Corosync, Pacemaker, fencing and Cyrus come from Debian.
+server1 normally runs on alice, server2 on bob.
 """
     example = "cyrus-buddies"
     disks = {server.name: 256 for server in SERVERS}
@@ -130,7 +130,7 @@ are Debian's own. server1 is at home on alice, server2 on bob.
             lab.execute(lab.plan.nodes[0], ["/bin/sh", "-eu"], timeout=120, input=script.encode())
 
     def postmen(self, connect: Connect) -> List[Postman]:
-        """Return one for each instance, who delivers by LMTP to its address."""
+        """Return one sender for each instance. It delivers by LMTP to the instance's address."""
         return [_postman(server, connect) for server in SERVERS]
 
     def read(self, connect: Connect) -> Reader:
@@ -142,36 +142,36 @@ are Debian's own. server1 is at home on alice, server2 on bob.
                  say: Callable[[str], None]) -> Set[str]:
         """Return the messages whose text the users of both instances can read by IMAP."""
         say(f"looking for {len(wanted)} acknowledged messages by IMAP, at both addresses")
-        found: Set[str] = set()
+        message_ids: Set[str] = set()
         for server in SERVERS:
             try:
                 read = by_imap(server, connect)
             except (OSError, mailboxes.Refused, LabError, subprocess.SubprocessError) as error:
                 raise CannotLook(f"{server.name}: {error}") from error
-            say(f"{len(wanted & read)} can be read whole at {server.name}")
-            found |= read
-        return found
+            say(f"{len(wanted & read)} are readable and complete on {server.name}")
+            message_ids |= read
+        return message_ids
 
     def resource_of(self, service: str) -> str:
         """Return the resource that runs a unit."""
         return next(server.resource for server in SERVERS if server.unit == service)
 
     def load(self, lab: Lab, node: str) -> str:
-        """Return how many processes each instance has on a node, and what they have used."""
-        found = []
+        """Describe the number of processes and the CPU time of each instance on a node."""
+        loads = []
         for server in SERVERS:
-            # A template has a slice of its own for all of its instances.
+            # All instances of a template unit share one slice.
             group = ("/sys/fs/cgroup/system.slice/"
                      f"system-mailha\\x2dcyrus.slice/{server.unit}")
-            said = lab.execute(node, ["cat", f"{group}/cgroup.procs", f"{group}/cpu.stat"],
-                               timeout=20, check=False).stdout
-            processes = re.findall(r"^\d+$", said, re.MULTILINE)
-            used = re.search(r"^usage_usec (\d+)$", said, re.MULTILINE)
+            output = lab.execute(node, ["cat", f"{group}/cgroup.procs", f"{group}/cpu.stat"],
+                                 timeout=20, check=False).stdout
+            processes = re.findall(r"^\d+$", output, re.MULTILINE)
+            used = re.search(r"^usage_usec (\d+)$", output, re.MULTILINE)
             if processes:
                 cpu = f" ({int(used.group(1)) / 1e6:.1f} s of CPU so far)" if used else ""
-                found.append(f"{server.name} with {len(processes)} processes{cpu}")
-        letters = LETTERS_PER_SECOND * len(found)
-        return f"{node} now carries {' and '.join(found)}, {letters:.0f} letters a second"
+                loads.append(f"{server.name} with {len(processes)} processes{cpu}")
+        rate = MESSAGES_PER_SECOND * len(loads)
+        return f"{node} now runs {' and '.join(loads)}, {rate:.0f} messages a second"
 
 
 def product() -> Product:
@@ -180,22 +180,22 @@ def product() -> Product:
 
 
 def configuration_files(server: Server) -> Dict[str, str]:
-    """Return the example's files for an instance, with the laboratory's values."""
-    found = {}
+    """Return the example's files for an instance, with the lab's values."""
+    files = {}
     for name in ("imapd.conf", "cyrus.conf"):
         text = (NODE_FILES / name).read_text().replace("server1", server.name)
         text = text.replace("203.0.113.111", server.address)
-        found[name] = text
-    found["imapd.conf"] = found["imapd.conf"].replace("allowplaintext: no\n", "") + FOR_THE_LAB
-    return found
+        files[name] = text
+    files["imapd.conf"] = files["imapd.conf"].replace("allowplaintext: no\n", "") + FOR_THE_LAB
+    return files
 
 
 def by_imap(server: Server, connect: Connect) -> Set[str]:
-    """Return the Message-ID of every letter that an instance's users can read whole."""
+    """Return the Message-ID of every complete message that an instance's users can read."""
     return mailboxes.by_imap(lambda timeout: connect(server.address, IMAP_PORT, timeout),
                              [(user, PASSWORD) for user in server.users])
 
 
 def _postman(server: Server, connect: Connect) -> Postman:
     return Postman(lambda timeout: connect(server.address, LMTP_PORT, timeout),
-                   list(server.users), LETTERS_PER_SECOND)
+                   list(server.users), MESSAGES_PER_SECOND)

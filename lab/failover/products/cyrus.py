@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Cyrus behind Postfix, both Debian's own, as a town hall has them: examples/cyrus-shared-storage.
+"""Debian's Cyrus behind Debian's Postfix: examples/cyrus-shared-storage.
 
-Letters come in by SMTP from outside, and users log in to store what they have sent. The users'
-passwords are in a file on the shared disk, or asked for by saslauthd.
+Messages arrive by SMTP, and users log in by IMAP to store their sent mail. The passwords are in a
+file on the shared disk, or come from saslauthd.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ DOMAIN = "example.com"
 USERS = ("anna", "boris", "clara")
 PASSWORD = "lab"
 
-LETTERS_PER_SECOND = 4.0
+MESSAGES_PER_SECOND = 4.0
 LOGINS_PER_SECOND = 1.0
 
 FOLDER = "cyrus-shared-storage/nodes"
@@ -73,13 +73,13 @@ umount /mnt/lib /mnt/spool
 
 
 class Cyrus(BehindPostfix):
-    """See above."""
+    """Cyrus behind Postfix, with two shared disks."""
 
     name = "cyrus"
     introduction = """\
-mailha keeps a mail server available on two nodes. Here they are two real systems on this machine,
-alice and bob: systemd, Corosync, Pacemaker, fencing, Postfix and Cyrus are Debian's own.
-anna@example.com has a mailbox. Letters come in from outside by SMTP, and users log in by IMAP.
+mailha keeps a mail server available on two nodes. This demo boots two real systems on this machine,
+alice and bob. systemd, Corosync, Pacemaker, fencing, Postfix and Cyrus come from Debian.
+anna@example.com has a mailbox. Messages arrive by SMTP, and users log in by IMAP.
 """
     example = "cyrus-shared-storage"
     disks = {"lib": 128, "spool": 256}
@@ -92,18 +92,18 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and users 
 
     def provision(self, node: str, disk: Path, plan: Plan) -> None:
         """Write the configuration of Cyrus and of Postfix: Debian's, with the example's lines."""
-        layer = next(Path(each) for each in plan.layers if (Path(each) / "etc/imapd.conf").exists())
-        own = (EXAMPLES / FOLDER / "imapd.conf").read_text() + FOR_THE_LAB
-        keys = "|".join(re.findall(r"^(\w[\w-]*):", own, re.MULTILINE))
+        layer = next(Path(path) for path in plan.layers if (Path(path) / "etc/imapd.conf").exists())
+        settings = (EXAMPLES / FOLDER / "imapd.conf").read_text() + FOR_THE_LAB
+        keys = "|".join(re.findall(r"^(\w[\w-]*):", settings, re.MULTILINE))
         debian = re.sub(rf"^({keys}):.*\n", "", (layer / "etc/imapd.conf").read_text(), flags=re.M)
-        # Debian's names two services whose packages are not installed: README, step 1.
+        # Debian's file lists two services whose packages are not installed; see README, step 1.
         services = re.sub(r"^\s*(nntp|http)\s.*\n", "", (layer / "etc/cyrus.conf").read_text(),
                           flags=re.M)
         services = services.replace("SERVICES {", "SERVICES {\n\tlmtp\t\tcmd=\"lmtpd -a\" "
                                     "listen=\"24\" prefork=0 maxchild=20", 1)
         postfix = (EXAMPLES / FOLDER / "main.cf").read_text() + SITE
         for path, text in {
-                "etc/imapd.conf": debian + own, "etc/cyrus.conf": services,
+                "etc/imapd.conf": debian + settings, "etc/cyrus.conf": services,
                 "etc/postfix/main.cf": postfix,
                 "etc/postfix/master.cf": (layer / "usr/share/postfix/master.cf.dist").read_text(),
                 "etc/postfix/cyrus-users": "".join(f"{user} x\n" for user in USERS),
@@ -112,8 +112,8 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and users 
             (disk / path).write_text(text)
 
     def prepare_shared(self, lab: Lab, say: Callable[[str], None]) -> None:
-        """Make both disks, with the users' passwords, and do on the nodes what the README says."""
-        say("filling the shared disks: room for Cyrus, its users' passwords")
+        """Create both disks with the users' passwords, and run the README's steps on the nodes."""
+        say("filling the shared disks: Cyrus's directories and the users' passwords")
         for node in lab.plan.nodes:
             lab.execute(node, ["/bin/sh", "-eu"], timeout=120,
                         input=NODE.format(address=ADDRESS).encode())
@@ -121,11 +121,11 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and users 
                     input=DISKS.format(users=" ".join(USERS), password=PASSWORD).encode())
 
     def postmen(self, connect: Connect) -> List[Postman]:
-        """Return who brings letters to port 25, and users who log in and store what they sent."""
+        """Return one sender for SMTP, and one that logs in by IMAP and stores sent mail."""
         for user in USERS:      # the first login makes the mailbox
             mailboxes.log_in(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), user, PASSWORD)
         return [Postman(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
-                        [f"{user}@{DOMAIN}" for user in USERS], LETTERS_PER_SECOND, protocol=Smtp),
+                        [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp),
                 Postman(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), USERS,
                         LOGINS_PER_SECOND,
                         protocol=lambda dial: mailboxes.Sent(dial, PASSWORD))]
@@ -137,8 +137,8 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and users 
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:
-        """Return the messages that users can read whole, once Postfix has emptied its queue."""
-        say(f"looking for {len(wanted)} acknowledged messages, as their users")
+        """Return the complete messages in the inboxes, once Postfix has emptied its queue."""
+        say(f"looking for {len(wanted)} acknowledged messages by IMAP")
         return once_delivered(lambda: by_imap(connect), wanted, QUEUE_LIMIT, say)
 
 
@@ -148,6 +148,6 @@ def product() -> BehindPostfix:
 
 
 def by_imap(connect: Connect) -> Set[str]:
-    """Return the Message-ID of every letter that the users can read whole."""
+    """Return the Message-ID of every complete message that the users can read."""
     return mailboxes.by_imap(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout),
                              [(user, PASSWORD) for user in USERS])

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Dovecot behind Postfix, both Debian's own: examples/dovecot-shared-storage.
+"""Debian's Dovecot behind Debian's Postfix: examples/dovecot-shared-storage.
 
-Letters come in by SMTP from outside, and users send letters to others. Those wait in Postfix's
-queue, since no other mail server can be reached from the laboratory.
+Messages arrive by SMTP, and users submit outgoing mail. That mail stays in Postfix's queue, because
+the lab cannot reach another mail server.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SUBMISSION_PORT = 587
 USERS = ("anna", "boris", "clara")
 OTHERS = ("friend@elsewhere.example",)
 
-LETTERS_PER_SECOND = 4.0
+MESSAGES_PER_SECOND = 4.0
 SENT_PER_SECOND = 1.0
 
 # The example's README, on both nodes.
@@ -49,17 +49,17 @@ install -d -o vmail -g vmail /mnt{DIRECTORY}
 umount /mnt
 """
 
-MARK = "=== LETTER"
+MARK = "=== MESSAGE"
 QUEUED = f"""
 cd /var/spool/postfix
-for letter in $(find active deferred incoming -type f -printf '%f\\n'); do
-    echo; echo '{MARK}'; postcat -bhq $letter || :
+for queue_id in $(find active deferred incoming -type f -printf '%f\\n'); do
+    echo; echo '{MARK}'; postcat -bhq $queue_id || :
 done
 """
 
 
 class Phone(Smtp):
-    """A user who has logged in before he sends."""
+    """An SMTP client that logs in before it sends."""
 
     def __init__(self, connect: mail.Connect) -> None:
         super().__init__(connect)
@@ -67,13 +67,13 @@ class Phone(Smtp):
 
 
 class Dovecot(BehindPostfix):
-    """See above."""
+    """Dovecot behind Postfix, with one shared disk."""
 
     name = "dovecot"
     introduction = """\
-mailha keeps a mail server available on two nodes. Here they are two real systems on this machine,
-alice and bob: systemd, Corosync, Pacemaker, fencing, Postfix and Dovecot are Debian's own.
-anna@example.com has a mailbox. Letters come in from outside by SMTP, and anna sends some to others.
+mailha keeps a mail server available on two nodes. This demo boots two real systems on this machine,
+alice and bob. systemd, Corosync, Pacemaker, fencing, Postfix and Dovecot come from Debian.
+anna@example.com has a mailbox. Messages arrive by SMTP, and anna sends mail to other domains.
 """
     example = "dovecot-shared-storage"
     disks = {"dovecot": 384}
@@ -88,16 +88,16 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and anna s
         dovecot.provision(disk, plan, USERS)
 
     def prepare_shared(self, lab: Lab, say: Callable[[str], None]) -> None:
-        """Make the disk, and do on the nodes what the README says."""
-        say("making the shared disk, with an empty directory for the mail")
+        """Create the disk, and run the README's steps on the nodes."""
+        say("creating the shared disk, with an empty mail directory")
         for node in lab.plan.nodes:
             lab.execute(node, ["/bin/sh", "-euc", NODE], timeout=120)
         lab.execute(lab.plan.nodes[0], ["/bin/sh", "-euc", DISK], timeout=120)
 
     def postmen(self, connect: Connect) -> List[Postman]:
-        """Return who brings letters for the users, and a user who writes to others."""
+        """Return one sender of incoming mail, and one user who submits outgoing mail."""
         return [Postman(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
-                        [f"{user}@{DOMAIN}" for user in USERS], LETTERS_PER_SECOND, protocol=Smtp),
+                        [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp),
                 Postman(lambda timeout: connect(ADDRESS, SUBMISSION_PORT, timeout), OTHERS,
                         SENT_PER_SECOND, protocol=Phone)]
 
@@ -108,8 +108,8 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and anna s
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:
-        """Return the messages that users can read whole, and those that wait for other servers."""
-        say(f"looking for {len(wanted)} acknowledged messages, as their users and in the queue")
+        """Return the complete messages in the inboxes and in Postfix's queue."""
+        say(f"looking for {len(wanted)} acknowledged messages by IMAP and in the queue")
         return once_delivered(
             lambda: by_imap(connect) | in_queue(lab, places.get("postfix", "")), wanted,
             QUEUE_LIMIT, say)
@@ -121,14 +121,14 @@ def product() -> BehindPostfix:
 
 
 def by_imap(connect: Connect) -> Set[str]:
-    """Return the Message-ID of every letter that the users can read whole."""
+    """Return the Message-ID of every complete message that the users can read."""
     return mailboxes.by_imap(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout),
                              [(f"{user}@{DOMAIN}", PASSWORD) for user in USERS])
 
 
 def in_queue(lab: Lab, node: str) -> Set[str]:
-    """Return the Message-ID of every whole letter that waits in Postfix's queue on a node."""
-    said = lab.execute(node, ["/bin/sh", "-euc", QUEUED], timeout=60).stdout
-    found = {whole_letter(letter.encode().strip(b"\n").splitlines())
-             for letter in said.split(MARK)[1:]}
-    return {message_id for message_id in found if message_id}
+    """Return the Message-ID of every complete message in Postfix's queue on a node."""
+    output = lab.execute(node, ["/bin/sh", "-euc", QUEUED], timeout=60).stdout
+    message_ids = {whole_letter(message.encode().strip(b"\n").splitlines())
+                   for message in output.split(MARK)[1:]}
+    return {message_id for message_id in message_ids if message_id}

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Kopano with MariaDB and Apache: the two tests of its manual's chapter on high availability.
+"""Kopano with MariaDB and Apache: the two tests from its manual's chapter on high availability.
 
-11.6, node failure: the node that runs Kopano loses its power. 11.7, resource failure: a service of
-Kopano is killed; here one after the other, because each of them has to be noticed.
+11.6, node failure: the active node loses power. 11.7, resource failure: a Kopano service is killed.
+The demo kills each service in turn, because each failure must be detected.
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ IMAP_PORT = 143
 DATABASE = "mysqld"
 KOPANO = "kopano_services"
 
-LETTERS_PER_SECOND = 5.0
+MESSAGES_PER_SECOND = 5.0
 
 QUERY = "SELECT message_id FROM kopano.messages"
 
 
 class Kopano(Product):
-    """See above."""
+    """The Kopano stand-in, with one shared disk for MariaDB and one for attachments."""
 
     name = "kopano"
     introduction = """\
-mailha keeps a mail server available on two nodes. Here they are two real systems on this machine,
-alice and bob: systemd, Corosync, Pacemaker, fencing, MariaDB and Apache are Debian's own. Only the
-six services of Kopano are a stand-in, because Debian has no Kopano: programs of the same names that
-behave as Kopano 8.7 does and keep their mail in MariaDB and on the shared disk.
+mailha keeps a mail server available on two nodes. This demo boots two real systems on this machine,
+alice and bob. systemd, Corosync, Pacemaker, fencing, MariaDB and Apache come from Debian.
+Debian has no Kopano, so its six services are stand-ins. They have the same names, behave like
+Kopano 8.7, and store their mail in MariaDB and on the shared disk.
 """
     example = "kopano-shared-storage"
     disks = {"kopano": 512, "mysql": 512}
@@ -71,7 +71,7 @@ behave as Kopano 8.7 does and keep their mail in MariaDB and on the shared disk.
     resource_failure = "Resource failure (11.7)"
 
     def provision(self, node: str, disk: Path, plan: Plan) -> None:
-        """Lay the stand-in on a node's disk."""
+        """Install the stand-in on a node's disk."""
         provision.provision(node, disk, image=Path(plan.image), kopano_ip=KOPANO_ADDRESS,
                             mysql_ip=MYSQL_ADDRESS)
 
@@ -81,15 +81,15 @@ behave as Kopano 8.7 does and keep their mail in MariaDB and on the shared disk.
         provision.prepare_shared(lab.execute, lab.plan.nodes[0])
 
     def postmen(self, connect: Connect) -> List[Postman]:
-        """Return one that delivers by LMTP to the floating address."""
+        """Return one sender that delivers by LMTP to the floating address."""
         return [Postman(lambda timeout: connect(KOPANO_ADDRESS, LMTP_PORT, timeout),
-                        [user.email for user in USERS], LETTERS_PER_SECOND)]
+                        [user.email for user in USERS], MESSAGES_PER_SECOND)]
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:
-        """Return the messages that are in the database, and can be read whole by POP3."""
+        """Return the messages that are in the database, and complete when read by POP3."""
         if DATABASE not in places:
-            raise CannotLook("the database runs nowhere")
+            raise CannotLook("the database does not run on any node")
         say(f"looking for {len(wanted)} acknowledged messages in the database on "
             f"{places[DATABASE]}, and by POP3")
         try:
@@ -98,11 +98,11 @@ behave as Kopano 8.7 does and keep their mail in MariaDB and on the shared disk.
         except (OSError, mailboxes.Refused, LabError, subprocess.SubprocessError) as error:
             raise CannotLook(str(error)) from error
         say(f"{len(wanted & stored)} are in the database, "
-            f"{len(wanted & read)} can be read whole")
+            f"{len(wanted & read)} are readable and complete")
         return stored & read
 
     def is_alone(self, service: str) -> bool:
-        """Say whether no other service needs it."""
+        """Return True if no other service needs this one."""
         return service != "kopano-server"
 
     def read(self, connect: Connect) -> Reader:
@@ -115,7 +115,7 @@ behave as Kopano 8.7 does and keep their mail in MariaDB and on the shared disk.
         lab.execute(node, ["killall", "-9", service], timeout=20)
 
     def processes(self, lab: Lab, node: str, service: str) -> Set[str]:
-        """Return the process numbers of a service."""
+        """Return the PIDs of a service."""
         return set(lab.execute(node, ["pgrep", "-x", service], timeout=20,
                                check=False).stdout.split())
 
@@ -127,9 +127,9 @@ def product() -> Product:
 
 def in_database(lab: Lab, node: str) -> Set[str]:
     """Return the Message-ID of every message in the database that runs on a node."""
-    said = lab.execute(node, ["mariadb", "--batch", "--skip-column-names", "-e", QUERY],
-                       timeout=60).stdout
-    return set(said.split())
+    output = lab.execute(node, ["mariadb", "--batch", "--skip-column-names", "-e", QUERY],
+                         timeout=60).stdout
+    return set(output.split())
 
 
 def by_pop3(connect: Connect) -> Set[str]:
