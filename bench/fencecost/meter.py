@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The meter: runs an agent as pacemaker-fenced would, and looks at the power afterwards.
+"""The meter runs an agent as pacemaker-fenced would, and then checks the power state.
 
-It reads one request a line from stdin and answers each with a line, both JSON; times are seconds.
+It reads one JSON request per line from stdin, and replies with one JSON line. Times are seconds.
 
-- ``{"do": "run", "argv": [...], "environment": {...}, "stdin": text, "limit": s}`` switches the
-  power on, runs the program to its end, and answers its code (None if it was killed at the limit),
-  its CPU and wall time, what it said on stderr, and what the chassis has been through.
-- ``{"do": "settle"}`` answers when the controller has worked off all that it had received before,
-  with what has been written to the system's log meanwhile.
+- ``{"do": "run", "argv": [...], "environment": {...}, "stdin": text, "limit": s}`` powers the node
+  on and runs the program. The reply has its exit code (None if it was killed at the limit), its CPU
+  and wall time, its stderr, and the history of the chassis.
+- ``{"do": "settle"}`` replies when the BMC has processed all earlier requests. The reply has the
+  new lines of the system log.
 
-CPU is user and system time of the program and of all its descendants that were waited for, of
-wait4(2). The kernel adds up nanoseconds for it, however short a process was.
+CPU is the user and system time from wait4(2), of the program and its reaped descendants. The kernel
+counts it in nanoseconds, so it is exact for short processes too.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ import threading
 import time
 from typing import Any, Dict, List, Optional
 
-# Where the chassis keeps its past, one line for each order: 1 (on), 0 (off), or another word. The
-# first line is what it was before.
+# The history of the chassis. The first line is the initial state, and each command adds a line:
+# 1 (on), 0 (off), or another word.
 CHASSIS = "/run/bench-chassis"
 
 WORKING_DIRECTORY = "/var/lib/pacemaker/cores"
@@ -43,7 +43,7 @@ LAST_WORDS = 4000
 
 
 class SystemLog:
-    """The system's log, which nothing else keeps in a sandbox; agents write to it as they run."""
+    """Receives the agents' syslog messages, because a sandbox has no syslog daemon."""
 
     def __init__(self, path: str = "/dev/log") -> None:
         self._lines: List[str] = []
@@ -59,12 +59,12 @@ class SystemLog:
     def _listen(self) -> None:
         while True:
             line = self._socket.recv(1 << 16).decode(errors="replace").strip("\0\n")
-            if "ipmi_sim" not in line:      # the controller has its word too
+            if "ipmi_sim" not in line:      # the BMC logs here too
                 self._lines.append(line)
 
 
 class Controller:
-    """The controller, as somebody who has no session sees it."""
+    """A client of the BMC without a session."""
 
     def __init__(self, address: str, port: int) -> None:
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -72,7 +72,7 @@ class Controller:
         self._socket.settimeout(SETTLE_TRY)
 
     def settle(self) -> None:
-        """Wait for an answer. It does one thing after the other, so all before is done then.
+        """Wait until the BMC replies. It works in order, so all earlier requests are then done.
 
         Raises TimeoutError.
         """
@@ -84,25 +84,25 @@ class Controller:
                 return
             except (socket.timeout, ConnectionRefusedError):
                 time.sleep(0.01)
-        raise TimeoutError(f"the controller has not answered for {SETTLE_LIMIT:.0f} s")
+        raise TimeoutError(f"the BMC has not responded for {SETTLE_LIMIT:.0f} s")
 
 
 def run(argv: List[str], environment: Dict[str, str], stdin: str, limit: float) -> Dict[str, Any]:
     """Run a program with the power on, to its end or for `limit` seconds; see above."""
     with open(CHASSIS, "w") as file:
         file.write("1\n")
-    said = os.memfd_create("stderr")
-    told, tell = os.pipe()
-    os.write(tell, stdin.encode())      # all of it fits into the pipe's buffer
-    os.close(tell)
+    stderr = os.memfd_create("stderr")
+    told, stdin_writer = os.pipe()
+    os.write(stdin_writer, stdin.encode())      # all of it fits into the pipe's buffer
+    os.close(stdin_writer)
     try:
-        answer = _measure(argv, environment, told, said, limit)
+        answer = _measure(argv, environment, told, stderr, limit)
         with open(CHASSIS) as file:     # before anything else can happen to it
             answer["chassis"] = file.read().split()
-        os.lseek(said, 0, os.SEEK_SET)
-        answer["said"] = os.read(said, 1 << 20).decode(errors="replace").strip()[-LAST_WORDS:]
+        os.lseek(stderr, 0, os.SEEK_SET)
+        answer["said"] = os.read(stderr, 1 << 20).decode(errors="replace").strip()[-LAST_WORDS:]
     finally:
-        os.close(said)
+        os.close(stderr)
         os.close(told)
     return answer
 
@@ -132,7 +132,7 @@ def _measure(argv: List[str], environment: Dict[str, str], stdin: int, stderr: i
 
 
 def main() -> None:
-    """Answer requests until stdin ends. The first two arguments are where the controller is."""
+    """Serve requests until stdin closes. The first two arguments are the BMC's address and port."""
     controller, log = Controller(sys.argv[1], int(sys.argv[2])), SystemLog()
     os.chdir(WORKING_DIRECTORY)
     os.umask(UMASK)

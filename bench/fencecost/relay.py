@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The relay: a program that is the network between an agent and the controller.
+"""The relay simulates the network between an agent and the BMC.
 
-The kernel can delay and lose datagrams (tc netem), but many a kernel is built without that. This
-does it in user space: it listens on an address for each network, passes on to the controller what
-arrives there, late or not at all, and the answers likewise, and counts what either side has sent.
-By itself it costs less than 0.1 ms each way, and a delay comes out 0.3 ms too long.
+tc netem could delay and drop datagrams, but many kernels are built without it. So the relay does it
+in user space. It listens on one address for each network, forwards datagrams in both directions
+with delay and loss, and counts them. It adds less than 0.1 ms each way, and a delay is 0.3 ms
+longer than configured.
 
-It reads one request a line from stdin and answers each with a line, both JSON:
+It reads one JSON request per line from stdin, and replies with one JSON line:
 
-- ``{"do": "begin", "seed": n}`` opens the count of one run of an agent. Which datagrams get lost
-  depends on the seed alone: with the same one, two agents lose the same first, second, n-th
-  datagram of each direction.
-- ``{"do": "end"}`` delivers what is still under way, so that no order of this run arrives in the
-  next one, and answers ``{"sent": both ways, "lost": of these}``.
+- ``{"do": "begin", "seed": n}`` starts the count for one run of an agent. The seed alone decides
+  which datagrams are dropped, so two agents with the same seed lose the same n-th datagram in each
+  direction.
+- ``{"do": "end"}`` delivers the delayed datagrams, so that no command arrives in the next run. The
+  reply is ``{"sent": both ways, "lost": of these}``.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ LARGEST = 65536
 
 
 class Direction:
-    """One direction of one network during one run: decides the fate of each datagram."""
+    """One direction of one network during one run. It delays or drops each datagram."""
 
     def __init__(self, delay: float, loss: float, seed: str) -> None:
         """Start counting.
 
-        delay: seconds. loss: part of the datagrams. seed: what the losses depend on.
+        delay: seconds. loss: the fraction that is dropped. seed: selects the dropped datagrams.
         """
         self.sent = self.lost = 0
         self._delay = delay
@@ -62,7 +62,7 @@ class Relay:
         """Listen.
 
         networks: address, delay in seconds and loss of each.
-        port: of all of them. controller: where the controller listens.
+        port: the port on all these addresses. controller: the address of the BMC.
         """
         self._listeners: Dict[socket.socket, Tuple[float, float]] = {}
         for address, delay, loss in networks:
@@ -70,7 +70,7 @@ class Relay:
             listener.bind((address, port))
             self._listeners[listener] = (delay, loss)
         self._controller = controller
-        # One socket towards the controller for each client, so that answers find their way back.
+        # One socket towards the BMC for each client, so that replies reach the right client.
         self._clients: Dict[socket.socket, Tuple[socket.socket, Address]] = {}
         self._upstream: Dict[Tuple[socket.socket, Address], socket.socket] = {}
         self._under_way: List[Tuple[float, int, Callable[[], object]]] = []
@@ -79,16 +79,16 @@ class Relay:
 
     @property
     def sockets(self) -> List[socket.socket]:
-        """All that may become readable."""
+        """All sockets that may become readable."""
         return [*self._listeners, *self._clients]
 
     @property
     def addresses(self) -> List[Address]:
-        """Where it listens."""
+        """The addresses on which it listens."""
         return [listener.getsockname() for listener in self._listeners]
 
     def begin(self, seed: int) -> None:
-        """Open the count of a run."""
+        """Start the count of a run."""
         self._towards = {listener: Direction(*facts, f"{seed} towards")
                          for listener, facts in self._listeners.items()}
         self._back = {listener: Direction(*facts, f"{seed} back")
@@ -102,12 +102,13 @@ class Relay:
             upstream.close()
         self._clients, self._upstream = {}, {}
         both = [*self._towards.values(), *self._back.values()]
-        return {"sent": sum(each.sent for each in both), "lost": sum(each.lost for each in both)}
+        return {"sent": sum(direction.sent for direction in both),
+                "lost": sum(direction.lost for direction in both)}
 
     def close(self) -> None:
         """Close every socket."""
-        for each in self.sockets:
-            each.close()
+        for endpoint in self.sockets:
+            endpoint.close()
 
     def wait(self, now: float) -> Optional[float]:
         """Return the seconds until the next datagram is due; None if none is under way."""
@@ -115,11 +116,11 @@ class Relay:
 
     def take(self, readable: Sequence[Any]) -> None:
         """Receive one datagram from each of these sockets and send it on its way."""
-        for each in readable:
-            if each in self._listeners:
-                self._from_client(each)
-            elif each in self._clients:
-                self._from_controller(each)
+        for endpoint in readable:
+            if endpoint in self._listeners:
+                self._from_client(endpoint)
+            elif endpoint in self._clients:
+                self._from_controller(endpoint)
 
     def deliver(self, now: float) -> None:
         """Deliver what is due."""
@@ -129,9 +130,9 @@ class Relay:
     def _from_client(self, listener: socket.socket) -> None:
         data, client = listener.recvfrom(LARGEST)
         if (listener, client) not in self._upstream:
-            made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            made.connect(self._controller)
-            self._upstream[listener, client] = made
+            client_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+            client_socket.connect(self._controller)
+            self._upstream[listener, client] = client_socket
             self._clients[made] = (listener, client)
         upstream = self._upstream[listener, client]
         self._send(self._towards[listener], lambda: upstream.send(data))
@@ -144,7 +145,7 @@ class Relay:
     def _send(self, direction: Direction, delivery: Callable[[], object]) -> None:
         due = direction.due(time.monotonic())
         if due is not None:
-            self._number += 1       # of two that are due at once, the first one goes first
+            self._number += 1       # keeps the order of datagrams that are due at the same time
             heapq.heappush(self._under_way, (due, self._number, delivery))
 
 
@@ -158,10 +159,10 @@ def serve(relay: Relay) -> None:
         relay.deliver(time.monotonic())
         if sys.stdin not in readable:
             continue
-        said = os.read(0, LARGEST)
-        if not said:
+        data = os.read(0, LARGEST)
+        if not data:
             return
-        *requests, rest = (rest + said).split(b"\n")
+        *requests, rest = (rest + data).split(b"\n")
         for request in map(json.loads, requests):
             if request["do"] == "begin":
                 relay.begin(request["seed"])
@@ -172,7 +173,7 @@ def serve(relay: Relay) -> None:
 
 
 def main() -> None:
-    """Be the relay whose networks, port and controller the first argument says, in JSON."""
+    """Run the relay. The first argument has its networks, port and BMC as JSON."""
     facts = json.loads(sys.argv[1])
     serve(Relay(facts["networks"], facts["port"], (facts["controller"], facts["port"])))
 

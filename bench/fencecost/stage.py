@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The stage: a sandbox with the agents, the controller, the relay and the meter.
+"""A sandbox with the agents, the BMC, the relay and the meter.
 
-All of it runs on loopback of the sandbox's own network, and vanishes with the bench.
+All of them use the loopback interface of the sandbox, which is removed after the benchmark.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ LIMIT = 60.0
 START_LIMIT = 60.0
 
 AGAIN = 5
-"""Runs after which the sessions of the controller are counted."""
+"""The number of runs after which the BMC's sessions are counted."""
 
-# No package's .pth file may run code in every Python program: one that comes with fence-agents
-# nearly doubles the price of an empty one. It would slow down the peer, which reads such files, and
-# not ours, which does not. Nor may a library that is not compiled slow down anybody.
+# Disable .pth files, which run code in every Python program. One that comes with fence-agents
+# nearly doubles the cost of an empty program. That would slow down the standard agents, but not
+# mailha's, which ignore such files. Also compile all libraries, so that no agent pays for that.
 PREPARE = f"""
 rm -f /usr/lib/python3/dist-packages/*.pth
 for source in $(find /usr/lib/ocf/lib/mailha /usr/lib/python3/dist-packages/cryptography \
@@ -48,8 +48,8 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj 
 cat key.pem >> {CERTIFICATE}
 """
 
-# Whatever else this machine does shall disturb as little as may be. Where the kernel shares the CPU
-# out among sessions first ("autogroups"), niceness counts only inside of a session.
+# Raise the priority, so that other load disturbs as little as possible. With autogroups, the kernel
+# first shares the CPU among sessions, and niceness counts only within a session.
 FIRST = ["sh", "-c", '{ echo -20 > /proc/self/autogroup; } 2> /dev/null; exec nice -n -20 "$@"',
          "sh"]
 
@@ -60,11 +60,11 @@ VERSIONS = ("head -n 1 /etc/debian_version; python3 --version; "
 
 
 class BenchFailed(Exception):
-    """Something that is needed to measure does not run; the text says what."""
+    """A program that the benchmark needs does not run."""
 
 
 class Stage:
-    """Where agents are run, one after the other."""
+    """Runs agents in the sandbox, one after the other."""
 
     def __init__(self, sandbox: Sandbox, meter: "subprocess.Popen[bytes]",
                  relay: "subprocess.Popen[bytes]") -> None:
@@ -73,9 +73,9 @@ class Stage:
         self._relay = relay
 
     def run(self, contest: Contest, seed: int) -> Run:
-        """Run a contestant once, from power on. Raises BenchFailed.
+        """Run a candidate once, starting with the power on. Raises BenchFailed.
 
-        seed: which datagrams get lost, where any do.
+        seed: selects the dropped datagrams.
         """
         request = contest.request
         _ask(self._relay, do="begin", seed=seed)
@@ -89,23 +89,23 @@ class Stage:
                    answer["said"], tuple(logged))
 
     def sessions_left(self) -> int:
-        """Return how many sessions ours leaves open at the controller in AGAIN runs."""
+        """Return how many BMC sessions fence_ipmi leaves open in AGAIN runs."""
         before = self._sessions()
         for _ in range(AGAIN):
             self.run(Contest(OURS, "off", networks.LOOPBACK), 0)
         return self._sessions() - before
 
     def _sessions(self) -> int:
-        said = self._sandbox.run(
+        output = self._sandbox.run(
             ["ipmitool", "-I", "lanplus", "-C", "3", "-H", networks.CONTROLLER, "-U", USER,
              "-P", PASSWORD, "session", "info", "active"], timeout=START_LIMIT).stdout
-        found = re.search(r"active sessions *: *(\d+)", said)
-        if not found:
-            raise BenchFailed("the controller does not say how many sessions it has")
-        return int(found[1])
+        match = re.search(r"active sessions *: *(\d+)", output)
+        if not match:
+            raise BenchFailed("the BMC does not report its number of sessions")
+        return int(match[1])
 
     def settle(self) -> List[str]:
-        """Wait until the controller has done all that it was told. Raises BenchFailed.
+        """Wait until the BMC has processed all requests. Raises BenchFailed.
 
         Returns what has been written to the system's log since the last call.
         """
@@ -115,9 +115,9 @@ class Stage:
 
 @contextmanager
 def running(progress: Callable[[str], None]) -> Iterator["tuple[Stage, List[str]]"]:
-    """Set the stage; yields it and what is on it, a line each. It is gone after this context.
+    """Start the sandbox, and yield the Stage with lines that describe its software.
 
-    Raises BenchFailed and what a sandbox raises.
+    Raises BenchFailed and the errors of a sandbox.
     """
     with Sandbox(image.ensure(SUITE, progress)) as sandbox, ExitStack() as programs:
         root = sandbox.path("/")
@@ -129,9 +129,10 @@ def running(progress: Callable[[str], None]) -> Iterator["tuple[Stage, List[str]
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
         assert web.stdout is not None
         if web.stdout.readline() != b"ready\n":
-            raise BenchFailed("the controller's web server does not run")
+            raise BenchFailed("the BMC's web server does not run")
         relay = programs.enter_context(_module(sandbox, "relay", json.dumps({
-            "networks": [[each.address, each.delay, each.loss] for each in networks.RELAYED],
+            "networks": [[network.address, network.delay, network.loss]
+                         for network in networks.RELAYED],
             "port": networks.PORT, "controller": networks.CONTROLLER})))
         meter = programs.enter_context(_module(sandbox, "meter", networks.CONTROLLER,
                                                str(networks.PORT)))
@@ -152,13 +153,13 @@ def _prepare(sandbox: Sandbox, root: Path) -> None:
 
 
 def _shell(sandbox: Sandbox, script: str) -> None:
-    done = sandbox.run(["/bin/sh", "-eu"], input=script, timeout=START_LIMIT)
-    if done.returncode != 0:
-        raise BenchFailed(f"the sandbox could not be prepared: {done.stderr.strip()[-1000:]}")
+    result = sandbox.run(["/bin/sh", "-eu"], input=script, timeout=START_LIMIT)
+    if result.returncode != 0:
+        raise BenchFailed(f"the sandbox could not be prepared: {result.stderr.strip()[-1000:]}")
 
 
 def _module(sandbox: Sandbox, name: str, *arguments: str) -> Any:
-    """Start a module of ours in the sandbox, in a process of its own."""
+    """Start a module of the benchmark as a process in the sandbox."""
     code = f"import sys; sys.path.insert(0, '/{LIBRARY}'); from fencecost import {name}; " \
            f"{name}.main()"
     return _program(sandbox, ["python3", "-I", "-c", code, *arguments], stdin=subprocess.PIPE,
@@ -168,7 +169,7 @@ def _module(sandbox: Sandbox, name: str, *arguments: str) -> Any:
 @contextmanager
 def _program(sandbox: Sandbox, argv: Sequence[str], **streams: Any,
              ) -> "Iterator[subprocess.Popen[bytes]]":
-    """Run a program in the sandbox, in a session of its own, for as long as this context."""
+    """Run a program in a new session in the sandbox while the context is open."""
     with sandbox.door.popen([*FIRST, *argv], start_new_session=True, **streams) as process:
         try:
             yield process
@@ -177,7 +178,7 @@ def _program(sandbox: Sandbox, argv: Sequence[str], **streams: Any,
 
 
 def _ask(process: "subprocess.Popen[bytes]", **request: Any) -> Dict[str, Any]:
-    """Send a request to a program of ours and return the answer. Raises BenchFailed."""
+    """Send a request to the meter or the relay, and return the reply. Raises BenchFailed."""
     assert process.stdin is not None and process.stdout is not None
     try:
         process.stdin.write(json.dumps(request).encode() + b"\n")
@@ -186,11 +187,11 @@ def _ask(process: "subprocess.Popen[bytes]", **request: Any) -> Dict[str, Any]:
     except BrokenPipeError:
         answer = b""
     if not answer:
-        raise BenchFailed("a program of the bench ended; its last words are above")
-    found: Dict[str, Any] = json.loads(answer)
-    return found
+        raise BenchFailed("a program of the benchmark exited; see its output above")
+    reply: Dict[str, Any] = json.loads(answer)
+    return reply
 
 
 def _describe(sandbox: Sandbox) -> List[str]:
-    said = sandbox.run(["sh", "-c", VERSIONS], timeout=START_LIMIT).stdout.split("\n")
-    return ["Debian " + ", ".join(line for line in said if line)]
+    lines = sandbox.run(["sh", "-c", VERSIONS], timeout=START_LIMIT).stdout.split("\n")
+    return ["Debian " + ", ".join(line for line in lines if line)]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The node on which the monitor of BlueMind is measured: the whole set of 4.x, running.
+"""The node on which BlueMind's monitor is measured. It runs all services of 4.x.
 
-PostgreSQL, Cyrus, Postfix and nginx are real. The Java services are a stand-in, which does not
-matter here: nothing that they do by themselves is counted.
+PostgreSQL, Cyrus, Postfix and nginx are real. The Java services are a stand-in. That does not
+matter here, because their CPU time is not counted.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def running(progress: Callable[[str], None]) -> Iterator[Tuple[Lab, List[str]]]:
               provision=[prepare])
     try:
         lab.up(progress=progress)
-        progress("starting what is to be monitored")
+        progress("starting the services")
         provision.fill(lab.execute, node.NODE)
         try:
             lab.execute(node.NODE, ["/bin/sh", "-eu"], input=node.COMPILED, timeout=30)
@@ -61,5 +61,5 @@ def running(progress: Callable[[str], None]) -> Iterator[Tuple[Lab, List[str]]]:
             raise node.BenchFailed(str(error)) from error
         yield lab, units
     finally:
-        progress("taking the lab down")
+        progress("removing the lab")
         lab.down()

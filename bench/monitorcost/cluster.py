@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Pacemaker's own recurring monitors, switched on for a while and off again.
+"""Enable and disable Pacemaker's recurring monitors.
 
-pacemaker-execd has no command for "run this monitor once" that would cost what a recurring monitor
-costs: crm_resource --force-check does the work in a process of its own, over a connection of its
-own. So the resources stand in the cluster's configuration, with a monitor every second, and in
-maintenance, in which Pacemaker monitors nothing. Taking one out of maintenance is the switch.
+pacemaker-execd cannot run one monitor on request at the cost of a recurring one: crm_resource
+--force-check uses a separate process and connection. So the resources are configured with a monitor
+every second, and put into maintenance, where Pacemaker monitors nothing. Ending the maintenance of
+a resource enables its monitors.
 
-They are not managed either, so that Pacemaker looks at what the bench has started, but never starts
-or stops anything of it.
+The resources are also unmanaged. Pacemaker monitors what the benchmark has started, but never
+starts or stops it.
 """
 
 from __future__ import annotations
@@ -25,10 +25,12 @@ from monitorcost.node import NODE
 INTERVAL = 1.0
 """Seconds between two monitors of a resource."""
 
-SETTLE = 0.4
-"""Part of an interval between the first monitors and the context's body, so that no monitor falls
-on its beginning or, whole intervals later, on its end. Pacemaker counts the interval from the end
-of a monitor, so that they come a little later each time."""
+OFFSET = 0.4
+"""The fraction of an interval between the first monitors and the body of the context.
+
+It keeps monitors away from the start and the end of the measurement. Pacemaker counts the interval
+from the end of a monitor, so each one comes a little later.
+"""
 
 SWITCH_LIMIT = 60.0
 
@@ -44,9 +46,9 @@ CONFIGURATION = "\n".join([
       for name in (SYSTEMD.resource, KOPANO_CLUSTERED.resource)],
 ]) + "\n"
 
-# $1: how many recurring monitors there have to be. Pacemaker records one as pending when it begins,
-# with status 0 when it has run for the first time, and forgets the record when it ends. The last
-# line is the records.
+# $1: the expected number of recurring monitors. Pacemaker records a monitor as pending when it
+# starts, with status 0 after its first run, and deletes the record when it is cancelled. The last
+# line of the output has the records.
 WAIT = r"""
 look() {
     cibadmin --query --local 2>/dev/null \
@@ -60,7 +62,7 @@ look
 
 
 def configure(lab: Lab) -> None:
-    """Put the resources into the cluster and wait until it has looked at them once."""
+    """Add the resources to the cluster, and wait until it has probed them."""
     lab.execute(NODE, ["crm", "--force", "configure", "load", "update", "-"], timeout=SWITCH_LIMIT,
                 input=CONFIGURATION)
     lab.execute(NODE, ["crm_resource", "--wait", f"--timeout={SWITCH_LIMIT:.0f}"],
@@ -71,8 +73,8 @@ def configure(lab: Lab) -> None:
 def monitored(lab: Lab, contestant: Clustered) -> Iterator[float]:
     """Let Pacemaker repeat the monitors of a resource during this context.
 
-    Yields the milliseconds that the slowest first one of them took, as Pacemaker measured it: they
-    all run at the same time.
+    Yields the milliseconds of the slowest first monitor, as Pacemaker measured it. They all run at
+    the same time.
     """
     if not contestant.resource:
         yield 0.0
@@ -80,7 +82,7 @@ def monitored(lab: Lab, contestant: Clustered) -> Iterator[float]:
     try:
         _maintain(lab, contestant, "false")
         records = _wait(lab, contestant.monitors)
-        time.sleep(INTERVAL * SETTLE)
+        time.sleep(INTERVAL * OFFSET)
         yield max(float(record.get("exec-time", 0)) for record in records.iter("lrm_rsc_op"))
     finally:
         _maintain(lab, contestant, "true")
@@ -95,5 +97,5 @@ def _maintain(lab: Lab, contestant: Clustered, value: str) -> None:
 
 def _wait(lab: Lab, monitors: int) -> ElementTree.Element:
     """Wait until Pacemaker repeats that many monitors; return its records of them."""
-    said = lab.execute(NODE, ["sh", "-c", WAIT, "sh", str(monitors)], timeout=SWITCH_LIMIT).stdout
-    return ElementTree.fromstring(said or "<none/>")
+    output = lab.execute(NODE, ["sh", "-c", WAIT, "sh", str(monitors)], timeout=SWITCH_LIMIT).stdout
+    return ElementTree.fromstring(output or "<none/>")

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The node on which the monitor of Cyrus is measured: one instance, Debian's own, with users on it.
+"""The node on which the monitor of Cyrus is measured: one instance with connected users.
 
-Each user who is connected is a process of the instance. A monitor must not cost more for them.
+Each connected user is a process of the instance. These processes must not make a monitor more
+expensive.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ for each in held:
 time.sleep(86400)
 """
 
-# The node ends with all that is on it, this too.
+# This process ends with the node.
 COME = ["systemd-run", "--unit=users", "python3", "-c", CONNECT]
 
 COUNT = ["sh", "-c", f"group=$(systemctl show --property=ControlGroup --value {SERVER.unit}); "
@@ -53,7 +54,7 @@ def running(progress: Callable[[str], None]) -> Iterator[Tuple[Lab, List[str]]]:
     try:
         lab.up(progress=progress)
         product.prepare_shared(lab, progress)
-        progress(f"starting what is to be monitored, and {USERS} users")
+        progress(f"starting the services, and connecting {USERS} users")
         try:
             lab.execute(node.NODE, ["/bin/sh", "-eu"], input=node.COMPILED, timeout=30)
             lab.execute(node.NODE, ["/bin/sh", "-eu"], input=MOUNT, timeout=60)
@@ -65,5 +66,5 @@ def running(progress: Callable[[str], None]) -> Iterator[Tuple[Lab, List[str]]]:
             raise node.BenchFailed(str(error)) from error
         yield lab, [SERVER.unit]
     finally:
-        progress("taking the lab down")
+        progress("removing the lab")
         lab.down()

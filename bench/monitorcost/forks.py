@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Counting forks and execs in what strace saw.
+"""Count the forks and execs in the output of strace.
 
-The trace is one of ``strace -f -qq -e trace=clone,clone3,fork,vfork,execve,execveat``. A call that
-another process interrupted stands on two lines, and its result on the second:
+The trace comes from ``strace -f -qq -e trace=clone,clone3,fork,vfork,execve,execveat``. A call that
+another process interrupted has two lines, with its result on the second:
 
     812 vfork( <unfinished ...>
     813 execve("/bin/cat", ["cat"], 0x55...) = 0
@@ -16,7 +16,7 @@ from typing import Tuple
 
 STRACE = ("strace", "-f", "-qq", "-e", "signal=none",
           "-e", "trace=clone,clone3,fork,vfork,execve,execveat")
-"""The command that makes such a trace; it writes to where -o says."""
+"""The command that creates the trace. The caller adds -o."""
 
 _CALL = re.compile(
     r"^(?:\d+\s+)?(?:<\.\.\. )?(?P<call>clone3?|v?fork|execve(?:at)?)\b(?P<text>.*)"
@@ -27,8 +27,8 @@ _BEGIN = re.compile(r"^(?P<process>\d+)\s+clone3?\(.*CLONE_THREAD.*<unfinished \
 def count(trace: str) -> Tuple[int, int]:
     """Return how many processes were forked and how many programs were executed.
 
-    Calls that failed count for nothing, such as execvp trying the directories of PATH. Threads are
-    no processes.
+    Failed calls do not count, such as execvp trying the directories of PATH. Threads do not count
+    either.
     """
     forks = execs = 0
     starting_thread = set()
@@ -37,16 +37,16 @@ def count(trace: str) -> Tuple[int, int]:
         if begin:
             starting_thread.add(begin.group("process"))
             continue
-        found = _CALL.match(line)
-        if found is None:
+        match = _CALL.match(line)
+        if match is None:
             continue
         process = line.split(" ", 1)[0]
         thread = "CLONE_THREAD" in line
         if "resumed>" in line and process in starting_thread:
             starting_thread.discard(process)
             thread = True
-        result = int(found.group("result"))
-        if found.group("call").startswith("exec"):
+        result = int(match.group("result"))
+        if match.group("call").startswith("exec"):
             execs += result == 0
         elif result > 0 and not thread:
             forks += 1
@@ -54,5 +54,5 @@ def count(trace: str) -> Tuple[int, int]:
 
 
 def count_execs_below(trace: str, directory: str) -> int:
-    """Return how often a program in a directory, or below it, was tried to be executed."""
+    """Return the number of attempts to execute a program in or below a directory."""
     return trace.count(f'execve("{directory}/')

@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The meter: runs on the node, and says what a monitor cost there.
+"""The meter runs on the node, and measures the cost of a monitor.
 
-It reads one request a line from stdin and answers each with a line, both JSON; times are seconds.
+It reads one JSON request per line from stdin, and replies with one JSON line. Times are seconds.
 
 - ``{"do": "run", "commands": [[argv, environment], ...]}`` runs commands one after the other.
-- ``{"do": "watch", "seconds": s}`` watches Pacemaker at work.
-- ``{"do": "trace", "commands": ...}`` and ``{"do": "trace", "seconds": s}`` return what strace saw
-  of the commands, or of pacemaker-execd.
+- ``{"do": "watch", "seconds": s}`` measures Pacemaker for some seconds.
+- ``{"do": "trace", "commands": ...}`` and ``{"do": "trace", "seconds": s}`` return the strace
+  output of the commands, or of pacemaker-execd.
 
-Where the figures come from:
+The sources of the figures:
 
-- A command and all its descendants that were waited for: user and system time of wait4(2). The
-  kernel adds up nanoseconds for it, however short the process was.
-- systemd, dbus-daemon: the time on a CPU in /proc/PID/schedstat, nanoseconds. Both are one thread.
-- pacemaker-execd with the agents that it starts: all of pacemaker.service's cgroup (cpu.stat,
-  microseconds), less the daemons beside execd that are in it.
+- A command and its reaped descendants: user and system time from wait4(2). The kernel counts it in
+  nanoseconds, so it is exact for short processes too.
+- systemd, dbus-daemon: the CPU time in /proc/PID/schedstat, in nanoseconds. Each has one thread.
+- pacemaker-execd with its agents: the cgroup of pacemaker.service (cpu.stat, in microseconds),
+  minus the other daemons in it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ UMASK = 0o026
 """Where and how pacemaker-execd starts an agent."""
 
 QUIET = 0.01
-"""Seconds without a timeslice after which systemd is believed to have done what it was asked."""
+"""systemd counts as idle after this many seconds without CPU time."""
 
 QUIET_LIMIT = 2.0
 
@@ -47,7 +47,7 @@ Command = Tuple[List[str], Dict[str, str]]
 
 
 class Meter:
-    """The processes that are watched, found once."""
+    """The measured processes, which are looked up once."""
 
     def __init__(self) -> None:
         by_name = {_name(process): process for process in os.listdir("/proc") if process.isdigit()}
@@ -75,7 +75,7 @@ class Meter:
                 "elsewhere": {name: after[name] - before[name] for name in after}}
 
     def watch(self, seconds: float) -> Dict[str, Any]:
-        """Let Pacemaker work for a while; return what it cost, agents apart from the others."""
+        """Return the cost of Pacemaker in some seconds, with the agents counted separately."""
         before, agents_before = self._elsewhere(), self._executor_and_agents()
         time.sleep(seconds)
         after, agents = self._elsewhere(), self._executor_and_agents()
@@ -84,7 +84,7 @@ class Meter:
         return {"cpu": agents - agents_before, "elsewhere": cost}
 
     def trace(self, commands: List[Command], seconds: float) -> str:
-        """Return what strace saw of the commands, or else of pacemaker-execd for some seconds."""
+        """Return the strace output of the commands, or else of pacemaker-execd for some seconds."""
         with tempfile.NamedTemporaryFile("r") as file:
             strace = [*forks.STRACE, "-o", file.name]
             if not commands:
@@ -108,7 +108,7 @@ class Meter:
         return usage - sum(_on_cpu(process) for process in self._beside)
 
     def _wait_for_quiet(self) -> None:
-        """Wait until systemd sleeps: it may still be at work for a client that has ended."""
+        """Wait until systemd is idle. It may still be working for a client that has exited."""
         deadline = time.monotonic() + QUIET_LIMIT
         seen = -1.0
         while seen != _on_cpu(self._systemd) and time.monotonic() < deadline:
@@ -127,10 +127,10 @@ def run_once(argv: List[str], environment: Dict[str, str]) -> Tuple[int, float, 
 
 
 def words(argv: List[str], environment: Dict[str, str]) -> str:
-    """Return what a command says that has just failed; it is run once more for that."""
-    said = subprocess.run(argv, env=environment, timeout=TRACE_LIMIT, stdin=subprocess.DEVNULL,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    return said.stdout.decode(errors="replace").strip()[-1000:]
+    """Run a failed command again, and return its output."""
+    result = subprocess.run(argv, env=environment, timeout=TRACE_LIMIT, stdin=subprocess.DEVNULL,
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    return result.stdout.decode(errors="replace").strip()[-1000:]
 
 
 def _name(process: str) -> str:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The node on which everything is measured: alice of a lab, with all that is monitored running.
+"""The node for the measurements: alice in a lab, running all monitored services.
 
-The lab is a real cluster; bob is only in it because a cluster has two nodes. Kopano is the lab's
-stand-in, which does not matter here: nothing that it does by itself is counted.
+bob exists only to complete the cluster. Kopano is the lab's stand-in. That does not matter here,
+because its CPU time is not counted.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ SUITE = "bookworm"
 NODE = "alice"
 LIBRARY = "usr/lib/mailha-bench"
 
-# What `ocf:heartbeat` agents of the comparison watch, and curl, with which they ask. None of it may
-# start with the node: the bench starts what it measures. Postfix is told its answers, because there
-# is nobody to ask. nginx leaves port 80 to Apache. PostgreSQL does without TLS, whose key it could
-# not read: directories of a node's disk that are also in the image get the image's owner and mode.
+# The services that the `ocf:heartbeat` agents monitor, and curl, which they use. None may start at
+# boot, because the benchmark starts them. Postfix gets its debconf answers in advance. nginx leaves
+# port 80 to Apache. PostgreSQL runs without TLS, because it could not read the key: directories of
+# a node's disk that are also in the image get the image's owner and mode.
 RECIPE = layer.Recipe("monitor", ("nginx-light", "postfix", "postgresql", "curl"), before="""
 debconf-set-selections <<'ANSWERS'
 postfix postfix/main_mailer_type select Local only
@@ -47,7 +47,7 @@ printf 'ssl = off\n' > /etc/postgresql/15/main/conf.d/bench.conf
 rm -f /etc/rc?.d/S*
 """)
 
-# The agents and their library, compiled: without that a monitor is twice as dear.
+# Compile the agents and their library. Otherwise a monitor costs twice as much.
 COMPILED = """
 for source in $(find /usr/lib/ocf/lib/mailha -name '*.py'); do
     name=${source##*/}
@@ -64,7 +64,7 @@ mount /dev/san-kopano /var/lib/kopano
 systemctl start mariadb postgresql postfix nginx apache2
 """
 
-# As the init scripts of Kopano before 8.5 answer "status"; the rest of them is not called here.
+# "status" as in the init scripts of Kopano before 8.5. The other actions are not called here.
 INIT_SCRIPT = """#!/bin/sh
 ### BEGIN INIT INFO
 # Provides:          kopano-SERVICE
@@ -101,7 +101,7 @@ START_LIMIT = 180.0
 
 
 class BenchFailed(Exception):
-    """Something that is to be measured does not run; the text says what."""
+    """A service that must be measured does not run."""
 
 
 class Meter:
@@ -111,7 +111,7 @@ class Meter:
         self._process = process
 
     def run(self, contestant: Direct) -> Dict[str, Any]:
-        """Run one monitor of a group. Raises BenchFailed unless all of it ends with code 0."""
+        """Run one monitor of a group. Raises BenchFailed unless all commands exit with 0."""
         answer: Dict[str, Any] = self._ask(do="run", commands=contestant.commands)
         if answer["failed"]:
             raise BenchFailed("; ".join(answer["failed"]))
@@ -123,11 +123,11 @@ class Meter:
         return answer
 
     def trace(self, contestant: Direct) -> str:
-        """Return what strace saw of one monitor of a group."""
+        """Return the strace output of one monitor of a group."""
         return str(self._ask(do="trace", commands=contestant.commands))
 
     def trace_executor(self, seconds: float) -> str:
-        """Return what strace saw of pacemaker-execd and its children in some seconds."""
+        """Return the strace output of pacemaker-execd and its children for some seconds."""
         return str(self._ask(do="trace", seconds=seconds))
 
     def _ask(self, **request: Any) -> Any:
@@ -139,13 +139,13 @@ class Meter:
         except BrokenPipeError:
             answer = b""
         if not answer:
-            raise BenchFailed("the meter on the node ended; its last words are above")
+            raise BenchFailed("the meter on the node exited; see its output above")
         return json.loads(answer)
 
 
 @contextmanager
 def running(progress: Callable[[str], None]) -> Iterator[Lab]:
-    """Bring a lab up in which everything is running that is to be monitored; end it afterwards."""
+    """Start a lab that runs all monitored services, and remove it afterwards."""
     end_labs_of_dead_runs()
     packages = layer.ensure(SUITE, RECIPE, progress)
     lab = Lab(f"b{os.getpid()}", suite=SUITE, provision=[
@@ -156,12 +156,12 @@ def running(progress: Callable[[str], None]) -> Iterator[Lab]:
         _add_bench])
     try:
         lab.up(progress=progress)
-        progress("starting what is to be monitored")
+        progress("starting the services")
         provision.prepare_shared(lab.execute, NODE)
         _start(lab)
         yield lab
     finally:
-        progress("taking the lab down")
+        progress("removing the lab")
         lab.down()
 
 
@@ -181,10 +181,10 @@ def meter(lab: Lab) -> Iterator[Meter]:
 
 
 def describe(lab: Lab) -> List[str]:
-    """Return what this machine and its node are, a fact a line."""
-    said = lab.execute(NODE, ["sh", "-c", "systemctl --version | head -n 1; python3 --version; "
-                              "pacemakerd --version | head -n 1"], timeout=30).stdout.splitlines()
-    return [machine.describe(), f"Debian {SUITE}: {', '.join(said)}"]
+    """Return lines that describe this machine and its node."""
+    output = lab.execute(NODE, ["sh", "-c", "systemctl --version | head -n 1; python3 --version; "
+                                "pacemakerd --version | head -n 1"], timeout=30).stdout.splitlines()
+    return [machine.describe(), f"Debian {SUITE}: {', '.join(output)}"]
 
 
 def _add_packages(packages: Path, node: str, disk: Path) -> None:
@@ -195,17 +195,17 @@ def _add_packages(packages: Path, node: str, disk: Path) -> None:
 
 
 def hide_path_files(packages: str, base: Path, node: str, disk: Path) -> None:
-    """Let no package's .pth file run code in every Python program of alice.
+    """Disable the .pth files on alice, which run code in every Python program.
 
-    One of those that come with fence-agents imports so much that an empty program costs almost
-    twice as much, which says nothing about the agents.
+    One that comes with fence-agents almost doubles the cost of an empty program. That cost has
+    nothing to do with the agents.
 
     packages: the directory in which Debian's Python looks for them.
     base: the image.
     """
     if node == NODE:
-        for found in (base / packages).glob("*.pth"):
-            hidden = disk / packages / found.name
+        for path_file in (base / packages).glob("*.pth"):
+            hidden = disk / packages / path_file.name
             hidden.parent.mkdir(parents=True, exist_ok=True)
             hidden.touch()
 
@@ -230,7 +230,7 @@ def _add_bench(node: str, disk: Path) -> None:
 
 
 def _start(lab: Lab) -> None:
-    """Start everything on the node, ours by its own agent."""
+    """Start all services on the node; Kopano by mailha's agent."""
     try:
         lab.execute(NODE, ["/bin/sh", "-eu"], input=COMPILED, timeout=30)
         lab.execute(NODE, ["/bin/sh", "-eu"], input=START_PEERS, timeout=START_LIMIT)
@@ -243,9 +243,9 @@ def _start(lab: Lab) -> None:
 
 
 def act(lab: Lab, contestant: Direct, action: str, **more: str) -> None:
-    """Let a contestant's agents do something other than their monitor, by hand.
+    """Run another action than monitor with a candidate's agents, outside the cluster.
 
-    By hand means without a node's name, for which an agent does without the cluster's leave.
+    Without a node name in its environment, an agent does not need the cluster's permission.
     """
     for argv, environment in contestant.commands:
         by_hand = {name: value for name, value in environment.items()
@@ -254,7 +254,7 @@ def act(lab: Lab, contestant: Direct, action: str, **more: str) -> None:
 
 
 def end_labs_of_dead_runs() -> None:
-    """Take down what an earlier run left that was killed."""
+    """Remove the labs that killed runs have left."""
     for name in plan.existing():
         match = re.fullmatch(r"b(\d+)", name)
         if match and not Path(f"/proc/{match.group(1)}").exists():

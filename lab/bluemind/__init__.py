@@ -1,16 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A BlueMind to run in the lab: PostgreSQL, Cyrus, Postfix and nginx are real, its Java is not.
+"""BlueMind for the lab. PostgreSQL, Cyrus, Postfix and nginx are real, the Java services are not.
 
-BlueMind's packages are not in Debian. What Debian has of what BlueMind consists of runs under
-BlueMind's unit names and on its paths; its Java services are ``standin``, which says that it is
-one.
+BlueMind's packages are not in Debian. The components that Debian has run under BlueMind's unit
+names and paths. The package ``standin`` simulates the Java services.
 
 =========  =======================================================================================
-releases   which services a release has, and what their units say
+releases   the services of each release, and the settings of their units
 units      the texts of units and init scripts
 layout     the texts of configuration files
-packages   packages that do on an update what BlueMind's do: they start it, wherever they are
-provision  all of it on a node's disk, and the first data on the shared one
+packages   packages that, like BlueMind's, start the services on any node that is updated
+provision  installs all of this on a node's disk, and the initial data on the shared disk
 standin    the stand-in for the Java services
 =========  =======================================================================================
 """

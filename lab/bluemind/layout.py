@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Configuration files of a node, as texts. BlueMind writes the real ones; these say the same."""
+"""The configuration files of a node, with the same settings as those that BlueMind writes."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from bluemind.releases import Release
 DATA = ("spool/bm-docs", "spool/bm-elasticsearch", "spool/bm-hsm", "spool/bm-hollowed",
         "spool/bm-mapi", "spool/bm-filehosting", "spool/cyrus", "spool/postfix", "spool/sieve",
         "spool/bluemind-pkgs", "lib/cyrus", "lib/postgresql", "backups/bluemind")
-"""Directories below /var whose content lies on the shared disk, under the same names."""
+"""Directories below /var that are stored on the shared disk, under the same names."""
 
 DOMAIN = "example.com"
 
 
 class User(NamedTuple):
-    """Somebody with a mailbox."""
+    """A user with a mailbox."""
 
     email: str
     password: str
@@ -26,7 +26,7 @@ USERS = tuple(User(f"test{number}@{DOMAIN}", f"test{number}") for number in rang
 
 TOKEN = "5f0c7cb2-6d5e-4cf6-a5d1-8fcb2b1b0c0a"
 IDENTITY = "b2d9a3c4-11aa-4c59-9a0e-0d8f7b1e6f55"
-"""Read raw: a newline at its end would be another installation."""
+"""BlueMind reads this value raw. With a trailing newline it would be another installation."""
 
 
 class Place(NamedTuple):
@@ -38,11 +38,11 @@ class Place(NamedTuple):
 
 
 def files(release: Release, address: str) -> Dict[str, Place]:
-    """Return every configuration file by its path, without the slash in front.
+    """Return every configuration file by its path, without the leading slash.
 
-    address: the floating one.
+    address: the floating address.
     """
-    found = {
+    places = {
         "etc/bm/bm.ini": Place(_ini(address), 0o640),
         "etc/bm/bm-core.tok": Place(TOKEN, 0o440),
         "etc/bm/mcast.id": Place(IDENTITY),
@@ -54,14 +54,14 @@ def files(release: Release, address: str) -> Dict[str, Place]:
         "etc/nginx/nginx.conf": Place(_NGINX),
     }
     if not release.version.startswith("3."):
-        found["etc/bm/server.uid"] = Place("6c1f2b70-lab")
+        places["etc/bm/server.uid"] = Place("6c1f2b70-lab")
     if release.has_cyrus:
-        found.update({
+        places.update({
             "etc/imapd.conf": Place(_IMAPD), "etc/cyrus.conf": Place(_CYRUS),
             "etc/cyrus-partitions": Place(_PARTITIONS),
             "etc/cyrus-admins": Place("admins: admin0\n"),
         })
-    return found
+    return places
 
 
 def _ini(address: str) -> str:

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Packages that do, when they are updated, what those of BlueMind do.
+"""Packages whose updates behave like those of BlueMind.
 
-They start BlueMind on whatever node they are updated: bm-node activates the trigger bluemindtarget,
-on which bm-conf starts bluemind.target; bm-conf enables anew every unit that is enabled; and an
-update of a service's package starts the service. What the scriptlets of the RPMs do besides is in
-RPM_SCRIPTLETS, to be played by hand.
+They start BlueMind on any node on which they are updated. bm-node activates the trigger
+bluemindtarget, on which bm-conf starts bluemind.target. bm-conf re-enables every enabled unit. An
+update of a service's package starts the service. RPM_SCRIPTLETS has the further actions of the
+RPMs, which a test runs itself.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from bluemind import units
 from bluemind.releases import SYSV, TARGET, Release
 
 CACHE = "var/cache/bluemind"
-"""Where the packages lie on a node, a directory for each version."""
+"""The directory of the packages on a node, with a subdirectory for each version."""
 
 RPM_SCRIPTLETS = "usr/share/bluemind-standin/rpm-scriptlets"
 
 UPDATED = ("bm-conf", "bm-core", "bm-node", "bm-ysnp", "bm-lmtpd", "bm-webserver")
-"""What there are newer packages of; as far as the release has them."""
+"""The packages that have newer versions, if the release includes them."""
 
 _START = """\
 #!/bin/sh
@@ -63,8 +63,8 @@ systemctl start bluemind.target
 """
 
 
-# With a target it only asks systemd, and does not wait for anything. Before, it called the services
-# one after the other.
+# With a target, bmctl only sends a request to systemd, and does not wait. Earlier releases called
+# the services one after the other.
 _BMCTL = """\
 #!/bin/sh
 # bmctl of mailha's lab, in the manner of BlueMind's.
@@ -90,10 +90,10 @@ def names(release: Release) -> List[str]:
 
 def write_trees(place: Path, release: Release, version: str, only: Iterable[str],
                 postgresql: str) -> None:
-    """Write the directories of which dpkg-deb makes packages.
+    """Write the directories from which dpkg-deb builds the packages.
 
-    place: where each package gets a directory of its name.
-    release: whose services they are. version: what they say they are.
+    place: gets a directory for each package.
+    release: defines the services. version: the version of the packages.
     only: names of packages.
     postgresql: the major version of PostgreSQL on the nodes.
     """
@@ -127,24 +127,24 @@ def scriptlets(release: Release) -> str:
 def _content(release: Release, version: str, name: str, postgresql: str) -> Dict[str, str]:
     """Return the files of a package."""
     directory = "usr/lib/systemd/system"
-    found: Dict[str, str] = {}
+    files: Dict[str, str] = {}
     if name == "bm-conf":
         if release.manner == TARGET:
-            found[f"{directory}/bluemind.target"] = units.BLUEMIND_TARGET
-        found["usr/bin/bmctl"] = _BMCTL.format(
+            files[f"{directory}/bluemind.target"] = units.BLUEMIND_TARGET
+        files["usr/bin/bmctl"] = _BMCTL.format(
             units=" ".join(release.names),
             what="bluemind.target" if release.manner == TARGET else "$services")
-        return found
+        return files
     if name == "bm-core":
-        found["usr/share/bm-core/version"] = f"{version}\n"
+        files["usr/share/bm-core/version"] = f"{version}\n"
     real = {"bm-cyrus-imapd": units.cyrus, "bm-nginx": units.nginx}
     services = {service.name: service for service in release.services}
     if name in real:
-        found[f"{directory}/{name}.service"] = real[name](release)
+        files[f"{directory}/{name}.service"] = real[name](release)
     elif name == "bm-postgresql":
-        found[f"{directory}/{name}.service"] = units.postgresql(release, postgresql)
+        files[f"{directory}/{name}.service"] = units.postgresql(release, postgresql)
     elif release.manner == SYSV and not services[name].oneshot:
-        found[f"etc/init.d/{name}"] = units.init_script(services[name])
+        files[f"etc/init.d/{name}"] = units.init_script(services[name])
     else:
-        found[f"{directory}/{name}.service"] = units.unit(release, services[name])
-    return found
+        files[f"{directory}/{name}.service"] = units.unit(release, services[name])
+    return files

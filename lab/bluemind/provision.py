@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Lay a BlueMind on a node's disk, and its first data on the shared one.
+"""Install BlueMind on a node's disk, and its initial data on the shared disk.
 
-What is the same on every node is made once, by the programs of the image in a sandbox: packages are
-built and installed, PostgreSQL's first databases and a certificate are made. Each node gets a copy.
+The parts that all nodes share are created once, in a sandbox: the installed packages, PostgreSQL's
+initial databases and a certificate. Each node gets a copy.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from twonode.plan import DATA as LABS
 ADDRESS = "198.51.100.100"
 DEVICE = "/dev/san-bluemind"
 PLACE = "/srv/bluemind"
-"""Where the shared disk is mounted; from there its directories are bound to their own places."""
+"""The mount point of the shared disk. Its directories are bind-mounted to their usual paths."""
 
 DATABASES = "var/lib/bluemind-standin/postgresql.tar"
 
@@ -74,8 +74,8 @@ find /var/lib/postgresql -mindepth 1 -delete
 {enable}
 """
 
-# The units of BlueMind are enabled in its target, as its packages leave them; the target itself and
-# what is beside it an administrator has disabled, who gave them to the cluster.
+# BlueMind's units are enabled in its target, as after the installation. The target and the other
+# services are disabled, as an administrator does for the cluster.
 _ENABLE = "systemctl --quiet enable {units}\n"
 
 _FILL = r"""
@@ -99,13 +99,13 @@ sync -f {place}
 
 
 class ProvisionFailed(LabError):
-    """What a node has in common with the others could not be made; the text says why."""
+    """The parts that all nodes share could not be created."""
 
 
 class Provision:
-    """Makes the nodes of a laboratory; what they have in common only for the first of them.
+    """Installs BlueMind on the nodes of a lab. The shared parts are created only once.
 
-    release: the BlueMind that they are to have.
+    release: the BlueMind release of the nodes.
     """
 
     def __init__(self, version: str = DEFAULT, address: str = ADDRESS) -> None:
@@ -120,18 +120,18 @@ class Provision:
     def node(self, disk: Path, image: Path, layers: Sequence[Path]) -> None:
         """Write everything that a node needs on its disk, before it boots.
 
-        image, layers: what lies below the disk; one of the layers is mailserver.recipe.MAIL.
+        image, layers: the lower layers of the disk; one of them is mailserver.recipe.MAIL.
         Nothing of it is enabled at boot. Raises ProvisionFailed.
         """
         key = (str(image), *map(str, layers))
         if key not in self._common:
             LABS.mkdir(parents=True, exist_ok=True)
-            _remove_what_killed_makers_left()
+            _remove_leftovers()
             self._common[key] = tempfile.TemporaryDirectory(prefix=f".bluemind-{os.getpid()}-",
                                                             dir=LABS)
             self._make(Path(self._common[key].name) / "disk", image, layers)
-        made = Path(self._common[key].name) / "disk"
-        subprocess.run(["cp", "-a", f"{made}/.", str(disk)], check=True, timeout=LIMIT)
+        common = Path(self._common[key].name) / "disk"
+        subprocess.run(["cp", "-a", f"{common}/.", str(disk)], check=True, timeout=LIMIT)
 
     def fill(self, execute: Execute, node: str) -> None:
         """Put the first data on the shared disk, from a node that is up; leave it unmounted.
@@ -143,7 +143,7 @@ class Provision:
             directories=" ".join(layout.DATA)), timeout=LIMIT)
 
     def _make(self, disk: Path, image: Path, layers: Sequence[Path]) -> None:
-        """Make what all nodes have in common."""
+        """Create the parts that all nodes share."""
         release = self.release
         postgresql = next(path.name for layer in layers
                           for path in (layer / "usr/lib/postgresql").glob("*"))
@@ -155,10 +155,10 @@ class Provision:
             start="manual" if release.restarts else "auto",
             enable="" if release.manner == SYSV else _ENABLE.format(units=" ".join(enabled)))
         with BareSandbox(image, layers=layers, disk=disk) as sandbox:
-            said = sandbox.run(["/bin/sh", "-s"], input=script, timeout=LIMIT)
-        if said.returncode != 0:
-            raise ProvisionFailed("making a BlueMind ended with "
-                                  f"{said.returncode}: {(said.stdout + said.stderr)[-800:]}")
+            result = sandbox.run(["/bin/sh", "-s"], input=script, timeout=LIMIT)
+        if result.returncode != 0:
+            raise ProvisionFailed(f"the installation of BlueMind exited with {result.returncode}: "
+                                  f"{(result.stdout + result.stderr)[-800:]}")
         for path in ("etc/hosts", "var/cache/ldconfig"):
             shutil.rmtree(disk / path) if (disk / path).is_dir() else (disk / path).unlink(
                 missing_ok=True)
@@ -183,8 +183,8 @@ class Provision:
                 name for name in packages.UPDATED if name in packages.names(release)], postgresql)
 
 
-def _remove_what_killed_makers_left() -> None:
-    """Remove what a process made that did not live to remove it itself."""
+def _remove_leftovers() -> None:
+    """Remove the temporary directories of killed processes."""
     for old in LABS.glob(".bluemind-*-*"):
         maker = old.name.split("-")[1]
         if maker.isdigit() and not Path(f"/proc/{maker}").exists():

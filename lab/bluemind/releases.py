@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which services a release of BlueMind has, in which order, and what is fixed about their units."""
+"""The services of each BlueMind release, their order, and the settings of their units."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ SYSV, UNITS, TARGET = "init scripts", "units without a target", "units with blue
 class Service:
     """One Java service.
 
-    name: of its unit and of its package.
-    main: its class, as it stands in the command line.
+    name: the name of its unit and of its package.
+    main: its Java class, as in the command line.
     after: units that systemd starts before it.
-    start_limit: crashes in half a minute after which 5.x gives it up.
-    account: who runs it, and its group.
-    oneshot: it does its work and ends, and counts as active from then on.
+    start_limit: in 5.x, systemd gives up after this many crashes in half a minute.
+    account: its user and group.
+    oneshot: it exits after its work, and then counts as active.
     """
 
     name: str
@@ -69,17 +69,17 @@ class Release:
 
     @property
     def services(self) -> List[Service]:
-        """Its Java services, as their bmctl starts them."""
+        """Its Java services, in the order in which bmctl starts them."""
         return [_ALL[name] for name in self.names]
 
     @property
     def restarts(self) -> bool:
-        """Whether systemd restarts what crashes, behind everybody's back."""
+        """True if systemd restarts a crashed service by itself."""
         return self.version.startswith("5.")
 
     @property
     def core_start_seconds(self) -> int:
-        """What the unit of bm-core gives it to start: 90 s, and 300 s from 4.8 on."""
+        """The start timeout of bm-core's unit: 90 s, and 300 s from 4.8 on."""
         major, minor = (int(part) for part in self.version.split(".")[:2])
         return 300 if (major, minor) >= (4, 8) else 90
 
@@ -90,7 +90,7 @@ class Release:
 
     @property
     def own_units(self) -> List[str]:
-        """Names of the units that its packages bring, the real services' among them."""
+        """The units that its packages install, including those of the real services."""
         real = ["bm-nginx", *(["bm-cyrus-imapd"] if self.has_cyrus else []),
                 *(["bm-postgresql"] if self.restarts else [])]
         return [*self.names, *real]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Units and init scripts in the manner of each release."""
+"""The units and init scripts of each release."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ WantedBy=multi-user.target
 
 
 def command(service: Service) -> str:
-    """Return what runs a service. A Java machine names its class behind its options."""
+    """Return the command of a service. As with a JVM, the class follows the options."""
     return f"{JAVA} -I -S {PROGRAM} {service.name} {service.main.split()[0]}"
 
 
@@ -50,7 +50,7 @@ def unit(release: Release, service: Service) -> str:
         lines += ["[Service]", "Type=oneshot", "RemainAfterExit=yes", "TimeoutStartSec=1h",
                   "ExecStart=/bin/true"]
     else:
-        # It is Type=notify without PIDFile=; BlueMind's own name the pid file in argv[1].
+        # It is Type=notify without PIDFile=. BlueMind's units pass the PID file in argv[1].
         lines += ["[Service]", "Type=notify", f"TimeoutStartSec={seconds}s",
                   f"ExecStart={command(service)} /run/{service.name}.pid",
                   "SuccessExitStatus=129 143"]

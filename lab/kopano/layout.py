@@ -12,7 +12,7 @@ PACKAGE = "usr/lib/kopano-standin"
 
 
 class Addresses(NamedTuple):
-    """The floating addresses and what opens the database behind one of them."""
+    """The floating addresses, and the login for the database."""
 
     kopano: str
     mysql: str
@@ -34,7 +34,7 @@ sys.exit(main("{service}", sys.argv[1:]))
 
 
 def unit(service: str, release: Release) -> str:
-    """Return the unit kopano-``service``.service, in the manner of the release's own."""
+    """Return the unit kopano-``service``.service, modelled on that of the release."""
     foreground = "-l" if service == "dagent" else "-F"
     protection = ""
     if release.numbers >= (11, 0, 0, 0):
@@ -59,7 +59,7 @@ WantedBy=multi-user.target
 def configuration(addresses: Addresses, *, listen_keys: bool) -> Dict[str, str]:
     """Return the text of every /etc/kopano/*.cfg by service.
 
-    listen_keys: spell addresses as 8.7 and later do, else as releases before 8.6.81 do.
+    listen_keys: use the address keys of 8.7 and later, instead of those before 8.6.81.
     """
     kopano = addresses.kopano
     bind = f"server_bind = {kopano}\n"

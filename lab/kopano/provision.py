@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Lay the stand-in on a node's disk, and mail's data on the shared disks.
+"""Install the stand-in on a node's disk, and the mail data on the shared disks.
 
 ``provision`` runs on the host, before a node boots: it writes into the upper directory of the
-overlay that is the node's disk. ``prepare_shared`` runs once, when a node is up and nobody uses
-the shared disks yet.
+overlay that is the node's disk. ``prepare_shared`` runs once, when a node is up and the shared
+disks are still unused.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from . import layout
 from .standin import schema
 from .standin.release import DEFAULT, Release
 
-# The same on every node: files on the shared disk belong to numbers, not to names.
+# The same on every node, because files on the shared disk are owned by uid and gid.
 KOPANO_ID = 990
 MYSQL_PASSWORD = "lab-kopano"
 USERS = tuple(
-    # By default nobody may use IMAP and POP3; an administrator allows it with kopano-admin.
+    # IMAP and POP3 are disabled by default; an administrator enables them with kopano-admin.
     schema.User(f"test{number}", f"test{number}@example.com", f"test{number}", "imap pop3")
     for number in range(1, 6))
 
@@ -34,21 +34,21 @@ _SOURCE = Path(__file__).resolve().parent / "standin"
 
 
 class ProvisionFailed(LabError):
-    """The image or the disk is not fit; the text says what and what to do."""
+    """The image or the disk is not suitable."""
 
 
 def provision(node_name: str, disk_root: Path, *, image: Path, version: str = DEFAULT,
               kopano_ip: str = "198.51.100.100", mysql_ip: str = "198.51.100.101") -> None:
     """Write everything that a node needs to run Kopano, MariaDB and Apache under a cluster.
 
-    node_name: for messages only; the nodes are alike, as the cluster wants them.
+    node_name: only for error messages; all nodes get the same files.
     disk_root: upper directory of the overlay that becomes the node's disk.
     image: the root image below it, with mariadb-server, python3-pymysql and apache2.
-    version: the Kopano to pretend; the keys in /etc/kopano are spelled accordingly.
+    version: the simulated Kopano release, which selects the keys in /etc/kopano.
     kopano_ip, mysql_ip: the floating addresses of the two groups.
 
     Nothing is enabled, and the image enables nothing either: only the cluster starts services.
-    ProvisionFailed tells what is wrong with the image, ValueError with ``version``.
+    Raises ProvisionFailed for an unsuitable image, and ValueError for an invalid ``version``.
     """
     release = Release(version)
     for needed in ("usr/sbin/mariadbd", "usr/sbin/apache2"):
@@ -61,7 +61,7 @@ def provision(node_name: str, disk_root: Path, *, image: Path, version: str = DE
     addresses = layout.Addresses(kopano_ip, mysql_ip, MYSQL_PASSWORD)
     texts = layout.configuration(addresses, listen_keys=release.has_listen_key("dagent"))
     for service, text in texts.items():
-        # The database's password stands in there.
+        # The file contains the database password.
         disk.write(f"etc/kopano/{service}.cfg", text, mode=0o640, owner=(0, KOPANO_ID))
     disk.write("etc/mysql/mariadb.conf.d/99-lab.cnf", layout.mariadb(mysql_ip))
     disk.write("etc/apache2/conf-enabled/zz-lab-status.conf", layout.APACHE_STATUS)
@@ -85,8 +85,8 @@ def install(disk_root: Path, version: str = DEFAULT) -> None:
 def prepare_shared(execute: Execute, node: str, *, timeout: float = 120, **options: str) -> None:
     """Run ``shared_script(**options)`` on a node.
 
-    execute: called as ``execute(node, argv, input=bytes, timeout=seconds)``; whatever it raises for
-    a command that fails is raised from here.
+    execute: called as ``execute(node, argv, input=bytes, timeout=seconds)``. Its errors are passed
+    on to the caller.
     """
     execute(node, ["/bin/sh", "-eu"], input=shared_script(**options).encode(), timeout=timeout)
 
@@ -96,10 +96,9 @@ def shared_script(*, version: str = DEFAULT, mysql_device: str = "/dev/san-mysql
                   network: str = "198.51.100.0/255.255.255.0") -> str:
     """Return a script that fills the two shared disks, and leaves them unmounted.
 
-    A device without a file system gets ext4. On the first one MariaDB is initialised, with the
-    database kopano as of release ``version``, the five mail users of ``USERS``, and a database user
-    who may come from ``network`` and owns that database only. Disks that are prepared already are
-    left as they are.
+    A device without a file system gets ext4. MariaDB is initialised on the first disk. It gets the
+    database kopano of release ``version``, the five mail users of ``USERS``, and a database user
+    for that database only, who may connect from ``network``. Prepared disks are not changed.
     """
     return _SHARED_SCRIPT.format(
         mysql_device=mysql_device, kopano_device=kopano_device, owner=KOPANO_ID,
@@ -190,8 +189,8 @@ def _add_account(disk: _Disk, image: Path) -> None:
             continue
         if any(entry.split(":")[2:3] == [str(KOPANO_ID)] for entry in text.splitlines()
                if name in ("passwd", "group")):
-            raise ProvisionFailed(f"/etc/{name} of {image} gives the number {KOPANO_ID} to "
-                                  "somebody else than kopano; choose another KOPANO_ID")
+            raise ProvisionFailed(f"/etc/{name} of {image} already uses the id {KOPANO_ID} for "
+                                  "another account; choose another KOPANO_ID")
         place.write_text(text + line + "\n", encoding="utf-8")
 
 

@@ -14,9 +14,9 @@ from twonode import image, layer
 from twonode.lab import Provision
 
 DISKS = {"mysql": 512, "kopano": 64}
-"""SCRIPT makes the first data on these disks, and copies them to the machine."""
+"""SCRIPT creates the initial data on these disks, and copies it to the machine."""
 
-# As Kopano's manual has it.
+# As in Kopano's manual.
 MAIN_CF = """\
 compatibility_level = 3.6
 myhostname = mail.example.com
@@ -39,7 +39,7 @@ systemctl enable --now mariadb {" ".join(f"kopano-{name}" for name in SERVICES)}
 
 
 def provisioner(suite: str) -> Provision:
-    """Return what installs the software on a node that has the layer POSTFIX."""
+    """Return a provision that installs the software on a node with the layer POSTFIX."""
     def install(node: str, disk: Path) -> None:
         postfix = layer.place(suite, POSTFIX)
         (disk / "etc/postfix").mkdir(parents=True)

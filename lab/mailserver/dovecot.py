@@ -76,9 +76,9 @@ def provision(disk: Path, plan: Plan, users: Sequence[str]) -> None:
              "etc/postfix/mailboxes": "".join(f"{user}@{DOMAIN} x\n" for user in users),
              "etc/postfix/master.cf": (layer / "usr/share/postfix/master.cf.dist").read_text()}
     for name, unwanted in (("10-auth.conf", r"^!include auth-system"),
-                        # Debian 13: this setting is for mbox.
+                           # Debian 13: this setting is for mbox.
                            ("10-mail.conf", r"^mail_inbox_path"),
-                        # Debian 13: LMTP would not find users whose name has a domain.
+                           # Debian 13: LMTP would not find users whose name has a domain.
                            ("20-lmtp.conf", r"^\s*auth_username_format")):
         text = (layer / f"etc/dovecot/conf.d/{name}").read_text()
         files[f"etc/dovecot/conf.d/{name}"] = re.sub(f"({unwanted})", r"#\1", text, flags=re.M)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whole mail sites as administrators build them: by apt, on a machine that runs.
+"""Complete mail sites, built as administrators do: with apt, on a running machine.
 
 Both nodes get a package archive and no mail software. The script of a site runs on one of them.
 """
@@ -10,7 +10,7 @@ from twonode.layer import Recipe
 
 PASSWORD = "s3cret"
 
-# The packages go into a repository on the node's own disk. One stays, for dpkg to install.
+# The packages go into a repository on the node's local disk. One stays, for dpkg to install.
 _ARCHIVE = r"""
 mkdir -p /srv/debian; cd /srv/debian
 python3 - <<'END'
@@ -145,7 +145,7 @@ echo '* * * * * root hostname >/var/lib/notices/job' >/etc/cron.d/notices
 systemctl enable --quiet --now notices postfix@postfix-out
 systemctl restart opendkim postsrsd dovecot postfix@-
 """
-"""Postfix and Dovecot with virtual users, and all that no search of their settings had found."""
+"""Postfix and Dovecot with virtual users, and parts that their settings do not reveal."""
 
 SCHOOL = f"""
 echo 'courier-base courier-base/webadmin-configmode boolean false' | debconf-set-selections
@@ -163,7 +163,7 @@ update-exim4.conf
 systemctl enable --quiet --now courier-authdaemon courier-imap courier-imap-ssl
 systemctl restart exim4
 """
-"""Exim and Courier, for which mailha has no agents, with users of the system and mail in /home."""
+"""Exim and Courier, for which mailha has no agents, with system users and mail in /home."""
 
 FOR_FIRM = Recipe("firm", ("sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", "rspamd",
                            "postgrey"), before=_ARCHIVE, after=_AS_INSTALLED)
@@ -279,7 +279,7 @@ sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
 postconf -e virtual_mailbox_maps=texthash:/etc/postfix/mailboxes
 systemctl restart dovecot postfix@-
 """
-"""Postfix and Dovecot with one virtual user, and nothing else. The archives of the town have it."""
+"""Postfix and Dovecot with one virtual user. The archives for TOWN contain its packages."""
 
 FOR_PROVIDER = Recipe("provider", (
     "sudo", "cron", "postfix", "postfix-mysql", "dovecot-imapd", "dovecot-lmtpd", "dovecot-mysql",

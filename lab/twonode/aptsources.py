@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The package sources of the root image, derived from those of the host.
 
-A laboratory that brings its own mirror works only where that mirror does. The host already
-installs packages, through whatever mirror, proxy or snapshot its administrator chose, so the image
-is built from the same places, with the name of the release replaced where another one is wanted.
-A host that has no such places, as Ubuntu, takes Debian's public archive.
+A fixed mirror would not be reachable everywhere. So the image is built from the host's mirror,
+proxy or snapshot, with the name of the release replaced if necessary. A host without a Debian
+source, such as Ubuntu, uses Debian's public archive.
 
 Both of apt's formats are read: one-line ``sources.list`` and deb822 ``*.sources``
-(sources.list(5)). What comes out is always deb822, which can carry an embedded key.
+(sources.list(5)). The output is always deb822, which can contain an embedded key.
 """
 
 from __future__ import annotations
@@ -20,8 +19,7 @@ from typing import Dict, List, Sequence
 Stanza = Dict[str, str]
 
 POCKETS = ("", "-security", "-updates", "/updates")
-"""What Debian appends to the name of a release; backports are left out on purpose, because an
-image that takes packages from there is not the release that it is named after."""
+"""The suffixes of a release's suites. Backports are left out, because they are not the release."""
 
 RELEASE_ALIASES = ("stable", "oldstable", "oldoldstable", "testing")
 
@@ -58,7 +56,7 @@ def parse_deb822(text: str) -> List[Stanza]:
 
 
 def parse_one_line(text: str) -> List[Stanza]:
-    """Return the ``deb`` lines of a ``sources.list`` as stanzas; ``deb-src`` is of no use here."""
+    """Return the ``deb`` lines of a ``sources.list`` as stanzas. ``deb-src`` lines are ignored."""
     names = {"signed-by": "Signed-By", "arch": "Architectures", "trusted": "Trusted",
              "check-valid-until": "Check-Valid-Until", "by-hash": "By-Hash"}
     stanzas: List[Stanza] = []
@@ -91,9 +89,9 @@ def read_host(directory: Path = Path("/etc/apt")) -> List[Stanza]:
 
 
 def sources(suite: str, pockets: Sequence[str] = POCKETS) -> str:
-    """Return the text of a ``*.sources`` file with the archive of Debian that the host uses.
+    """Return the text of a ``*.sources`` file with the Debian archive that the host uses.
 
-    suite: the release that is wanted. pockets: which parts of it, of POCKETS.
+    suite: the wanted release. pockets: a subset of POCKETS.
     """
     host = host_codename()
     own = read_host() if host else []
@@ -113,10 +111,10 @@ def host_codename(os_release: Path = Path("/etc/os-release")) -> str:
 
 def derive(stanzas: List[Stanza], releases: Sequence[str], suite: str,
            pockets: Sequence[str] = POCKETS) -> List[Stanza]:
-    """Return those of the stanzas that are a Debian archive, with `suite` instead of its release.
+    """Return the stanzas of Debian archives, with `suite` as their release.
 
-    An archive counts as Debian's when it offers one of the releases with the component ``main``:
-    this leaves out third parties, whose suites have names of their own.
+    A Debian archive offers a known release with the component ``main``. This excludes third
+    parties, whose suites have other names.
     """
     derived: List[Stanza] = []
     for stanza in stanzas:
@@ -142,8 +140,8 @@ def render(stanzas: List[Stanza]) -> str:
 def host_options() -> str:
     """Return the host's settings for fetching packages, as the text of an apt.conf file.
 
-    These are proxies, certificates, retries and the like (all of ``Acquire::``), and the places of
-    the credentials. Settings of other sections stay on the host: its hooks have no place elsewhere.
+    These are all of ``Acquire::`` (proxies, certificates, retries) and the paths of the
+    credentials. Other sections are not copied, because their hooks work only on the host.
     """
     dump = subprocess.run(["apt-config", "dump", "Acquire"], check=True, timeout=30,
                           stdout=subprocess.PIPE, universal_newlines=True).stdout

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A file system for images and machines, where the host's own cannot carry overlays.
+"""A file system for images and machines, if the host's file system cannot hold overlays.
 
-The root of a container is an overlay, and no overlay can be written on top of another one. There
-the laboratory has an ext4 in a file. It stays mounted, in the container only.
+The root of a container is an overlay, which cannot be the upper layer of another overlay. In that
+case the lab uses an ext4 in a file. It stays mounted, in the container only.
 """
 
 from __future__ import annotations
@@ -15,13 +15,15 @@ import subprocess
 from twonode import image, linux, loop
 from twonode.plan import DATA
 
-CARRIES_OVERLAYS = ("ext2/ext3", "xfs", "btrfs")
-"""File systems, as stat(1) calls them: this is what it says of ext4, too. A tmpfs carries overlays
-as well, but before Linux 6.6 none of the attributes that users give to files."""
+SUPPORT_OVERLAYS = ("ext2/ext3", "xfs", "btrfs")
+"""File system types as stat(1) prints them; it prints "ext2/ext3" for ext4 too.
+
+tmpfs supports overlays, but has no user extended attributes before Linux 6.6.
+"""
 
 FILE = image.CACHE.with_suffix(".ext4")
 MEBIBYTES = 30 << 10
-"""The file takes up only what is written to it."""
+"""The size of the file, which is sparse."""
 
 
 def ensure() -> None:
@@ -33,7 +35,7 @@ def ensure() -> None:
         directory.mkdir(parents=True, exist_ok=True)
     with open(image.CACHE.with_suffix(".lock"), "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if _carries_overlays():
+        if _supports_overlays():
             return
         if not FILE.exists():
             loop.create_image(FILE, MEBIBYTES)
@@ -50,8 +52,8 @@ def ensure() -> None:
         linux.bind(machines, DATA)
 
 
-def _carries_overlays() -> bool:
-    """Say whether overlays can lie where images and machines are to be."""
-    said = subprocess.run(["stat", "--file-system", "--format=%T", str(image.CACHE), str(DATA)],
-                          check=True, stdout=subprocess.PIPE, encoding="ascii", timeout=30).stdout
-    return set(said.split("\n")[:-1]) <= set(CARRIES_OVERLAYS)
+def _supports_overlays() -> bool:
+    """Return True if the directories of images and machines can hold overlays."""
+    output = subprocess.run(["stat", "--file-system", "--format=%T", str(image.CACHE), str(DATA)],
+                            check=True, stdout=subprocess.PIPE, encoding="ascii", timeout=30).stdout
+    return set(output.split("\n")[:-1]) <= set(SUPPORT_OVERLAYS)

@@ -2,8 +2,8 @@
 """A bare sandbox: a throwaway machine of the image alone, for programs that need no cluster.
 
 It has the tools of the image (crm, pcs, crm_resource, ocf-tester, man), no systemd, and no network
-but loopback. It starts in a fraction of a second and vanishes with whoever made it. Packages are
-built and installed in such ones; twonode.sandbox has the suite on top.
+except loopback. It starts in a fraction of a second and ends with the process that created it.
+Packages are built and installed in bare sandboxes; twonode.sandbox adds mailha.
 """
 
 from __future__ import annotations
@@ -34,20 +34,20 @@ Self = TypeVar("Self", bound="BareSandbox")
 class BareSandbox:
     """A throwaway machine, as a context manager.
 
-    door: the way in, for what `run` does not do.
-    scratch: a directory of the host that vanishes with the sandbox, for disks of it.
+    door: its namespaces, for cases that `run` does not cover.
+    scratch: a directory on the host for its disks, which is removed with the sandbox.
     """
 
     def __init__(self, image: Path, *, layers: Sequence[Path] = (), disk: Optional[Path] = None,
                  name: str = NAME, scratch_at: str = "") -> None:
         """Describe a sandbox; entering the context starts it.
 
-        image: what image.ensure returned.
-        layers: what layer.ensure returned, the uppermost first.
-        disk: keep what is written in this directory instead of throwing it away.
+        image: the result of image.ensure.
+        layers: results of layer.ensure, the uppermost first.
+        disk: keep all writes in this directory instead of discarding them.
         name: its host name.
-        scratch_at: where `scratch` appears in the sandbox: a file system of the host, on which a
-            sync is one. The root of a sandbox leaves out every sync.
+        scratch_at: the mount point of `scratch` in the sandbox. A sync works there, but is skipped
+            on the root of a sandbox.
         """
         self._image = image
         self._layers = list(layers)
@@ -75,14 +75,14 @@ class BareSandbox:
                  trace: Optional[TracebackType]) -> None:
         self.door.close()
         assert self._holder.stdin is not None
-        self._holder.stdin.close()      # which is what it waits for
+        self._holder.stdin.close()      # the holder waits for this
         self._holder.wait(timeout=30)
         for device in self._devices:
             device.close()
 
     @property
     def process(self) -> int:
-        """Its process 1, as the host counts; it lives as long as the sandbox."""
+        """The host's PID of the sandbox's process 1."""
         return self._process
 
     def run(self, argv: Sequence[str], *, timeout: float, input: Union[bytes, str, None] = None,
@@ -93,16 +93,13 @@ class BareSandbox:
                              environment=environment)
 
     def path(self, inside: str) -> Path:
-        """Return where the host finds the file that the sandbox calls `inside`.
-
-        It may be written to as well, also while the sandbox runs.
-        """
+        """Return the host's path of a file in the sandbox. The file is always writable."""
         return Path(f"/proc/{self._process}/root") / inside.lstrip("/")
 
     def device(self, file: Path) -> str:
-        """Return the path, in the sandbox, of a block device over a file of the host.
+        """Create a block device for a file of the host, and return its path in the sandbox.
 
-        It ends with the sandbox, and with the last mount of it.
+        The device is removed with the sandbox, once it is unmounted.
         """
         device = LoopDevice(file, self.path("/dev"))
         self._devices.append(device)
@@ -132,18 +129,18 @@ class BareSandbox:
         self.door = Door.of_process(self._process)
 
     def _lower(self, machine: Path) -> Sequence[Path]:
-        """Return what lies between the image and the disk, the uppermost first.
+        """Return the layers between the image and the disk, the uppermost first.
 
-        machine: a directory of the host that vanishes with the sandbox.
+        machine: a directory on the host that is removed with the sandbox.
         """
         return self._layers
 
 
 def hold(name: str, scratch_at: str, machine: Path, image: Path, layers: Sequence[Path]) -> None:
-    """Start the sandbox's process 1, report it on stdout, live until stdin ends, and clean up.
+    """Start the sandbox's process 1, print its PID, wait until stdin closes, and clean up.
 
-    stdin ends with whoever made the sandbox, and process 1 dies with us: both may be killed in any
-    way, nothing of the sandbox goes on running.
+    stdin closes when the creator of the sandbox exits, and process 1 dies with this process. So
+    nothing of the sandbox keeps running if either is killed.
     """
     ours, theirs = socket.socketpair()
 

@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node's management controller answers by IPMI: ipmi_sim, wired to the node's power.
+"""The IPMI side of a node's BMC: ipmi_sim, connected to the node's power.
 
-ipmi_sim asks a program for everything about the chassis, and does nothing else until that program
-ends. So the program only passes the request on to the supervisor and returns at once, as a real
-controller does: it acknowledges "power off" and then says "on" for as long as that is the truth. A
-program that waited for the node to be gone would leave ipmitool without an answer for that long.
+ipmi_sim runs a program for every chassis request, and blocks until it exits. So the program only
+forwards the request to the supervisor and returns at once. Like a real BMC, it acknowledges "power
+off" and then reports "on" until the node is really off. If it waited, ipmitool would get no reply
+in that time.
 
-ipmi_sim knows no cipher suite above 3, so what is built on ipmitool has to say ``-C 3``
-(fence_ipmilan: ``cipher=3``); without it ipmitool takes 10 s to find out, at every call. fence_ipmi
-finds out by itself.
+ipmi_sim supports no cipher suite above 3, so ipmitool needs ``-C 3`` (fence_ipmilan: ``cipher=3``).
+Otherwise each call takes 10 s longer. fence_ipmi detects the suite itself.
 """
 
 from __future__ import annotations
@@ -19,13 +18,13 @@ from typing import List
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD, BMC_USER, Plan
 
 DIRECTORY = "/etc/lab-bmc"
-"""Where the files of the controllers lie on the outside machine, in which they run."""
+"""The directory of the BMCs' files on the outside machine, where they run."""
 
 CONTROL = "/run/lab/control"
 """Where the supervisor's socket appears on the outside machine."""
 
-# Called by ipmi_sim, and by whatever else a controller can be asked through: who asks, "get" or
-# "set", then names, and for "set" a value after each.
+# ipmi_sim and the other interfaces of a BMC call this script. Arguments: the interface, "get" or
+# "set", then names; for "set", each name is followed by a value.
 CHASSIS = """\
 #!/usr/bin/python3 -IS
 import json, socket, sys
@@ -39,7 +38,7 @@ sys.exit(1 if "error" in answer else 0)
 """
 
 OPERATORS_NUMBER = "4"
-"""By which a controller knows its user BMC_OPERATOR."""
+"""The IPMI user ID of BMC_OPERATOR."""
 
 LAN_CONF = """\
 name "{node}"
@@ -69,7 +68,7 @@ mc_enable 0x20
 
 
 def write_files(disk: Path, plan: Plan, node: str) -> None:
-    """Put what the node's controller reads on the disk of the outside machine."""
+    """Write the files of the node's BMC to the disk of the outside machine."""
     inside = f"{DIRECTORY}/{node}"
     directory = disk / inside.lstrip("/")
     (directory / "state").mkdir(parents=True, exist_ok=True)
@@ -84,13 +83,13 @@ def write_files(disk: Path, plan: Plan, node: str) -> None:
 
 
 def command(node: str) -> List[str]:
-    """Return the command that is the node's controller, to be run on the outside machine."""
+    """Return the command that runs the node's BMC on the outside machine."""
     directory = f"{DIRECTORY}/{node}"
-    # -n: else it reads commands from stdin and quits at its end.
+    # Without -n it reads commands from stdin, and exits when stdin closes.
     return ["ipmi_sim", "-n", "-c", f"{directory}/lan.conf", "-f", f"{directory}/simulation",
             "-s", f"{directory}/state"]
 
 
 def client_command(address: str, arguments: List[str], user: str = BMC_USER) -> List[str]:
-    """Return an ipmitool command for a controller; it reads the password from IPMI_PASSWORD."""
+    """Return an ipmitool command for a BMC. It reads the password from IPMI_PASSWORD."""
     return ["ipmitool", "-I", "lanplus", "-C", "3", "-H", address, "-U", user, "-E", *arguments]

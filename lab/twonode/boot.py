@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How a machine comes to life: what its first process does before it becomes the machine's init.
+"""The first process of a machine, which prepares the machine and then becomes its init.
 
-Two kinds of machines are made here. A node ends in systemd. A bench has no init of its own: its
-first process only waits, and whoever needs to run something there enters it.
+There are two kinds of machines. A node executes systemd. A bench has no init: its first process
+only waits, and callers enter it to run commands.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 
 
 class BootFailed(Exception):
-    """A machine did not come to life; its console says why."""
+    """A machine failed to boot. Its console has the reason."""
 
 
 def start(first_process: Callable[[], None], console: Path) -> int:
-    """Fork process 1 of a new machine and return its process number.
+    """Fork process 1 of a new machine, and return its PID.
 
-    first_process: what it does; it returns only to fail.
+    first_process: the function that it runs, which returns only on failure.
     console: the file that gets its output.
     """
     child = linux.fork_as_init()
@@ -43,14 +43,14 @@ def start(first_process: Callable[[], None], console: Path) -> int:
 
 def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path],
          disks: Mapping[str, int], cables: socket.socket) -> NoReturn:
-    """Be process 1 of a node: build the machine around us and become its init.
+    """Run as process 1 of a node: build the machine, and execute its init.
 
     machine: the machine's directory.
     group: the machine's cgroup.
     sysrq: a FIFO that takes the place of /proc/sysrq-trigger, where the kernel has one.
     disks: name in /dev -> device number.
-    cables: over this socket the supervisor, who holds the other ends, is asked to plug them in.
-        It then gets the descriptors for a watchdog: the file, and the node's own restarts.
+    cables: the socket on which the supervisor is asked to plug in the cables. It then gets the
+        descriptors for a watchdog: one for the file, and one for the node's reboot calls.
     """
     linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC | linux.CLONE_NEWNET)
     cgroup.join(group)
@@ -67,15 +67,15 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     rootfs.mount_cgroups(root)
     trigger = root / "proc/sysrq-trigger"
     if sysrq is not None and trigger.exists():
-        # Pacemaker panics by writing here; unguarded, that would reset the host.
+        # Pacemaker writes here when it panics. The real file would reset the host.
         linux.bind(sysrq, trigger)
     if name in plan.watchdogs:
         socket.send_fds(cables, [b"!"], [watchdog.mount(root), linux.hold_reboots()])
     cables.close()
     linux.pivot_root(root)
-    # systemd leaves this to whoever made its container. Without it a service with mounts of its own
-    # (corosync and apache have a private /tmp) keeps a disk mounted that the node has unmounted;
-    # the other node mounts it as well, and the file system is destroyed in a minute.
+    # systemd expects its container manager to do this. Otherwise a service with private mounts
+    # (corosync and apache have a private /tmp) keeps a disk mounted after the node has unmounted
+    # it. The other node then mounts it too, which destroys the file system within a minute.
     linux.make_mounts_shared()
     linux.drop_capabilities()
     os.execve(plan.init, [plan.init, "--show-status=0"], {**ENVIRONMENT, "container": "lab"})
@@ -84,11 +84,11 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
 def bench(plan_image: Path, machine: Path, name: str, *, ready: socket.socket,
           own_network: bool, shares: Mapping[str, Path] = {},
           layers: Sequence[Path] = ()) -> NoReturn:
-    """Be process 1 of a machine without init: put it together, say so on `ready`, then wait.
+    """Run as process 1 of a machine without init: build it, report that on `ready`, and wait.
 
-    own_network: give it a network namespace with nothing but loopback; else it keeps ours.
+    own_network: create a network namespace with only loopback, instead of keeping the current one.
     shares: directory on the machine -> directory of the host that appears there.
-    layers: what lies over the image, the uppermost first.
+    layers: the layers over the image, the uppermost first.
     """
     linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC
                   | (linux.CLONE_NEWNET if own_network else 0))
@@ -105,13 +105,13 @@ def bench(plan_image: Path, machine: Path, name: str, *, ready: socket.socket,
     linux.drop_capabilities()
     ready.sendall(b"!")
     ready.close()
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)       # orphans end without a trace
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)       # the kernel reaps orphans
     while True:
         signal.pause()
 
 
 def _detach_from_parent(console: Path) -> None:
-    """Keep of the parent nothing but its memory: no terminal, no signal handler, no session."""
+    """Drop the parent's terminal, signal handlers and session."""
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
         signal.signal(number, signal.SIG_DFL)

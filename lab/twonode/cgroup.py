@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The cgroups of a lab: one per lab below the root of the version 2 hierarchy, one per node in it.
 
-Below the root, because there a process may be put into a cgroup whatever controllers the host has
-enabled (the rule against inner processes spares only the root), and because a systemd of the host
-minds only what is below its own slices.
+The lab's cgroup is directly below the root for two reasons. Only the root is exempt from the rule
+against inner processes, so it works with any enabled cgroup controllers. And the host's systemd
+manages only its slices.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Optional
 from twonode import linux
 
 EXECUTE = "lab-execute.scope"
-"""Where a node's cgroup holds what the lab executes in the node from outside."""
+"""The cgroup, below that of a node, for the commands that the lab runs in the node."""
 
 
 def make(node: Path) -> None:
@@ -31,10 +31,10 @@ def join(group: Path) -> None:
 
 
 def remove(top: Path, timeout: float) -> bool:
-    """Remove a cgroup and all below it once their processes are gone; False if some live on.
+    """Remove a cgroup tree once its processes have exited. Return False if some still run.
 
-    The kernel calls a cgroup empty a moment after its last process ended, so this is tried until
-    `timeout` seconds are over.
+    A cgroup becomes empty a moment after its last process has exited, so this retries for `timeout`
+    seconds.
     """
     deadline = time.monotonic() + timeout
     while top.is_dir():
@@ -51,7 +51,7 @@ def remove(top: Path, timeout: float) -> bool:
 
 
 def hierarchy() -> Optional[Path]:
-    """Return where the version 2 hierarchy is mounted whole; None where it is not."""
+    """Return the mount point of the whole version 2 hierarchy, or None."""
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         # man 5 proc: id, parent, device, root, mount point, options, optional fields, "-", type
         before, _, after = line.partition(" - ")
@@ -62,26 +62,26 @@ def hierarchy() -> Optional[Path]:
 
 
 def hierarchy_or_mount(place: Path) -> Path:
-    """Return where the version 2 hierarchy is; mount it on `place` if it is nowhere.
+    """Return the mount point of the version 2 hierarchy; mount it on `place` if there is none.
 
-    It is never mounted a second time: a mount from the host's own cgroup namespace sets the options
-    of all of them, and systemd's nsdelegate and memory_recursiveprot would be gone from the host.
+    It is never mounted a second time. A mount from the host's cgroup namespace sets the options of
+    all mounts, so the host would lose systemd's nsdelegate and memory_recursiveprot.
     """
-    found = hierarchy()
-    if found is None:
+    mount_point = hierarchy()
+    if mount_point is None:
         place.mkdir(exist_ok=True)
         linux.mount("cgroup2", place, "cgroup2")
-    return found or place
+    return mount_point or place
 
 
 def remove_leftover(name: str) -> None:
     """Remove the empty cgroups of a lab whose supervisor is gone.
 
-    Where the hierarchy is mounted nowhere this is done in a mount namespace of a child.
+    If the hierarchy is not mounted, a child does this in a new mount namespace.
     """
-    found = hierarchy()
-    if found is not None:
-        remove(found / name, timeout=5)
+    mount_point = hierarchy()
+    if mount_point is not None:
+        remove(mount_point / name, timeout=5)
         return
     script = ('mount -t cgroup2 cgroup2 /sys/fs/cgroup && cd /sys/fs/cgroup && '
               '[ ! -d "$1" ] || find "$1" -depth -type d -exec rmdir {} +')

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The chassis log: who asked what of a node's power, and what became of it.
+"""The chassis log: the power commands for each node, their senders, and the power states.
 
-It is kept on the side of the power, so it is the witness for whatever is said about fencing: a
-fence agent, Pacemaker and a person at the button all leave a line here, and only here stands when
-the node was really off.
+The supervisor writes it, so tests use it as the truth about fencing. Fence agents, Pacemaker and
+the power button all leave a line here. Only this log records when a node was really off.
 """
 
 from __future__ import annotations
@@ -14,27 +13,27 @@ import time
 from pathlib import Path
 from typing import Dict, List, NamedTuple, Sequence, Tuple
 
-IPMI = "ipmi"           # the controller was asked by IPMI
-IDRAC = "idrac"         # the controller was asked by SSH
-BUTTON = "button"       # somebody stands before the machine: the lab's own verbs
-NODE = "node"           # the node did it by itself
-POWER = "power"         # nobody asks, it is so: "on" or "off"
+IPMI = "ipmi"           # a request to the BMC by IPMI
+IDRAC = "idrac"         # a request to the BMC by SSH
+BUTTON = "button"       # a command of the lab, like a button on the machine
+NODE = "node"           # an action of the node itself
+POWER = "power"         # a change of the power state: "on" or "off"
 WATCHDOG = "watchdog"   # "armed", "disarmed" or "reset"
 DISK = "disk"           # in a lab with watchdogs: "mounted NAME" or "released NAME"
 
 ORDERS: Dict[Tuple[str, str], str] = {
     ("power", "0"): "power off", ("power", "1"): "power on", ("reset", "1"): "reset",
     ("shutdown", "1"): "shutdown"}
-"""What a controller sets, name and value -> what that means."""
+"""Name and value that a BMC sets -> the command in words."""
 
 
 class Entry(NamedTuple):
     """One line of the log."""
 
     when: float     # seconds since the epoch
-    node: str       # whose power
+    node: str
     who: str        # one of the names above
-    what: str       # an order as in ORDERS, "read on", "read off", "on", "off", or other words
+    what: str       # a command of ORDERS, "read on", "read off", "on", "off", or other text
 
     def __str__(self) -> str:
         clock = time.strftime("%H:%M:%S", time.localtime(self.when))
@@ -42,7 +41,7 @@ class Entry(NamedTuple):
 
 
 class Mount(NamedTuple):
-    """A time in which a node had the file system of a shared disk, in any mount namespace."""
+    """A period in which a node had a shared disk mounted, in any mount namespace."""
 
     node: str
     begin: float            # seconds since the epoch
@@ -53,35 +52,35 @@ class ChassisLog:
     """The log as the supervisor writes it."""
 
     def __init__(self, path: Path) -> None:
-        """Write to this file, an object of JSON a line."""
+        """Write to this file, one JSON object per line."""
         self._path = path
 
     def note(self, node: str, who: str, what: str) -> None:
-        """Add a line, with the time of now."""
+        """Add a line with the current time."""
         with open(self._path, "a") as log:
             log.write(json.dumps(Entry(time.time(), node, who, what)._asdict()) + "\n")
 
 
 def read(path: Path) -> List[Entry]:
-    """Return all lines of a log, in order; a log that nobody has written to yet has none."""
+    """Return all entries of a log, in order. A log that does not exist yet is empty."""
     if not path.exists():
         return []
     return [Entry(**json.loads(line)) for line in path.read_text().splitlines()]
 
 
 def mounts(entries: Sequence[Entry], disk: str) -> List[Mount]:
-    """Return the mounts of a disk that the lines of a log record, by their beginning."""
-    found: List[Mount] = []
+    """Return the mounts of a disk that the entries record, sorted by their start."""
+    periods: List[Mount] = []
     for entry in entries:
         if (entry.who, entry.what) == (DISK, f"mounted {disk}"):
-            found.append(Mount(entry.node, entry.when))
+            periods.append(Mount(entry.node, entry.when))
         elif (entry.who, entry.what) == (DISK, f"released {disk}"):
-            found = [mount._replace(end=min(mount.end, entry.when)) if mount.node == entry.node
-                     else mount for mount in found]
-    return found
+            periods = [mount._replace(end=min(mount.end, entry.when)) if mount.node == entry.node
+                       else mount for mount in periods]
+    return periods
 
 
 def orders(pairs: Sequence[str]) -> List[str]:
-    """Return what a controller's names and values ("power", "0", ...) order, as words."""
+    """Convert the names and values of a BMC request ("power", "0", ...) into commands in words."""
     return [ORDERS.get((name, value), f"{name} {value}")
             for name, value in zip(pairs[::2], pairs[1::2])]

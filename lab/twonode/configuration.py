@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node's own disk says that the image does not: who it is, and whose cluster it is in."""
+"""The files that a node has in addition to the image: its identity and its cluster."""
 
 from __future__ import annotations
 
@@ -14,9 +14,8 @@ from twonode.plan import INTERCONNECT, LAN, Plan
 
 TOKEN_MILLISECONDS = 1000
 
-# Without a seed the first election waits for dc-deadtime, 20 s, before it believes that no other
-# node is going to answer. Pacemaker 2.0 to 3.0 read this format; a missing signature file only
-# draws a warning.
+# Without an initial CIB, the first election waits 20 s (dc-deadtime) for other nodes. Pacemaker 2.0
+# to 3.0 read this format. A missing signature file causes only a warning.
 CIB_SEED = """\
 <cib epoch="1" num_updates="0" admin_epoch="0" validate-with="pacemaker-3.0"
      crm_feature_set="3.0.14">
@@ -34,7 +33,7 @@ CIB_SEED = """\
 </cib>
 """
 
-# A test reads the journal of the boot before the power loss, and reads all of it.
+# Tests read the complete journal of the boot before a power loss.
 JOURNALD = """\
 [Journal]
 Storage=persistent
@@ -94,7 +93,7 @@ def hosts(plan: Plan) -> str:
 
 
 def owner(image: Path, user: str, group: str) -> Tuple[int, int]:
-    """Return the numbers that a user and a group of the image have."""
+    """Return the uid of a user and the gid of a group in the image."""
     def look_up(database: str, name: str) -> int:
         for line in (image / "etc" / database).read_text().splitlines():
             fields = line.split(":")
@@ -105,7 +104,7 @@ def owner(image: Path, user: str, group: str) -> Tuple[int, int]:
 
 
 def write_machine(disk: Path, name: str, plan: Plan) -> None:
-    """Make the disk the one of machine `name`, node or not."""
+    """Write the files that every machine needs, node or not."""
     for path, text in (("etc/hostname", name + "\n"),
                        ("etc/machine-id", uuid.uuid4().hex + "\n"),
                        ("etc/hosts", hosts(plan)),
@@ -116,7 +115,7 @@ def write_machine(disk: Path, name: str, plan: Plan) -> None:
 
 
 def write_node(disk: Path, node: str, plan: Plan, authkey: bytes) -> None:
-    """Make the disk the one of a node, which joins the cluster when it boots.
+    """Write the files of a node, which joins the cluster when it boots.
 
     authkey: the secret that the nodes of the cluster share.
     """
@@ -131,7 +130,7 @@ def write_node(disk: Path, node: str, plan: Plan, authkey: bytes) -> None:
 
 
 def write_witness(disk: Path, plan: Plan) -> None:
-    """Make the disk the one of the witness, which starts sshd and no cluster."""
+    """Write the files of the witness, which starts sshd and no cluster."""
     write_machine(disk, plan.witness, plan)
     _write(disk / "etc/systemd/system/ssh.service.d/lab.conf", HOST_KEYS.encode())
     enabled = disk / "etc/systemd/system/multi-user.target.wants"
@@ -142,7 +141,7 @@ def write_witness(disk: Path, plan: Plan) -> None:
 
 
 def _write(path: Path, data: bytes, mode: int = 0o644) -> None:
-    """Write a file that nobody reads yet, with the directories above it."""
+    """Write a file, not atomically, and create its parent directories."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data)
     path.chmod(mode)

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Running a command inside a machine of the lab.
 
-The way in is a set of open namespaces, not a process number, which could be another process by the
-time it is used. A command enters with the same capabilities as the machine's own processes, and it
-dies with whoever runs it.
+A machine is entered by open namespace descriptors, because a PID could be reused in the meantime.
+A command gets the same capabilities as the machine's processes, and it dies with its caller.
 """
 
 from __future__ import annotations
@@ -20,18 +19,18 @@ KINDS = {"mnt": "--mount", "uts": "--uts", "ipc": "--ipc", "net": "--net", "pid"
 """Name in /proc/PID/ns -> option of nsenter(1)."""
 
 LAST_WORDS = 5.0
-"""Seconds that a command killed at its deadline has for its output to end."""
+"""Seconds to wait for the remaining output of a command that was killed at its timeout."""
 
 NOT_ENTERED = 255
-"""Exit code that stands for a command that never ran, because its machine was gone; as of ssh."""
+"""Exit code of a command that never ran because its machine was gone, as with ssh."""
 
 
 class CommandFailed(subprocess.CalledProcessError):
-    """A command ended with a code that says failure; says what it printed."""
+    """A command exited with an error. The message includes its output."""
 
     def __str__(self) -> str:
-        said = (self.stderr or self.stdout or "").strip()
-        return f"{' '.join(map(str, self.cmd))} ended with {self.returncode}: {said[-2000:]}"
+        output = (self.stderr or self.stdout or "").strip()
+        return f"{' '.join(map(str, self.cmd))} ended with {self.returncode}: {output[-2000:]}"
 
 
 class Door:
@@ -41,14 +40,14 @@ class Door:
         """Take over the open descriptors.
 
         namespaces: name in /proc/PID/ns -> descriptor.
-        group: descriptor of the cgroup.procs that what enters is to be put into.
+        group: descriptor of the cgroup.procs for the commands that enter.
         """
         self._namespaces = dict(namespaces)
         self._group = group
 
     @classmethod
     def of_process(cls, process: int) -> Door:
-        """Return the door to the machine that a living process of ours is in."""
+        """Return the door to the machine in which a running process is."""
         return cls({kind: os.open(f"/proc/{process}/ns/{kind}", os.O_RDONLY | os.O_CLOEXEC)
                     for kind in KINDS})
 
@@ -73,15 +72,15 @@ class Door:
               **options: Any) -> subprocess.Popen[bytes]:
         """Start a command in the machine; `options` are those of subprocess.Popen.
 
-        Raises CommandFailed if the machine went away between the opening of the door and this.
+        Raises CommandFailed if the machine has gone down since the door was opened.
         """
         try:
             child: subprocess.Popen[bytes] = subprocess.Popen(
                 self._command(argv), env=_environment(environment), pass_fds=self._descriptors(),
                 preexec_fn=self._join_group, **options)
         except subprocess.SubprocessError as error:
-            # The cgroup of a node that reboots is removed while its door is still open; Python
-            # says of that only that something in preexec_fn failed.
+            # The cgroup of a rebooting node is removed while its door is still open. Python then
+            # reports only that preexec_fn failed.
             raise CommandFailed(NOT_ENTERED, list(argv), stderr="the machine has just gone down, "
                                 "its cgroup cannot be joined any more") from error
         return child
@@ -89,7 +88,7 @@ class Door:
     def run(self, argv: Sequence[str], *, timeout: float, input: Union[bytes, str, None] = None,
             check: bool = True, environment: Mapping[str, str] = {},
             ) -> subprocess.CompletedProcess[str]:
-        """Run a command in the machine to its end and return its code and output, as text.
+        """Run a command in the machine, and return its exit code and output as text.
 
         timeout: seconds; then it is killed and subprocess.TimeoutExpired raised.
         check: raise CommandFailed for a code other than 0.
@@ -103,8 +102,7 @@ class Door:
             except BaseException:
                 child.kill()
                 try:
-                    # Not without limit: a grandchild may keep the pipes open for as long as it
-                    # likes.
+                    # Use a timeout, because a grandchild may keep the pipes open.
                     child.communicate(timeout=LAST_WORDS)
                 except subprocess.TimeoutExpired:
                     pass
@@ -117,7 +115,7 @@ class Door:
         return result
 
     def replace_us(self, argv: Sequence[str], environment: Mapping[str, str] = {}) -> None:
-        """Become the command, with our own terminal; never returns."""
+        """Replace this process by the command, on the same terminal. Never returns."""
         for descriptor in self._descriptors():
             os.set_inheritable(descriptor, True)
         self._join_group()
@@ -133,7 +131,7 @@ class Door:
             os.write(self._group, b"0")
 
     def _command(self, argv: Sequence[str]) -> List[str]:
-        # nsenter gives what it starts all capabilities of root; setpriv takes the dangerous ones.
+        # nsenter grants all capabilities of root; setpriv drops the dangerous ones.
         dropped = ",".join(f"-{name}" for name in linux.DANGEROUS_CAPABILITIES)
         return ["nsenter",
                 *[f"{KINDS[kind]}=/proc/self/fd/{descriptor}"
@@ -142,6 +140,6 @@ class Door:
 
 
 def _environment(more: Mapping[str, str]) -> Dict[str, str]:
-    """Return the environment of a command: that of an administrator's login, and nothing of ours"""
+    """Return the environment of a root login. Nothing is inherited from this process."""
     return {**boot.ENVIRONMENT, "HOME": "/root", "USER": "root", "LOGNAME": "root",
             "SHELL": "/bin/sh", "TERM": "dumb", **more}

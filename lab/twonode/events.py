@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The supervisor's loop: it waits for what happens, and calls whom it concerns.
+"""The supervisor's event loop: readable descriptors, exited children and timers.
 
-What can happen is that there is something to read, that a child ends, that a time comes. Children
-are awaited here and not with subprocess, because process 1 of a pid namespace inherits every orphan
-in it and has to take the status of all of them.
+Children are reaped here and not by subprocess, because process 1 of a pid namespace inherits every
+orphan and must reap all of them.
 """
 
 from __future__ import annotations
@@ -20,10 +19,10 @@ from typing import Any, Callable, Dict, List, Tuple
 
 
 class Events:
-    """Waits for what happens, and calls whom it concerns."""
+    """Waits for events, and calls their handlers."""
 
     def __init__(self) -> None:
-        """Watch over nothing yet but the children."""
+        """Create a loop that watches only the children."""
         self._selector = selectors.DefaultSelector()
         self._timers: List[Tuple[float, int, Callable[[], None]]] = []
         self._numbers = itertools.count()
@@ -47,7 +46,7 @@ class Events:
         self._selector.unregister(source)
 
     def after(self, seconds: float, action: Callable[[], None]) -> Callable[[], None]:
-        """Call `action` once after some seconds; return what calls that off."""
+        """Call `action` once after some seconds. Return a function that cancels it."""
         number = next(self._numbers)
         heapq.heappush(self._timers, (time.monotonic() + seconds, number, action))
         return lambda: self._called_off.update({number: True})
@@ -62,7 +61,7 @@ class Events:
               flush=True)
 
     def run(self) -> None:
-        """Wait and call, for ever."""
+        """Run the loop forever."""
         while True:
             self._guarded(self.after_each)
             wait = max(0.0, self._timers[0][0] - time.monotonic()) if self._timers else None
@@ -74,14 +73,14 @@ class Events:
                     self._guarded(action)
 
     def _guarded(self, action: Callable[[], None]) -> None:
-        """Do one thing; should it fail, the lab lives on and the log says why."""
+        """Call a handler. Log an exception, so that the lab keeps running."""
         try:
             action()
         except Exception:
             self.say("failed: " + traceback.format_exc())
 
     def _reap(self, woken: socket.socket) -> None:
-        """Take the status of every child that has ended, our own ones and the adopted orphans."""
+        """Reap every child that has exited, including adopted orphans."""
         try:
             woken.recv(4096)
         except BlockingIOError:

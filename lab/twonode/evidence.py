@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the machines of a lab have to say, kept for whoever looks into a failure later."""
+"""Save the logs of a lab's machines after a failure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from twonode.lab import Lab, LabError
 
 PLACE = Path("/var/tmp/mailha-lab-logs")
-"""Where evidence goes; it outlives the lab and a reboot of the host."""
+"""The directory for saved logs. It survives the lab and a reboot of the host."""
 
 WHAT_NODES_SAY = {
     "crm_mon": ["crm_mon", "-1", "-rfnA"],
@@ -21,7 +21,7 @@ WHAT_NODES_SAY = {
 
 
 def save(lab: Lab, directory: Path) -> None:
-    """Write what the supervisor and every node of a lab have to say into a directory."""
+    """Write the logs of the supervisor and of every node into a directory."""
     directory.mkdir(parents=True, exist_ok=True)
     if lab.places.log.exists():
         (directory / "supervisor.log").write_text(lab.places.log.read_text())
@@ -29,8 +29,8 @@ def save(lab: Lab, directory: Path) -> None:
     for node in lab.plan.machines:
         for name, argv in WHAT_NODES_SAY.items():
             try:
-                said = lab.execute(node, argv, timeout=30, check=False)
-                text = said.stdout + said.stderr
+                result = lab.execute(node, argv, timeout=30, check=False)
+                text = result.stdout + result.stderr
             except (LabError, subprocess.SubprocessError) as error:
                 text = f"{error}\n"
             (directory / f"{node}.{name}").write_text(text)

@@ -1,38 +1,38 @@
 #!/usr/bin/python3 -IS
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The shell that an iDRAC gives to who logs in by SSH, as far as it concerns the power.
+"""A simulation of the SSH shell of an iDRAC, with the power commands only.
 
-No iDRAC can be had for tests, so this plays one behind a real OpenSSH server: as ForceCommand or as
-login shell, without a command (interactive) or with the one in SSH_ORIGINAL_COMMAND. It needs
-nothing but the standard library, and no other file of the laboratory:
+The tests have no real iDRAC. This program runs behind a real OpenSSH server, as ForceCommand or as
+login shell. It is interactive, or runs the command in SSH_ORIGINAL_COMMAND. It needs only the
+standard library, and no other file of the lab:
 
     idrac.py --chassis 'PROGRAM WORD...' [--manners FILE]
 
-PROGRAM is asked for the power with ``get power`` (it prints ``power:1`` or ``power:0``) and
-``set power 0|1`` after its words, as ipmi_sim asks its chassis program.
+PROGRAM is called like the chassis program of ipmi_sim, with the further arguments ``get power`` (it
+prints ``power:1`` or ``power:0``) or ``set power 0|1``.
 
-FILE is an object of JSON that says how this iDRAC behaves; every key may be missing. What is not
-there is as in the documents and in what administrators report of iDRAC 6 to 9: prompts, answers,
-the line that iDRAC 9 repeats, Enter taken twice for CR LF. Only the texts about missing rights and
-about sessions are not known word for word.
+FILE is a JSON object that sets the behaviour; every key is optional. The defaults follow the
+documentation and administrators' reports of iDRAC 6 to 9: prompts, replies, the line that iDRAC 9
+repeats, and CR LF counting as Enter twice. Only the texts about missing rights and about sessions
+are not known word for word.
 
 ======== ===========================================================================================
 prompt   "racadm>>" as iDRAC 9 from 4.00 on; "/admin1-> " before; "$ " a DRAC 5 or a CMC
-motd     what is shown before the first prompt
-echo     false: what is typed is not shown
-repeats  true: the shell shows the whole racadm command once more, as iDRAC 9
+motd     the text before the first prompt
+echo     false: the input is not echoed
+repeats  true: the shell prints the whole racadm command again, as iDRAC 9 does
 colours  true: escape sequences around everything
-page     true: waits for a key before the end of each answer
-delay    seconds before each answer; login_delay: before the first prompt
-rights   false: nothing but powerstatus is allowed
-full     true: all sessions are taken
-obeys    false: says that the order is done, and does nothing
+page     true: waits for a key before the end of each reply
+delay    seconds before each reply; login_delay: before the first prompt
+rights   false: only powerstatus is allowed
+full     true: all sessions are in use
+obeys    false: reports success for a power command, and does nothing
 modules  names of a chassis's modules: then -m is needed and the status is a bare word
-answers  command -> what to do for its first, second, ... time in a session, the last one for ever.
-         A text is shown instead of the answer. An object with one key and true: cut (the connection
-         ends), silent (nothing more is said), frozen (nor heard), flood (no end of words), before
-         the answer; done_cut, done_silent, done_frozen after it was done; null for no vice
-logins   a list of such objects: what is different in the first, second, ... login
+answers  command -> the behaviour at its first, second, ... use in a session; the last one repeats.
+         A text replaces the reply. null is the normal reply. An object has one key set to true.
+         Before the command runs: cut (disconnect), silent (no more output), frozen (no more input
+         either), flood (endless output). After it has run: done_cut, done_silent, done_frozen
+logins   a list of objects like FILE: the differences in the first, second, ... login
 log      a file that gets a line for each login, command and end of a session
 ======== ===========================================================================================
 """
@@ -53,25 +53,25 @@ from typing import Any, Dict, List, Optional
 Manners = Dict[str, Any]
 
 ACTIONS = {"powerdown": "0", "powerup": "1"}
-"""What racadm is told -> what the chassis program is told."""
+"""Action of racadm -> value for the chassis program."""
 
 
 class Left(Exception):
-    """The user is gone."""
+    """The client has disconnected."""
 
 
 class Cut(Exception):
-    """The connection is to break."""
+    """The connection must be dropped."""
 
 
 class Idrac:
     """One session."""
 
     def __init__(self, chassis: List[str], manners: Manners) -> None:
-        """Start it.
+        """Start the session.
 
-        chassis: the command that knows the power, without its last words.
-        manners: as in the module's docstring.
+        chassis: the chassis program, without its last arguments.
+        manners: see the module's docstring.
         """
         self._chassis = chassis
         logins = manners.get("logins", [])
@@ -89,25 +89,25 @@ class Idrac:
             return sum(line == "login\n" for line in lines)
 
     def note(self, what: str) -> None:
-        """Leave a line in the log."""
+        """Add a line to the log."""
         if "log" in self._manners:
             with open(self._manners["log"], "a") as log:
                 log.write(what + "\n")
 
     def say(self, text: str) -> None:
-        """Show text on a terminal that moves no cursor by itself."""
+        """Print text on a raw terminal."""
         data = text.replace("\n", "\r\n").encode()
         while data:
             data = data[os.write(1, data):]
 
     def execute(self, command: str) -> int:
-        """Do what is given along with the login; return the exit code."""
+        """Run the command that came with the login, and return the exit code."""
         answer = self.answer(command)
         self.say(answer)
         return int(answer.startswith("ERROR"))
 
     def interact(self) -> None:
-        """Talk until the user leaves."""
+        """Run commands until the client disconnects."""
         if os.isatty(0):
             tty.setraw(0, termios.TCSANOW)
         if self._manners.get("full"):
@@ -129,7 +129,7 @@ class Idrac:
                 self.say(self._coloured(text))
 
     def answer(self, line: str) -> str:
-        """Do a command; return what is shown of it, with the newline at its end."""
+        """Run a command, and return its output with the final newline."""
         words = line.split()
         if words[:1] == ["racadm"]:
             words = words[1:]
@@ -176,14 +176,14 @@ class Idrac:
         return "Server power operation successful\n"
 
     def _vice(self, action: str) -> Any:
-        """Return what is to happen instead of the answer, None for nothing."""
+        """Return the configured replacement for the reply, or None."""
         planned = self._manners.get("answers", {}).get(action, [])
         number = self._asked.get(action, 0)
         self._asked[action] = number + 1
         return planned[min(number, len(planned) - 1)] if planned else None
 
     def _fall(self, vice: Dict[str, bool]) -> None:
-        """Do what no controller should. Never returns."""
+        """Simulate a fault of the BMC. Never returns."""
         if "cut" in vice:
             raise Cut
         if "frozen" in vice:
@@ -194,9 +194,9 @@ class Idrac:
             signal.pause()
 
     def _power(self) -> bool:
-        done = subprocess.run([*self._chassis, "get", "power"], check=True, encoding="utf-8",
-                              stdout=subprocess.PIPE)
-        return "power:1" in done.stdout
+        result = subprocess.run([*self._chassis, "get", "power"], check=True, encoding="utf-8",
+                                stdout=subprocess.PIPE)
+        return "power:1" in result.stdout
 
     def _coloured(self, text: str) -> str:
         if not self._manners.get("colours"):
@@ -216,7 +216,7 @@ class Idrac:
         return key
 
     def _line(self) -> str:
-        """Return the line that the user types. CR and LF are Enter, each for itself."""
+        """Return the line that the user types. CR and LF each count as Enter."""
         typed = ""
         while True:
             key = self._key()
@@ -242,7 +242,7 @@ def server() -> int:
 
 
 def main(arguments: List[str]) -> int:
-    """Play one session; return the exit code."""
+    """Run one session, and return the exit code."""
     given = dict(zip(arguments[::2], arguments[1::2]))
     manners: Manners = {}
     if "--manners" in given and os.path.exists(given["--manners"]):
@@ -258,7 +258,7 @@ def main(arguments: List[str]) -> int:
         idrac.note("left")
     except Cut:
         idrac.note("cut")
-        os.kill(server(), signal.SIGKILL)   # as a controller that restarts: no word to the client
+        os.kill(server(), signal.SIGKILL)   # like a BMC that restarts without notice
     return 0
 
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The root image: a Debian with a cluster stack, built once and shared read-only by every node.
 
-It lies in /var/cache/mailha-lab under the name of its release and of a hash of its recipe, so that
-a changed recipe never meets an old image. It is built under a temporary name and renamed when
-complete: what a killed build leaves is never taken for an image, and the next build removes it.
+It is stored in /var/cache/mailha-lab. Its name has the release and a hash of the recipe, so a
+changed recipe gets a new image. It is built under a temporary name and renamed when complete. So
+the remains of a killed build are never used, and the next build removes them.
 """
 
 from __future__ import annotations
@@ -34,31 +34,29 @@ PACKAGES = (
     "libxml2-utils",
     # its baseboard management controllers, and how to reach them: ipmi_sim is part of openipmi
     "ipmitool", "openipmi", "openssh-server", "openssh-client", "python3-pyghmi", "python3-pexpect",
-    # what the suite and its tests need
+    # for mailha and its tests
     "rsync",
     "python3", "python3-lxml", "python3-pymysql", "python3-pytest", "python3-hypothesis",
     "man-db", "groff-base",
-    # what the suite keeps available; ocf:heartbeat:apache does not start without curl or wget
+    # the managed services; ocf:heartbeat:apache does not start without curl or wget
     "mariadb-server", "apache2", "curl",
     # only drbdadm and DRBD's agent: the kernel module would have to be the host's
     "drbd-utils",
 )
 
 FENCE_AGENTS = {"bullseye": ("fence-agents",), "bookworm": ("fence-agents",)}
-"""What holds every fence agent, where Debian has them in one package."""
+"""Release -> the package with all fence agents, where Debian has one."""
 
 FENCE_AGENTS_APART = tuple(f"fence-agents-{name}" for name in (
     "ipmilan", "drac5", "redfish", "virsh", "apc-snmp", "pve", "sbd", "vmware-rest"))
-"""From trixie on, Debian packages each fence agent by itself: the peers that ours are compared to,
-and those in examples/fencing."""
+"""From trixie on, each fence agent has a package. The benchmarks and examples/fencing use these."""
 
 LEFT_OUT = ("/usr/share/doc/*", "/usr/share/locale/*", "/usr/share/man/*", "/usr/share/info/*")
 
-# Debian enables a service by installing its package, an old one by a link in /etc/rc?.d. On a node
-# only the cluster may be enabled: a database that boots by itself is the very accident that the
-# suite exists to prevent.
-# MariaDB's files go because its data belong on the shared disk. The apt files go because they may
-# hold the address and the password of the host's proxy.
+# Debian enables a service when its package is installed, an old one by a link in /etc/rc?.d. Only
+# the cluster may be enabled on a node: mailha exists to prevent a database that starts by itself.
+# MariaDB's files are removed because its data belongs on the shared disk. The apt files are removed
+# because they may contain the address and the password of the host's proxy.
 FINISH = r"""#!/bin/sh
 set -eu
 mkdir -p "$1/etc/systemd/system-preset"
@@ -85,7 +83,7 @@ BUILD_LIMIT = 1800.0
 
 
 class ImageFailed(Exception):
-    """The image could not be built; the text says what mmdebstrap said last."""
+    """The image could not be built. The text has the last output of mmdebstrap."""
 
 
 class FetchFailed(ImageFailed):
@@ -98,7 +96,7 @@ def packages(suite: str) -> List[str]:
 
 
 def place(suite: str) -> Path:
-    """Return where the image of `suite` lies, or will lie once it is built."""
+    """Return the directory of the image of `suite`, whether it is built or not."""
     recipe = "\0".join([*packages(suite), *LEFT_OUT, FINISH])
     return CACHE / f"{suite}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}"
 
@@ -111,7 +109,7 @@ def ensure(suite: str = "bookworm", progress: Callable[[str], None] = lambda lin
     Raises ImageFailed.
     """
     if suite not in SUITES:
-        raise ImageFailed(f"no recipe for {suite}; there is one for {', '.join(SUITES)}")
+        raise ImageFailed(f"unknown release {suite}; choose one of {', '.join(SUITES)}")
     target = place(suite)
     if target.is_dir():
         return target
@@ -123,9 +121,9 @@ def ensure(suite: str = "bookworm", progress: Callable[[str], None] = lambda lin
             try:
                 _build(suite, target, aptsources.POCKETS, progress, lock)
             except FetchFailed as error:
-                # The indexes of an old release's updates may name packages that its archive has
-                # lost; the release itself never changes, and is as good to test on.
-                progress(f"{error}; once more, from {suite} without its updates")
+                # The update indexes of an old release may list packages that the archive no longer
+                # has. The release itself never changes, and is good enough for tests.
+                progress(f"{error}; retrying from {suite} without its updates")
                 _build(suite, target, ("",), progress, lock)
     return target
 
@@ -162,10 +160,10 @@ def _build(suite: str, target: Path, pockets: Sequence[str], progress: Callable[
 
 def _run_mmdebstrap(suite: str, root: Path, sources: Path, options: Path, finish: Path,
                     progress: Callable[[str], None], lock: int) -> None:
-    """Run mmdebstrap so that no mount and no process of it outlives us, however we end.
+    """Run mmdebstrap so that none of its mounts and processes survives this process.
 
-    The lock is handed down as well: should a part of the build survive us after all, the next
-    builder waits for it instead of deleting the ground under its feet.
+    It inherits the lock. If a part of the build does survive, the next builder waits for it instead
+    of deleting its files.
     """
     command = ["setpriv", "--pdeathsig", "KILL",
                "unshare", "--mount", "--propagation", "private", "--pid", "--fork",
@@ -177,7 +175,7 @@ def _run_mmdebstrap(suite: str, root: Path, sources: Path, options: Path, finish
                *[f"--dpkgopt=path-exclude={pattern}" for pattern in LEFT_OUT],
                f"--customize-hook={finish}",
                suite, str(root), str(sources)]
-    said: List[str] = []
+    lines: List[str] = []
     environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8", "HOME": "/root",
                    "DEBIAN_FRONTEND": "noninteractive", "TMPDIR": str(root.parent),
                    **{name: value for name, value in os.environ.items()
@@ -190,13 +188,13 @@ def _run_mmdebstrap(suite: str, root: Path, sources: Path, options: Path, finish
         limit.start()
         try:
             for line in build.stdout:
-                said.append(line.rstrip())
+                lines.append(line.rstrip())
                 progress(line.rstrip())
             code = build.wait()
         finally:
             limit.cancel()
             build.kill()
     if code != 0:
-        fetched = not any(line.startswith("E: Failed to fetch") for line in said)
+        fetched = not any(line.startswith("E: Failed to fetch") for line in lines)
         failure = ImageFailed if fetched else FetchFailed
-        raise failure(f"mmdebstrap ended with {code}: {' | '.join(said[-5:])}")
+        raise failure(f"mmdebstrap exited with {code}: {' | '.join(lines[-5:])}")

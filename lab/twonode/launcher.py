@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The launcher: makes the supervisor's namespaces, and sweeps up when the supervisor is gone.
+"""The launcher creates the supervisor's namespaces, and cleans up when the supervisor exits.
 
-It stays as the supervisor's parent, for the one case in which nobody else is there to clean up:
-the supervisor was killed. When both are killed, the next "up" or "down" sweeps.
+It stays the supervisor's parent, so that it can clean up if the supervisor is killed. If both are
+killed, the next "up" or "down" cleans up.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class StillThere(Exception):
 
 
 def identity(process: int) -> Optional[str]:
-    """Return what tells this process from any later one with its number; None if it is gone."""
+    """Return an ID of a process that stays unique if its PID is reused; None if it is gone."""
     try:
         with open(f"/proc/{process}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
@@ -37,7 +37,7 @@ def identity(process: int) -> Optional[str]:
 
 
 def supervisor(name: str) -> Optional[int]:
-    """Return the process number of the lab's living supervisor; None if there is none."""
+    """Return the PID of the lab's running supervisor, or None."""
     try:
         process, started = Places(name).supervisor.read_text().split()
         return int(process) if identity(int(process)) == started else None
@@ -47,9 +47,10 @@ def supervisor(name: str) -> Optional[int]:
 
 @contextmanager
 def alone(name: str) -> Iterator[None]:
-    """Keep others from bringing the lab up or down meanwhile; waits for those who are at it.
+    """Hold the lock for bringing the lab up or down; wait for it if necessary.
 
-    The lock's file goes with the lab, so whoever waited for it looks whether it is still the one.
+    The lock file is removed with the lab, so a waiting process checks that it locked the current
+    file.
     """
     path = Places(name).lock
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -80,7 +81,7 @@ def kill(name: str, timeout: float = 30.0) -> None:
 
 
 def sweep(name: str) -> None:
-    """Remove what is left of a lab whose supervisor is gone; only its own, whatever there is."""
+    """Remove the remains of a lab whose supervisor is gone. Other labs are not touched."""
     places = Places(name)
     cgroup.remove_leftover(places.cgroup)
     for directory in (places.runtime, places.data):
@@ -89,7 +90,7 @@ def sweep(name: str) -> None:
 
 
 def launch(name: str, ready: int, supervise: Callable[[], None]) -> None:
-    """Start `supervise` as process 1 of new namespaces, wait for its end, and sweep up.
+    """Start `supervise` as process 1 of new namespaces, wait until it exits, and clean up.
 
     ready: the descriptor on which the supervisor reports; only the supervisor keeps it.
     """
@@ -99,7 +100,7 @@ def launch(name: str, ready: int, supervise: Callable[[], None]) -> None:
     child = linux.fork_as_init()
     if child == 0:
         try:
-            os.read(known, 1)       # not before it is written down whom to kill
+            os.read(known, 1)       # wait until the launcher has recorded this PID
             # Only here, or the launcher would keep networks and mounts alive.
             linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWNET)
             linux.make_mounts_private()
@@ -114,7 +115,7 @@ def launch(name: str, ready: int, supervise: Callable[[], None]) -> None:
     os.write(tell, b"!")
     os.waitpid(child, 0)
     with alone(name):
-        # Another lab of the same name may be up by now, or somebody else may have swept.
+        # Another lab of the same name may be up by now, or another process may have cleaned up.
         if _read(places) == record:
             sweep(name)
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Packages that only some tests or benches need: installed once over the image, kept beside it.
+"""Packages that only some tests or benchmarks need, installed once on top of the image.
 
-The image stays as it is, small and the same for everyone. What the packages add to it lies in a
-directory of its own, a layer, which a sandbox or the nodes of a lab put over the image.
+The image stays small and the same for all. The files of the packages are stored in a separate
+directory, a layer. A sandbox or a node mounts the layer over the image.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ LIMIT = 900.0
 
 
 class LayerFailed(Exception):
-    """The packages could not be had; the text says what apt or dpkg said last."""
+    """The packages could not be fetched or installed. The text quotes apt or dpkg."""
 
 
 @dataclass(frozen=True)
 class Recipe:
     """What a layer is made of.
 
-    name: what needs it.
+    name: a part of the name of the layer's directory.
     packages: the names of Debian's packages.
     before, after: shell commands, run where the packages are installed.
     """
@@ -57,14 +57,14 @@ class Recipe:
     after: str = ""
 
     def installation(self) -> str:
-        """Return the shell script that installs the packages, which lie in /var/cache/layer."""
+        """Return the shell script that installs the packages from /var/cache/layer."""
         excludes = " ".join(f"--path-exclude='{pattern}'" for pattern in image.LEFT_OUT)
         return INSTALL.format(before=self.before.strip(), after=self.after.strip(),
                               excludes=excludes)
 
 
 def place(suite: str, recipe: Recipe) -> Path:
-    """Return where the layer over the image of `suite` lies, or will lie once it is built."""
+    """Return the directory of the layer over the image of `suite`, whether it is built or not."""
     text = "\0".join([*recipe.packages, recipe.installation()])
     mark = hashlib.sha256(text.encode()).hexdigest()[:12]
     return image.CACHE / f"layer-{recipe.name}-{image.place(suite).name}-{mark}"
@@ -105,7 +105,7 @@ def _remove_old(suite: str, recipe: Recipe) -> None:
 
 def _build(suite: str, recipe: Recipe, base: Path, target: Path,
            progress: Callable[[str], None]) -> None:
-    """Build the layer where a sandbox can stand on it, then bring it to its place in one step."""
+    """Build the layer in a sandbox, then move it to its directory atomically."""
     DATA.mkdir(parents=True, exist_ok=True)
     arrived = target.with_name(f".layer-building-{target.name}")
     with tempfile.TemporaryDirectory(prefix=".layer-building-", dir=DATA) as directory:
@@ -115,16 +115,16 @@ def _build(suite: str, recipe: Recipe, base: Path, target: Path,
             fetch(suite, recipe.packages, base, Path(directory) / "apt", fetched,
                   aptsources.POCKETS)
         except LayerFailed as error:
-            # As of image.ensure(): an archive may have lost what the indexes of updates name.
-            progress(f"{error}; once more, from {suite} without its updates")
+            # As in image.ensure(): the archive may lack packages that the update indexes list.
+            progress(f"{error}; retrying from {suite} without its updates")
             shutil.rmtree(fetched)
             fetch(suite, recipe.packages, base, Path(directory) / "again", fetched, ("",))
         progress("installing")
         with BareSandbox(base, disk=disk) as sandbox:
-            said = sandbox.run(["/bin/sh", "-eu"], input=recipe.installation(), timeout=LIMIT)
-        if said.returncode != 0:
+            result = sandbox.run(["/bin/sh", "-eu"], input=recipe.installation(), timeout=LIMIT)
+        if result.returncode != 0:
             raise LayerFailed(f"installing {' '.join(recipe.packages)} failed: "
-                              f"{_last(said.stdout + said.stderr)}")
+                              f"{_last(result.stdout + result.stderr)}")
         try:
             # The layer may hold whiteouts and extended attributes of the overlay.
             _run(["cp", "-a", str(disk), str(arrived)])
@@ -135,17 +135,17 @@ def _build(suite: str, recipe: Recipe, base: Path, target: Path,
 
 def fetch(suite: str, names: Sequence[str], base: Path, apt: Path, packages: Path,
           pockets: Sequence[str]) -> None:
-    """Fetch packages and all that the root `base` lacks for them into the directory `packages`.
+    """Download packages, and the dependencies that the root `base` lacks, into `packages`.
 
-    pockets: of the archive, as of aptsources.sources().
-    apt: scratch space. The host's own lists, packages and settings are neither used nor changed,
-    except for where it fetches from.
+    pockets: see aptsources.sources().
+    apt: a scratch directory. Of the host's apt state, only the sources and fetch settings are used,
+    and nothing is changed.
     """
     for directory in (packages / "partial", apt / "lists/partial", apt / "sources", apt / "empty"):
         directory.mkdir(parents=True)
     (apt / "sources/layer.sources").write_text(aptsources.sources(suite, pockets))
     settings = apt / "apt.conf"
-    settings.touch(mode=0o600)          # a proxy's password may stand in there
+    settings.touch(mode=0o600)          # it may contain a proxy's password
     settings.write_text(aptsources.host_options() + "".join(
         f'{key} "{value}";\n' for key, value in {
             "Dir::Etc::main": "/dev/null",
@@ -170,11 +170,12 @@ def fetch(suite: str, names: Sequence[str], base: Path, apt: Path, packages: Pat
 
 def _run(argv: List[str], environment: Optional[Mapping[str, str]] = None) -> None:
     """Run a command of the host. Raises LayerFailed."""
-    done = subprocess.run(argv, env=environment, timeout=LIMIT, stdin=subprocess.DEVNULL,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          encoding="utf-8", errors="replace")
-    if done.returncode != 0:
-        raise LayerFailed(f"{' '.join(argv)} ended with {done.returncode}: {_last(done.stdout)}")
+    result = subprocess.run(argv, env=environment, timeout=LIMIT, stdin=subprocess.DEVNULL,
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                            encoding="utf-8", errors="replace")
+    if result.returncode != 0:
+        raise LayerFailed(f"{' '.join(argv)} exited with {result.returncode}: "
+                          f"{_last(result.stdout)}")
 
 
 def _last(text: str) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The system calls that a laboratory of namespaces needs and Python 3.9 does not offer.
+"""The system calls that the lab needs and Python 3.9 does not offer.
 
 Constants are named as in the kernel header that they come from; every function raises OSError.
 """
@@ -40,11 +40,11 @@ MNT_DETACH = 2
 PR_SET_PDEATHSIG = 1
 PR_CAPBSET_DROP = 24
 
-# <linux/capability.h>: what would reach through a node to the machine that it runs on
+# <linux/capability.h>: the capabilities with which a node could affect the host
 DANGEROUS_CAPABILITIES = {
     "sys_module": 16,       # load modules into the host's kernel
     "sys_rawio": 17,        # /proc/kcore, I/O ports
-    "sys_time": 25,         # the clock is the host's: an innocent `date -s` in a node sets it
+    "sys_time": 25,         # `date -s` in a node would set the host's clock
     "mknod": 27,            # make the device of the host's own disk, and write to it
     "audit_control": 30,
     "syslog": 34,           # the kernel's log is the host's
@@ -76,8 +76,7 @@ def _check(result: int, *what: object) -> None:
 
 
 def unshare(flags: int) -> None:
-    """Leave the namespaces that `flags` names for new ones; a new pid namespace only takes in
-    the children."""
+    """Create the namespaces in `flags`. A new pid namespace applies only to children."""
     _check(_libc.unshare(flags), "unshare", hex(flags))
 
 
@@ -101,25 +100,25 @@ def bind(source: PathLike, target: PathLike, *, read_only: bool = False) -> None
 
 
 def detach(target: PathLike) -> None:
-    """Unmount `target` from the tree at once, whoever still uses it."""
+    """Unmount `target` lazily, even if it is busy."""
     _check(_libc.umount2(os.fsencode(target), MNT_DETACH), "umount", target)
 
 
 def make_mounts_private() -> None:
-    """Let no mount of this mount namespace appear in another one."""
+    """Stop the propagation of mounts from this mount namespace."""
     mount("none", "/", flags=MS_REC | MS_PRIVATE)
 
 
 def make_mounts_shared() -> None:
-    """Let every mount appear and vanish in the mount namespaces that are made of this one, too."""
+    """Propagate mounts and unmounts to the mount namespaces that are created from this one."""
     mount("none", "/", flags=MS_REC | MS_SHARED)
 
 
 def pivot_root(root: PathLike) -> None:
-    """Make the mount point `root` this mount namespace's root, and let go of the old one."""
+    """Make the mount point `root` this mount namespace's root, and detach the old root."""
     os.chdir(root)
-    # Both arguments the same stacks the old root over the new one (pivot_root(2)), which spares a
-    # directory in the image for it.
+    # With equal arguments, the old root is stacked over the new one (pivot_root(2)). So the image
+    # needs no directory for it.
     _check(_libc.pivot_root(b".", b"."), "pivot_root", root)
     _check(_libc.umount2(b".", MNT_DETACH), "umount the old root")
     os.chdir("/")
@@ -132,12 +131,12 @@ def drop_capabilities(numbers: Iterable[int] = tuple(DANGEROUS_CAPABILITIES.valu
 
 
 def die_with_parent(signal_number: int = 9) -> None:
-    """Ask the kernel for a signal to this process when the thread that made it ends."""
+    """Request a signal for this process when the thread that created it exits."""
     _check(_libc.prctl(PR_SET_PDEATHSIG, signal_number, 0, 0, 0), "prctl")
 
 
 def sync_file_system(path: PathLike) -> None:
-    """Wait until all that was written on the file system of a path is on its disk."""
+    """Wait until all writes to the file system of a path are on its disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         _check(_libc.syncfs(descriptor), "syncfs", path)
@@ -146,7 +145,7 @@ def sync_file_system(path: PathLike) -> None:
 
 
 def shut_down_file_system(descriptor: int) -> None:
-    """Stop the ext4 file system that `descriptor` lies on dead, as if its machine lost power.
+    """Shut down the ext4 file system of `descriptor`, as if its machine lost power.
 
     Nothing that is still in memory, the journal included, reaches the disk after this call.
     """
@@ -175,8 +174,8 @@ def hold_reboots() -> int:
 def fork_as_init() -> int:
     """Fork, with the child as process 1 of a pid namespace of its own. Returns as os.fork does.
 
-    The caller stays the child's parent, and so learns from waitpid how it died: for process 1 of a
-    pid namespace SIGHUP means that it called for a reboot and SIGINT for power off (reboot(2)).
+    The caller stays the parent, so waitpid shows how the child died. For process 1 of a pid
+    namespace, SIGHUP means a reboot and SIGINT a power-off (reboot(2)).
     unshare(1) --fork of util-linux 2.38 loses that difference.
     """
     own = os.open("/proc/self/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
@@ -184,7 +183,7 @@ def fork_as_init() -> int:
         unshare(CLONE_NEWPID)
         child = os.fork()
         if child != 0:
-            setns(own, CLONE_NEWPID)    # else every later child would be born in there as well
+            setns(own, CLONE_NEWPID)    # or every later child would start in the new namespace
     finally:
         os.close(own)
     return child

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The shared disks: one file each, seen by every node through a block device of its own.
+"""The shared disks. Each is one file, and every node has a separate block device for it.
 
-With a device of its own each node caches for itself, as machines on a real storage network do. So
-two nodes that mount the disk at the same time destroy it, which is what fencing has to prevent.
+So each node has its own cache, as on a real SAN. Two nodes that mount the disk at the same time
+destroy it, which fencing must prevent.
 
-A device is bound with LO_FLAGS_AUTOCLEAR, so it vanishes with its last user. Whatever of a lab is
-killed, no loop device stays behind.
+A device is bound with LO_FLAGS_AUTOCLEAR, so it is removed when its last user closes it. No loop
+device remains when a part of the lab is killed.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _LOOP_CONFIG = struct.Struct("=2I 5Q 4I 64s 64s 32s 2Q 8Q")
 
 
 def create_image(path: Path, mebibytes: int) -> None:
-    """Make `path` a disk with an empty ext4 on it. It takes up only what is written to it."""
+    """Create a sparse file with an empty ext4."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with open(path, "wb") as image:
         image.truncate(mebibytes << 20)
@@ -44,12 +44,12 @@ def create_image(path: Path, mebibytes: int) -> None:
 
 
 class LoopDevice:
-    """One block device over a file. It lives until close() and until nobody has it mounted."""
+    """A block device for a file. It exists until it is closed and unmounted."""
 
     def __init__(self, file: Path, directory: Path) -> None:
         """Bind a free device to the file.
 
-        directory: where to make a device node for our own use; it is removed at once.
+        directory: the place for a temporary device node.
         """
         self.file = file
         with open(file, "r+b") as backing, open("/dev/loop-control", "rb") as control:
@@ -61,7 +61,7 @@ class LoopDevice:
                     return
                 except OSError as error:
                     os.close(self._descriptor)
-                    if error.errno != errno.EBUSY:      # somebody else was given the same one
+                    if error.errno != errno.EBUSY:      # another process got the same device
                         raise
 
     @property
@@ -70,12 +70,12 @@ class LoopDevice:
         return os.makedev(LOOP_MAJOR, self.number)
 
     def close(self) -> None:
-        """Let go of the device."""
+        """Close the device."""
         os.close(self._descriptor)
 
     @property
     def in_use(self) -> bool:
-        """Whether the device is still bound to our file, that is, whether a machine can write."""
+        """True if the device is still bound to the file, so that a machine can write."""
         try:
             bound = Path(f"/sys/block/loop{self.number}/loop/backing_file").read_text().rstrip("\n")
         except OSError:
@@ -84,7 +84,7 @@ class LoopDevice:
 
     @property
     def is_mounted(self) -> bool:
-        """Whether the kernel has an ext4 on the device, even after a lazy unmount."""
+        """True if the kernel has an ext4 on the device, even after a lazy unmount."""
         return os.path.exists(f"/sys/fs/ext4/loop{self.number}")
 
     def _open(self, directory: Path) -> int:
@@ -97,7 +97,7 @@ class LoopDevice:
             os.unlink(node)
 
     def _request(self, backing: int) -> bytes:
-        """Return what LOOP_CONFIGURE wants to be told."""
+        """Return the argument of LOOP_CONFIGURE."""
         name = os.fsencode(self.file)[:LO_NAME_SIZE - 1]
         return _LOOP_CONFIG.pack(backing, BLOCK_SIZE, 0, 0, 0, 0, 0, 0, 0, 0, LO_FLAGS_AUTOCLEAR,
                                  name, b"", b"", 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)

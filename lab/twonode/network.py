@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The networks of a lab: a bridge each in the supervisor's network namespace, and cables to nodes.
 
-A cable is a pair of virtual cards; cutting it takes down the end at the bridge, so that the node
-sees what it would see on a real machine: no carrier.
+A cable is a veth pair. Cutting it takes down the end at the bridge, so the node sees no carrier, as
+on a real machine.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from twonode.plan import FIRST_NODE_NUMBER, LAN, MANAGEMENT, NETWORKS, OUTSIDE_N
 def run_ip(commands: List[str], *, go_on: bool = False, process: int = 0) -> None:
     """Run commands of ip(8) in the current network namespace, all in one process.
 
-    go_on: do the rest when one of them fails, and say nothing.
+    go_on: ignore failed commands.
     process: run them in the network namespace of this process instead.
-    Raises RuntimeError with what ip said.
+    Raises RuntimeError with the output of ip.
     """
     enter = ["nsenter", f"--net=/proc/{process}/ns/net"] if process else []
     result = subprocess.run([*enter, "ip", *["-force"] * go_on, "-batch", "-"], timeout=30,
@@ -32,9 +32,9 @@ def build_bridges() -> None:
     """Make the networks, with the outside machine in all of them but the interconnect."""
     commands = ["link set lo up"]
     for number, network in enumerate(NETWORKS):
-        # A bridge without an address of its own takes the lowest one of its ports, so it changes
-        # when a node's cable goes. Then for half a minute nobody who had spoken to a BMC reaches
-        # it: fencing a dead node took 41 s instead of 5.
+        # A bridge without a fixed MAC address uses the lowest one of its ports, which changes when
+        # a node's cable is removed. Stale ARP entries then hide the BMCs for half a minute: fencing
+        # a dead node took 41 s instead of 5.
         commands.append(f"link add {network.name} address {_mac(number, OUTSIDE_NUMBER)}"
                         f" type bridge"
                         f" forward_delay 0 stp_state 0 mcast_snooping 0")
@@ -45,8 +45,7 @@ def build_bridges() -> None:
 
 
 def _mac(network: int, machine: int) -> str:
-    """Return the hardware address of a machine in a network; from the locally administered range.
-    """
+    """Return the locally administered MAC address of a machine in a network."""
     return f"02:00:00:00:{network:02x}:{machine:02x}"
 
 
@@ -73,13 +72,12 @@ def plug_cables(plan: Plan, node: str, process: int, cut: Collection[str]) -> No
 
 
 def unplug_cables(node: str) -> None:
-    """Remove the node's cables. The kernel does so too, but when it finds the time, and the next
-    power-on wants the names."""
+    """Remove the node's cables at once. The kernel may do it too late for the next power-on."""
     run_ip([f"link del {cable(node, network)}" for network in NETWORKS], go_on=True)
 
 
 def set_carrier(node: str, network: Network, up: bool) -> None:
-    """Mend or cut the node's cable in a network; a node that is off has none, which is fine."""
+    """Connect or cut the node's cable in a network. Does nothing if the node is off."""
     run_ip([f"link set {cable(node, network)} {'up' if up else 'down'}"], go_on=True)
 
 
@@ -89,9 +87,9 @@ def drop_carriers(node: str) -> None:
 
 
 def set_reach(plan: Plan, process: int, other: str, reaches: bool) -> None:
-    """Let what the machine of `process` sends to another one arrive, or vanish without an error.
+    """Allow or silently drop the packets from the machine of `process` to another machine.
 
-    It vanishes because it goes to a hardware address that no card has.
+    They are dropped by sending them to a MAC address that no card has.
     """
     run_ip([f"neigh {'del' if reaches else 'replace'} {plan.address(other, network)} "
             f"dev {network.interface} lladdr {_mac(number, 0xff)} nud permanent"
@@ -99,7 +97,7 @@ def set_reach(plan: Plan, process: int, other: str, reaches: bool) -> None:
 
 
 def configure_cards(plan: Plan, node: str) -> None:
-    """Give the cards of the node whose network namespace we are in their addresses."""
+    """Assign the addresses of the node's cards, from inside its network namespace."""
     commands = ["link set lo up"]
     for network in NETWORKS:
         commands += [f"addr add {plan.address(node, network)}/24 dev {network.interface}",
@@ -108,6 +106,6 @@ def configure_cards(plan: Plan, node: str) -> None:
 
 
 def set_bmc_address(plan: Plan, node: str, present: bool) -> None:
-    """Make the node's management controller answer on its address, or nobody."""
+    """Add or remove the address of the node's BMC."""
     verb = "replace" if present else "del"
     run_ip([f"addr {verb} {plan.bmc_address(node)}/24 dev {MANAGEMENT.name}"], go_on=not present)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two sandboxes with a cable between them and a real SSH server on each: what replication needs.
+"""Two connected sandboxes with a real SSH server on each, for the tests of config-sync.
 
-No cluster, no systemd. Each machine has a network of its own; the cable is a pair of virtual cards
-that is born inside of the two and vanishes with them, so nothing of it is ever seen outside.
+There is no cluster and no systemd. Each machine has a separate network namespace. The cable is a
+veth pair that exists only inside these two.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from twonode.sandbox import Sandbox
 INTERFACE = "lan"
 
 NETWORK = "192.168.77"
-"""The first three parts of the addresses of the two, which count from 1."""
+"""The first three octets of both addresses. The last octet counts from 1."""
 
 PORT = 22
 
 START_LIMIT = 60.0
 
-# The lab's image comes without host keys, and with settings for a server that serves people.
+# The image has no host keys, and its sshd is configured for interactive users.
 PREPARE = """
 mkdir -p /run/sshd /root/.ssh
 chmod 0700 /root /root/.ssh
@@ -59,7 +59,7 @@ class Peer:
             ["/usr/sbin/sshd", "-D", "-e"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL)
         deadline = time.monotonic() + START_LIMIT
-        # Asking the kernel, because a connection to try it out would be a session of its own.
+        # Query the kernel, because a test connection would count as a session.
         while not self.sandbox.run(["ss", "-Hltn", f"sport = :{PORT}"],
                                    timeout=START_LIMIT).stdout.strip():
             if self._server.poll() is not None or time.monotonic() > deadline:
@@ -78,21 +78,21 @@ class Peer:
         self._server = None
 
     def processes(self, program: str) -> List[int]:
-        """Return the processes of a program and all their descendants, as the machine counts."""
+        """Return the PIDs of a program and all its descendants, in the machine's pid namespace."""
         parents: Dict[int, int] = {}
-        found: Set[int] = set()
+        pids: Set[int] = set()
         for place in self.sandbox.path("/proc").iterdir():
             if place.name.isdigit():
                 with contextlib.suppress(OSError):
                     name, parent = _identity(place)
                     parents[int(place.name)] = parent
                     if name == program:
-                        found.add(int(place.name))
+                        pids.add(int(place.name))
         while True:
-            more = {each for each, parent in parents.items() if parent in found} - found
+            more = {pid for pid, parent in parents.items() if parent in pids} - pids
             if not more:
-                return sorted(found)
-            found |= more
+                return sorted(pids)
+            pids |= more
 
 
 class Pair:
@@ -128,7 +128,7 @@ class Pair:
         self._closing.close()
 
     def cut(self) -> None:
-        """Cut the cable: nothing is refused, nothing arrives."""
+        """Cut the cable. Packets are dropped without an error."""
         self._set("down")
 
     def mend(self) -> None:
@@ -136,7 +136,7 @@ class Pair:
         self._set("up")
 
     def _set(self, state: str) -> None:
-        # The end of the second, so that the first, which sends, keeps its address and its route.
+        # Change the second machine's end, so that the sender keeps its address and route.
         self.peers[1].sandbox.run(["ip", "link", "set", INTERFACE, state], timeout=START_LIMIT,
                                   check=True)
 
@@ -152,6 +152,6 @@ class Pair:
 
 
 def _identity(place: Path) -> Tuple[str, int]:
-    """Return the name and the parent of the process whose directory in /proc this is."""
+    """Return the name and the parent of a process, given its directory in /proc."""
     head, _, rest = (place / "stat").read_text().rpartition(")")
     return head.partition("(")[2], int(rest.split()[1])

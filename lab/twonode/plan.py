@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a lab is to look like: its nodes, networks, disks and addresses, and where its files lie.
+"""The description of a lab: its nodes, networks, disks, addresses and paths.
 
-The addresses are those that RFC 5737 reserves for documentation. They are the same in every lab;
-labs run side by side all the same, because none of them shares a network with anything.
+The addresses are those that RFC 5737 reserves for documentation. All labs use the same addresses,
+which works because each lab has isolated networks.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ class Network:
     """One of the networks that join the nodes."""
 
     name: str
-    interface: str      # what the nodes call their card in it
-    prefix: str         # the first three numbers of its addresses
+    interface: str      # the name of its card on the nodes
+    prefix: str         # the first three octets of its addresses
 
     def address(self, number: int) -> str:
         """Return the address of the host `number`."""
@@ -41,8 +41,11 @@ MANAGEMENT = Network("management", "eth2", "192.0.2")
 NETWORKS = (LAN, INTERCONNECT, MANAGEMENT)
 
 CLUSTER_LINKS = (LAN.name, INTERCONNECT.name)
-"""What Corosync talks over. Management is apart, so that nodes which no longer hear each other can
-still fence each other: without that there is no fence race to test."""
+"""The links of Corosync.
+
+The management network is separate, so that split nodes can still fence each other. The tests of a
+fence race need that.
+"""
 
 OUTSIDE_NUMBER = 1      # the machine outside of the cluster: mail client and administrator
 FIRST_NODE_NUMBER = 11
@@ -50,27 +53,27 @@ FIRST_BMC_NUMBER = 101
 
 BMC_USER = "fencer"
 BMC_OPERATOR = "operator"
-"""Who may switch the power by IPMI and no more, with the same password."""
+"""The IPMI user that may only control the power. It has the same password."""
 BMC_PASSWORD = "s3cret"
 
 
 @dataclass(frozen=True)
 class Plan:
-    """Everything that the supervisor of a lab has to know; it travels as JSON."""
+    """The description of a lab, which the supervisor reads as JSON."""
 
     name: str
     suite: str
     image: str
     nodes: Tuple[str, ...]
     disks: Dict[str, int]       # name -> MiB
-    post_seconds: float         # what the firmware takes at every power-on but the first
-    layers: Tuple[str, ...] = ()        # what the nodes have over the image, the uppermost first
-    init: str = "/lib/systemd/systemd"  # what a node's first process becomes
+    post_seconds: float         # the firmware's delay at every power-on except the first
+    layers: Tuple[str, ...] = ()        # the layers over the image, the uppermost first
+    init: str = "/lib/systemd/systemd"  # the program that a node's first process executes
     watchdogs: Tuple[str, ...] = ()     # the nodes that have a /dev/watchdog
     witness: str = ""                   # a further machine, which is in no cluster
 
     def __post_init__(self) -> None:
-        """Refuse names that would not survive as host, interface and file names."""
+        """Refuse names that are not valid as host, interface and file names."""
         for kind, names in (("lab", [self.name]), ("node", self.machines), ("disk", self.disks)):
             for name in names:
                 # An interface is called NODE-eth0 and may have 15 characters (<linux/if.h>).
@@ -90,7 +93,7 @@ class Plan:
 
     @property
     def dies_silently(self) -> bool:
-        """Whether a machine loses its cables before its power, so that it sends no FIN."""
+        """True if a machine loses its cables before its power, so that it sends no FIN."""
         return bool(self.witness or self.watchdogs)
 
     def to_json(self) -> str:
@@ -99,14 +102,14 @@ class Plan:
 
     @classmethod
     def from_json(cls, text: str) -> Plan:
-        """Return the plan that `to_json` made the text of."""
+        """Parse the result of `to_json`."""
         fields = json.loads(text)
         for name in ("nodes", "layers", "watchdogs"):
             fields[name] = tuple(fields.get(name, ()))
         return cls(**fields)
 
     def number(self, node: str) -> int:
-        """Return the number of the node, from 0. Raises BadPlan for a node that is not there."""
+        """Return the index of the node, from 0. Raises BadPlan for an unknown node."""
         if node not in self.machines:
             raise BadPlan(f"no node {node!r}; there are {', '.join(self.machines)}")
         return self.machines.index(node)
@@ -116,19 +119,19 @@ class Plan:
         return network.address(FIRST_NODE_NUMBER + self.number(node))
 
     def bmc_address(self, node: str) -> str:
-        """Return the address of a node's management controller."""
+        """Return the address of a node's BMC."""
         return MANAGEMENT.address(FIRST_BMC_NUMBER + self.number(node))
 
 
 @dataclass(frozen=True)
 class Places:
-    """Where the files of the lab `name` lie on the host."""
+    """The paths of the lab `name` on the host."""
 
     name: str
 
     @property
     def runtime(self) -> Path:
-        """What is gone after a reboot of the host."""
+        """The directory for files that a reboot of the host removes."""
         return RUNTIME / self.name
 
     @property
@@ -138,7 +141,7 @@ class Places:
 
     @property
     def supervisor(self) -> Path:
-        """The file that says which process is the supervisor."""
+        """The file that identifies the supervisor's process."""
         return self.runtime / "supervisor"
 
     @property
@@ -153,22 +156,22 @@ class Places:
 
     @property
     def log(self) -> Path:
-        """What the supervisor says; kept when the lab is gone, until it comes up again."""
+        """The supervisor's log. It is kept until the lab is started again."""
         return RUNTIME / f"{self.name}.log"
 
     @property
     def chassis_log(self) -> Path:
-        """The file in which the supervisor notes what happens to the nodes' power."""
+        """The file in which the supervisor logs the power of the nodes."""
         return self.runtime / "chassis.log"
 
     @property
     def data(self) -> Path:
-        """Disks and machines, on a file system of the host that is a disk."""
+        """The directory for disks and machines, on a real disk of the host."""
         return DATA / self.name
 
     @property
     def suite(self) -> Path:
-        """The layer with what dpkg has written when it installed the suite's package."""
+        """The layer with the installed mailha package."""
         return self.data / "suite"
 
     @property
@@ -177,19 +180,19 @@ class Places:
         return f"mailha-lab-{self.name}"
 
     def disk_image(self, disk: str) -> Path:
-        """The file that a shared disk is."""
+        """The image file of a shared disk."""
         return self.data / "disks" / f"{disk}.img"
 
     def machine(self, name: str) -> Path:
-        """The directory of one machine: its own disk, and where its root is put together."""
+        """The directory of one machine: its local disk, and the mount point of its root."""
         return self.data / "machines" / name
 
     def machine_disk(self, name: str) -> Path:
-        """What a machine's own disk holds beyond the image."""
+        """The local disk of a machine: the upper directory of its overlay."""
         return self.machine(name) / "disk"
 
     def console(self, name: str) -> Path:
-        """What a machine says before its systemd has a journal."""
+        """The output of a machine before its systemd has a journal."""
         return self.runtime / f"console-{name}"
 
 

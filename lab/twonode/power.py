@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The power of a node: what the button, the plug and the management controller act on.
+"""The power of a node, which the button, the plug and the BMC control.
 
-A node is "off", in its "firmware" (powered, not booted yet), "on", or "dying": killed, but not gone
-yet. It counts as powered in all of them but the first. It leaves "dying" only when its processes
-have ended and its disks are let go, so that "off" is a promise: nothing of it writes any more.
+A node is "off", in its "firmware" (powered, not booted yet), "on", or "dying" (killed, but not gone
+yet). It counts as powered in all states except "off". It leaves "dying" only when its processes
+have exited and its disks are released. So "off" guarantees that the node no longer writes.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from twonode.watchdog import Watchdog
 SIGRTMIN_POWEROFF = signal.SIGRTMIN + 4     # systemd(1): starts poweroff.target
 
 HOW_INIT_ENDS: Dict[int, str] = {signal.SIGHUP: "reboots", signal.SIGINT: "has shut down"}
-"""What process 1 of a pid namespace dies of when it calls reboot(2) -> what that means."""
+"""The signal that ends process 1 of a pid namespace after reboot(2) -> its meaning."""
 
 POLL = 0.01
 
 MOUNT_POLL = 0.02
-"""Seconds between two looks at the shared disks of a node, in a lab with watchdogs."""
+"""Seconds between two checks of a node's shared disks, in a lab with watchdogs."""
 
 
 class Node:
@@ -41,8 +41,8 @@ class Node:
                  log: ChassisLog) -> None:
         """Describe a node that is off.
 
-        groups: where the lab's cgroups are.
-        log: where it is noted when the node is on and off.
+        groups: the directory of the lab's cgroups.
+        log: records when the node is on and off.
         """
         self.name = name
         self.state = "off"
@@ -57,7 +57,7 @@ class Node:
         self._events = events
         self._log = log
         self._loops: Dict[str, LoopDevice] = {}
-        self._then: Optional[str] = None        # what follows when it is off: None or "power on"
+        self._then: Optional[str] = None        # the next step once it is off: None or "power on"
         self._cancel_firmware: Callable[[], None] = lambda: None
         self._booted_before = False
         self._watchdog: Optional[Watchdog] = None
@@ -67,17 +67,17 @@ class Node:
 
     @property
     def powered(self) -> bool:
-        """What a management controller that tells the truth says."""
+        """The power state that a correct BMC reports."""
         return self.state != "off"
 
     def power_on(self) -> None:
-        """Press the button of a node that is off; on one that is not, this does nothing."""
+        """Power the node on. Does nothing unless it is off."""
         if self.state == "dying":
             self._then = "power on"
         if self.state != "off":
             return
-        # Without firmware a killed node can be back in the cluster before the fencing that killed
-        # it has returned; then nothing fails over and nobody notices.
+        # Without the firmware's delay, a killed node could rejoin before its fencing has returned.
+        # The cluster would then not fail over.
         wait = self._plan.post_seconds if self._booted_before else 0.0
         self.state = "firmware"
         self._events.say(f"{self.name}: powered on")
@@ -88,7 +88,7 @@ class Node:
             self._boot()
 
     def power_off(self) -> None:
-        """Take the power away. The node dies where it stands, and its disks with what they had."""
+        """Cut the power. The node dies at once, and loses its unsynced writes."""
         if self.state == "firmware":
             self._cancel_firmware()
             self._set_off()
@@ -113,27 +113,27 @@ class Node:
                 self.power_on()
 
     def shut_down(self) -> None:
-        """Press the power button shortly: the node's systemd shuts it down, or does not."""
+        """Press the power button briefly, which asks the node's systemd to shut down."""
         if self.state == "on":
             assert self.process is not None
             os.kill(self.process, SIGRTMIN_POWEROFF)
             self._events.say(f"{self.name}: power button pressed")
 
     def set_carrier(self, link: str, up: bool) -> None:
-        """Cut or mend one cable. A cut outlives a power cycle."""
+        """Cut or reconnect one cable. A cut survives a power cycle."""
         for candidate in NETWORKS:
             if candidate.name == link:
                 (self.cut.discard if up else self.cut.add)(link)
                 network.set_carrier(self.name, candidate, up)
 
     def set_reach(self, other: str, reaches: bool) -> None:
-        """Let this machine reach another one, or not. That outlives a power cycle."""
+        """Allow or drop the packets to another machine. The setting survives a power cycle."""
         (self.separated.discard if reaches else self.separated.add)(other)
         if self.state == "on" and self.process:
             network.set_reach(self._plan, self.process, other, reaches)
 
     def freeze(self, *, watchdog_too: bool) -> None:
-        """Stop all processes of the node where they stand. Raises BadPlan unless it is on."""
+        """Freeze all processes of the node. Raises BadPlan unless it is on."""
         if self.state != "on":
             raise BadPlan(f"{self.name} is not running")
         (self.group / "cgroup.freeze").write_text("1")
@@ -178,9 +178,9 @@ class Node:
                     network.set_reach(self._plan, self.process, other, False)
 
     def _start_watchdog(self, fuse: int, reboots: int) -> None:
-        """Serve the watchdog of this boot, and make a reset of each restart that the node calls.
+        """Serve the watchdog of this boot, and turn each reboot(2) of the node into a reset.
 
-        Left to the kernel, the restart by sbd would close connections and write the caches back.
+        If the kernel handled sbd's reboot, it would close the connections and flush the caches.
         """
         for descriptor in (fuse, reboots):
             os.set_inheritable(descriptor, False)
@@ -222,7 +222,7 @@ class Node:
     def _stop_disks(self) -> None:
         """Stop the file systems that the node has on the shared disks, as a power loss does.
 
-        Killing alone would not be one: the kernel writes the caches back when the last mount goes.
+        A kill is not enough, because the kernel flushes the caches when the last mount is removed.
         """
         descriptors = self._mounted_shared_disks()
         for descriptor in descriptors:
@@ -233,10 +233,10 @@ class Node:
             os.close(descriptor)
 
     def _mounted_shared_disks(self) -> List[int]:
-        """Return open directories of the file systems that lie on the node's shared disks."""
+        """Return open directories of the file systems on the node's shared disks."""
         devices = {f"{os.major(loop.device)}:{os.minor(loop.device)}": loop
                    for loop in self._loops.values()}
-        found: Dict[str, int] = {}
+        descriptors: Dict[str, int] = {}
         try:
             lines = Path(f"/proc/{self.process}/mountinfo").read_bytes().splitlines()
         except OSError:
@@ -244,17 +244,17 @@ class Node:
         for line in lines:
             # man 5 proc: mount id, parent id, major:minor, root, mount point (with \040 for blanks)
             _, _, device, _, point = line.split()[:5]
-            if device.decode() in devices and device.decode() not in found:
+            if device.decode() in devices and device.decode() not in descriptors:
                 path = b"/proc/%d/root%s" % (self.process or 0,
                                              point.decode("unicode_escape").encode("latin-1"))
                 try:
-                    found[device.decode()] = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+                    descriptors[device.decode()] = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
                 except OSError as error:
                     self._events.say(f"{self.name}: its caches may reach a disk: {error}")
-        return list(found.values())
+        return list(descriptors.values())
 
     def _ended(self, status: int) -> None:
-        """Find out why the first process ended, and follow what is left of the node to its end."""
+        """Determine why the first process exited, and wait for the rest of the node to end."""
         died_of = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
         if self.state == "on":
             self._then = "power on" if died_of == signal.SIGHUP else None
@@ -268,7 +268,7 @@ class Node:
         self._wait_until_gone(time.monotonic())
 
     def _wait_until_gone(self, since: float) -> None:
-        """Look again and again until the node has let go of its disks and left its cgroup."""
+        """Poll until the node has released its disks and left its cgroup."""
         if (any(loop.in_use for loop in self._loops.values())
                 or not cgroup.remove(self.group, timeout=0)):
             self._events.after(POLL, lambda: self._wait_until_gone(since))
@@ -280,7 +280,7 @@ class Node:
         self._set_off()
 
     def _set_off(self) -> None:
-        """Be off, or come back at once if that was asked for."""
+        """Enter the state "off", and power on again at once if that was requested."""
         self.state = "off"
         self._log.note(self.name, chassislog.POWER, "off")
         then, self._then = self._then, None

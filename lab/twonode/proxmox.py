@@ -1,20 +1,20 @@
 #!/usr/bin/python3 -IS
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of Proxmox VE's interface that fence_pve uses, for virtual machines that are lab nodes.
+"""A simulation of the Proxmox VE API that fence_pve uses. The virtual machines are lab nodes.
 
-It behaves as Proxmox does: a host that has not got the virtual machine says 500, a stop is a task
-that takes a while, and nothing can be said of the virtual machine of a dead host, neither "stopped"
-nor "running". It needs nothing but the standard library, and no other file of the laboratory:
+It behaves like Proxmox. A host that does not have the virtual machine replies 500. A stop is a task
+that takes a while. A virtual machine on a dead host is neither "stopped" nor "running". The program
+needs only the standard library, and no other file of the lab:
 
     proxmox.py --address A --port P --certificate FILE --manners F
 
-The certificate's FILE has the key, too. F is an object of JSON, read at each request:
+FILE contains the certificate and its key. F is a JSON object, which is read at each request:
 
 ========= ==========================================================================================
 user      such as "fencing@pve"; password
-guests    number -> [name, host, 'PROGRAM WORD...']: the program is asked for the power with ``get
-          power`` and ``set power 0|1``, as ipmi_sim asks its chassis program
-dead      hosts that do not answer
+guests    number -> [name, host, 'PROGRAM WORD...']. The program is called like the chassis program
+          of ipmi_sim, with ``get power`` or ``set power 0|1``
+dead      hosts that do not respond
 ========= ==========================================================================================
 """
 
@@ -35,19 +35,19 @@ ORDERS = {"start": "1", "stop": "0"}
 
 
 def chassis(program: str, *words: str) -> str:
-    """Ask, or order, the power of a node."""
+    """Query or set the power of a node."""
     return subprocess.run([*shlex.split(program), *words], check=True, encoding="utf-8",
                           stdout=subprocess.PIPE).stdout
 
 
 class Handler(BaseHTTPRequestHandler):
-    """The answers to one connection."""
+    """Handles the requests of one connection."""
 
     protocol_version = "HTTP/1.1"
     manners = ""
 
     def log_message(self, format: str, *words: Any) -> None:
-        """Say nothing."""
+        """Log nothing."""
 
     def do_GET(self) -> None:
         """Answer any request."""

@@ -1,36 +1,35 @@
 #!/usr/bin/python3 -IS
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A Redfish service that stands in for a controller's, as far as it concerns the power.
+"""A simulation of the Redfish service of a BMC, with the power functions only.
 
-No controller can be had for tests. This one answers as DMTF's standard says, and misbehaves as it
-is told to, in ways that administrators have reported of real ones. It needs nothing but the
-standard library, and no other file of the laboratory:
+The tests have no real BMC. This service follows the DMTF standard. It can also simulate faults that
+administrators have reported of real BMCs. It needs only the standard library, and no other file of
+the lab:
 
     redfish.py --address A --port P --certificate FILE [--chassis 'PROGRAM WORD...'] [--manners F]
 
-PROGRAM is asked for the power with ``get power`` (it prints ``power:1`` or ``power:0``) and
-``set power 0|1`` after its words, as ipmi_sim asks its chassis program. Without one, the power is
-a variable of this process.
+PROGRAM is called like the chassis program of ipmi_sim, with the further arguments ``get power`` (it
+prints ``power:1`` or ``power:0``) or ``set power 0|1``. Without it, the power state is a variable.
 
-The certificate's FILE has the key, too. F is an object of JSON that says how this service behaves;
-every key may be missing:
+FILE contains the certificate and its key. F is a JSON object that sets the behaviour; every key is
+optional:
 
 ========= ==========================================================================================
 user      "admin"; password: "password"
-basic     "enabled" and said so in a refusal; "unadvertised"; "disabled", so that only sessions do
-sessions  how many there may be (8)
-systems   names of the systems (["1"]); only the first has a power
-allowed   orders that are taken; info: true, they stand behind @Redfish.ActionInfo
-delay     seconds before each answer
-off_takes seconds from the order to the deed
-deaf_on   seconds after an off in which an "on" is acknowledged and forgotten
-obeys     false: says that an order is done, and does nothing
-conflict  409 or 400: the status for an order to a node that is so already
+basic     Basic authentication: "enabled" and advertised; "unadvertised"; "disabled" (sessions only)
+sessions  the maximum number of sessions (8)
+systems   names of the systems (["1"]); only the first has a power state
+allowed   the accepted reset types; info: true lists them in @Redfish.ActionInfo
+delay     seconds before each reply
+off_takes seconds from the command until the power is off
+deaf_on   seconds after a power-off in which an "on" is acknowledged and ignored
+obeys     false: reports success for a command, and does nothing
+conflict  409 or 400: the status if the node already has the requested power state
 slash     true: redirects to the same address with a slash at its end
-closes    "said" or "silent": ends the connection after each answer, with or without a header
-vices     kind of request -> what to do instead at its first, second, ... time, the last one for
-          ever. Kinds: "read" (the system), "order", "any". null: nothing; a text: that PowerState;
-          a number: that status; "cut", "hang", "empty", "garbage", "endless" in a list of one
+closes    "said" or "silent": closes the connection after each reply, with or without a header
+vices     kind of request -> the behaviour at its first, second, ... use; the last one repeats.
+          Kinds: "read" (the system), "order", "any". null: normal; a text: that PowerState;
+          a number: that status; or a list with one of "cut", "hang", "empty", "garbage", "endless"
 ========= ==========================================================================================
 """
 
@@ -60,7 +59,7 @@ MANNERS: dict[str, Any] = {
 
 
 class Request(NamedTuple):
-    """A request that was answered: over which connection, what, and with which status."""
+    """A handled request, with its connection and status."""
 
     connection: int
     method: str
@@ -69,23 +68,23 @@ class Request(NamedTuple):
 
 
 class Cut(Exception):
-    """The connection is to end without an answer."""
+    """The connection must be closed without a reply."""
 
 
 class Service(ThreadingHTTPServer):
-    """The service. Its attributes may be looked at, and `manners` changed, while it runs."""
+    """The service. Tests may read its attributes, and change `manners`, while it runs."""
 
     daemon_threads = True
 
     def __init__(self, address: str, port: int, certificate: str, manners: dict[str, Any],
                  chassis: str = "") -> None:
-        """Listen; with port 0, at any (`server_port`). manners: see the module."""
+        """Listen. Port 0 selects a free port (`server_port`). manners: see the module."""
         self.manners = {**MANNERS, **manners}
         self.requests: list[Request] = []
         self.orders: list[str] = []
         self.tokens: set[str] = set()
-        self.hangs = threading.Event()          # somebody waits for an answer that never comes
-        self.released = threading.Event()       # let everybody go who does
+        self.hangs = threading.Event()          # set when a request hangs
+        self.released = threading.Event()       # set it to release all hanging requests
         self._asked: dict[str, int] = {}
         self._chassis = shlex.split(chassis)
         self._on = True
@@ -97,27 +96,27 @@ class Service(ThreadingHTTPServer):
         super().__init__((address, port), Handler)
 
     def server_bind(self) -> None:
-        """Bind the socket, without asking a name server who we are."""
+        """Bind the socket without a DNS lookup of the host name."""
         TCPServer.server_bind(self)
         self.server_name = str(self.server_address[0])
         self.server_port = int(self.server_address[1])
 
     def get_request(self) -> tuple[Any, Any]:
-        """Return the next connection; its handshake is made by its own thread."""
+        """Return the next connection. Its thread does the TLS handshake."""
         plain, address = super().get_request()
         return self._context.wrap_socket(plain, server_side=True,
                                          do_handshake_on_connect=False), address
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Say nothing of clients that leave, or do not like the certificate."""
+        """Ignore clients that disconnect or reject the certificate."""
 
     @property
     def is_on(self) -> bool:
-        """Whether the power is on."""
+        """Return True if the power is on."""
         if self._chassis:
-            done = subprocess.run([*self._chassis, "get", "power"], check=True, encoding="utf-8",
-                                  stdout=subprocess.PIPE)
-            return "power:1" in done.stdout
+            result = subprocess.run([*self._chassis, "get", "power"], check=True, encoding="utf-8",
+                                    stdout=subprocess.PIPE)
+            return "power:1" in result.stdout
         with self._lock:
             if self._due is not None and time.monotonic() >= self._due[0]:
                 self._on, self._due = self._due[1], None
@@ -138,7 +137,7 @@ class Service(ThreadingHTTPServer):
             self._due = (time.monotonic() + (0 if on else self.manners["off_takes"]), on)
 
     def vice(self, kind: str) -> Any:
-        """Return what is to happen instead of an answer, None for nothing."""
+        """Return the configured replacement for a reply, or None."""
         planned = self.manners["vices"].get(kind, [])
         with self._lock:
             number = self._asked.get(kind, 0)
@@ -147,14 +146,14 @@ class Service(ThreadingHTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
-    """The answers to one connection."""
+    """Handles the requests of one connection."""
 
     server: Service
     protocol_version = "HTTP/1.1"
     timeout = 60
 
     def log_message(self, format: str, *words: Any) -> None:
-        """Say nothing; see `Service.requests`."""
+        """Log nothing; see `Service.requests`."""
 
     def do_GET(self) -> None:
         """Answer any request."""
@@ -253,7 +252,7 @@ class Handler(BaseHTTPRequestHandler):
             and self.headers.get("Authorization") == f"Basic {wanted}")
 
     def _fall(self, vice: Any) -> bool:
-        """Do what no controller should; return whether that was the answer."""
+        """Simulate a fault of the BMC. Return True if that replaces the reply."""
         if isinstance(vice, int):
             self._refuse(vice, "The service is temporarily unavailable.")
         elif vice == ["empty"]:

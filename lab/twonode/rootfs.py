@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a machine of the lab sees as its file systems.
+"""The file systems of a lab machine.
 
-A root is an overlay: the image, which all machines share and none can change, under the machine's
-own disk, a directory that holds only what differs. On top lie a /dev of its own, a /proc of its own
-pid namespace, and a /sys that cannot be written, except for its own part of the cgroups.
+The root is an overlay of the shared read-only image and the machine's local disk, a directory that
+holds only the differences. Each machine has a separate /dev and /proc. Its /sys is read-only,
+except for its part of the cgroups.
 
-Everything here is called by the machine's first process, already in namespaces of its own.
+The machine's first process calls these functions, after it has entered new namespaces.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ LINKS = {"ptmx": "pts/ptmx", "fd": "/proc/self/fd", "stdin": "/proc/self/fd/0",
 
 
 def adopt_directories(disk: Path, image: Path, layers: Sequence[Path] = ()) -> None:
-    """Give each directory of the disk that is also below it the owner and the mode it has there.
+    """Give each directory of the disk the owner and mode that it has in the lower layers.
 
-    image, layers: as of assemble().
+    image, layers: see assemble().
     In an overlay the upper directory's attributes win. Without this, a file put under
     /var/lib/pacemaker would take that directory away from the user hacluster.
     """
@@ -47,16 +47,16 @@ def assemble(image: Path, disk: Path, work: Path, root: Path, *, layers: Sequenc
     """Mount a whole machine at `root`.
 
     image: the lower layer, never written.
-    layers: what lies between the image and the disk, the uppermost first; not written either.
-    disk: the upper layer, the machine's own; it outlives the machine.
+    layers: the layers between the image and the disk, the uppermost first; never written.
+    disk: the upper layer; it is kept when the machine ends.
     work: scratch space of the overlay on the disk's file system; emptied here.
     block_devices: name in /dev -> device number.
     """
     shutil.rmtree(work, ignore_errors=True)
     for directory in (disk, work, root):
         directory.mkdir(parents=True, exist_ok=True)
-    # "volatile" leaves out the syncs of the overlay: the machine's disk need not survive a crash of
-    # the host, only one of the machine. It needs the emptied work directory.
+    # "volatile" skips the syncs of the overlay. The disk must survive a crash of the machine, but
+    # not of the host. The option needs an empty work directory.
     lower = ":".join(map(str, [*layers, image]))
     linux.mount("overlay", root, "overlay", 0,
                 f"lowerdir={lower},upperdir={disk},workdir={work},volatile")
@@ -70,10 +70,10 @@ def assemble(image: Path, disk: Path, work: Path, root: Path, *, layers: Sequenc
 
 
 def mount_cgroups(root: Path) -> None:
-    """Mount the machine's own part of the cgroups, as the pure version 2 layout.
+    """Mount the machine's part of the cgroups, in the pure version 2 layout.
 
-    The kernel shows a machine the hierarchy from its own cgroup namespace on, and lets version 2 be
-    mounted anywhere, so this works and looks the same on hosts of version 1, hybrid and version 2.
+    A machine sees the hierarchy from the root of its cgroup namespace, and version 2 can be mounted
+    anywhere. So the result is the same on hosts with version 1, hybrid or version 2.
     """
     linux.mount("cgroup2", root / "sys/fs/cgroup", "cgroup2")
 
@@ -98,7 +98,7 @@ def _mount_dev(dev: Path, block_devices: Mapping[str, int]) -> None:
 def _mount_proc(proc: Path) -> None:
     """Mount /proc so that no setting of the host's kernel can be changed through it.
 
-    /proc/sys is read-only, but for the settings of the network, which belong to the machine.
+    /proc/sys is read-only, except for the network settings, which belong to the machine.
     """
     linux.mount("proc", proc, "proc")
     network = proc / "sys/net"

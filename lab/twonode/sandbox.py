@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A sandbox: a throwaway machine with the suite's package, for programs that need no cluster.
+"""A sandbox: a throwaway machine with the mailha package, for programs that need no cluster.
 
-twonode.pair puts a cable between two of them.
+twonode.pair connects two of them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from twonode.bare import BareSandbox
 
 
 class Sandbox(BareSandbox):
-    """A throwaway machine on which dpkg has installed the suite of this checkout."""
+    """A throwaway machine on which dpkg has installed mailha from this checkout."""
 
     def _lower(self, machine: Path) -> Sequence[Path]:
         """Return the layers, with the installed package on top of them."""

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The supervisor: the one process that a lab lives and dies with.
+"""The supervisor: the one process on which the whole lab depends.
 
-It is process 1 of a pid namespace, with networks and mounts of its own. Kill it, and the kernel
-ends everything of the lab: nodes, controllers, networks, mounts, loop devices. All that can stay is
-empty directories and files, which the launcher, its parent, sweeps up.
+It is process 1 of a pid namespace, with separate networks and mounts. When it is killed, the kernel
+removes the nodes, BMCs, networks, mounts and loop devices. Only directories and files remain, which
+its parent, the launcher, removes.
 
-One thread does everything: it waits for a request, the end of a child, a timer or a sysrq, and none
-of what it then does waits for a node.
+One thread handles all requests, exited children, timers and sysrq writes. No handler waits for a
+node.
 
-A request is one JSON object in one packet on the control socket, and so is the answer. Its "do"
-names a method ``do_...`` of Supervisor; an answer with "error" says what was wrong with it.
+A request and its reply are each one JSON object in one packet on the control socket. The key "do"
+names a method ``do_...`` of Supervisor. The reply to a failed request has the key "error".
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from twonode.plan import NETWORKS, BadPlan, Places, Plan
 from twonode.power import Node
 
 OUTSIDE = "outside"
-"""The machine that is not in the cluster: mail client, administrator, home of the controllers."""
+"""The machine outside the cluster. It is the mail client and the administrator, and runs the
+BMCs."""
 
 MAXIMUM_REQUEST = 65536
 
@@ -39,12 +40,12 @@ Answer = Dict[str, Any]
 
 
 class Supervisor:
-    """Nodes, controllers and networks of one lab, and the requests that they are moved by."""
+    """The nodes, BMCs and networks of one lab, and the handlers of its requests."""
 
     def __init__(self, plan: Plan, events: Events, groups: Path) -> None:
-        """Take up the plan; nothing runs before `start`.
+        """Store the plan. Nothing runs before `start`.
 
-        groups: where the lab's cgroups are to be made.
+        groups: the directory for the lab's cgroups.
         """
         self.plan = plan
         self.places = Places(plan.name)
@@ -57,7 +58,7 @@ class Supervisor:
         events.after_each = self._answer_waiting
 
     def start(self) -> None:
-        """Bring up networks, controllers and nodes, and start to take requests."""
+        """Start the networks, BMCs and nodes, and accept requests."""
         network.build_bridges()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         listener.bind(str(self.places.control))
@@ -75,7 +76,7 @@ class Supervisor:
     # -- requests ---------------------------------------------------------------------------
 
     def do_status(self, request: Request) -> Answer:
-        """Say how things stand."""
+        """Return the state of the lab."""
         witness = {"witness": self.nodes[self.plan.witness].state} if self.plan.witness else {}
         return {"name": self.plan.name, "suite": self.plan.suite, **witness, "nodes": {
             name: {"power": node.state, "controller": self.controllers[name].present,
@@ -94,7 +95,7 @@ class Supervisor:
         return {}
 
     def do_chassis(self, request: Request) -> Answer:
-        """Answer what a controller asks of the chassis: get or set, then names and values."""
+        """Handle a BMC's chassis request: get or set, then names and values."""
         node, who = self._node(request), request["who"]
         verb, *words = request["words"]
         if verb == "get":
@@ -104,7 +105,7 @@ class Supervisor:
                 self.log.note(node.name, who, "read on" if node.powered else "read off")
             return {"text": text}
         for order in chassislog.orders(words):
-            self.events.say(f"{node.name}: controller asked by {who} for {order}")
+            self.events.say(f"{node.name}: the BMC got the command {order} by {who}")
             self.log.note(node.name, who, order)
         for word, value in zip(words[::2], words[1::2]):
             {"power": node.power_on if value == "1" else node.power_off, "reset": node.reset,
@@ -112,13 +113,13 @@ class Supervisor:
         return {}
 
     def do_carrier(self, request: Request) -> Answer:
-        """Cut or mend cables of a node."""
+        """Cut or reconnect cables of a node."""
         known = [candidate.name for candidate in NETWORKS]
         for link in request["links"]:
             if link not in known:
                 raise BadPlan(f"no link {link!r}; there are {', '.join(known)}")
             self._node(request).set_carrier(link, request["up"])
-            self.events.say(f"{request['node']}: {link} {'mended' if request['up'] else 'cut'}")
+            self.events.say(f"{request['node']}: {link} {'connected' if request['up'] else 'cut'}")
         return {}
 
     def do_reach(self, request: Request) -> Answer:
@@ -145,17 +146,17 @@ class Supervisor:
         return {}
 
     def do_controller(self, request: Request) -> Answer:
-        """Take the power of a node's controller away, or give it back."""
+        """Power a node's BMC off or on."""
         self.controllers[self._node(request).name].set_power(request["present"])
         return {}
 
     def do_mute(self, request: Request) -> Answer:
-        """Silence a node's IPMI, or let it speak again."""
+        """Mute or unmute the IPMI of a node's BMC."""
         self.controllers[self._node(request).name].set_muted(request["muted"])
         return {}
 
     def do_enter(self, request: Request) -> Answer:
-        """Send the namespaces of a machine along with the answer, and its cgroup last."""
+        """Attach the namespaces of a machine to the reply, followed by its cgroup."""
         machine = request["machine"]
         process = self.outside if machine == OUTSIDE else self._node({"node": machine}).process
         if not process or (machine != OUTSIDE and self.nodes[machine].state != "on"):
@@ -177,7 +178,7 @@ class Supervisor:
         return self.nodes[request["node"]]
 
     def _start_outside(self) -> None:
-        """Start the outside machine and wait until it is there."""
+        """Start the outside machine, and wait until it is ready."""
         disk = self.places.machine_disk(OUTSIDE)
         for name in self.plan.nodes:
             bmc.write_files(disk, self.plan, name)
@@ -193,7 +194,7 @@ class Supervisor:
                 raise boot.BootFailed(self.places.console(OUTSIDE).read_text().strip())
 
     def _guard_sysrq(self, node: Node) -> None:
-        """Let what a node writes to its /proc/sysrq-trigger happen to the node alone."""
+        """Apply a node's writes to its /proc/sysrq-trigger to that node only."""
         path = self.places.runtime / f"sysrq-{node.name}"
         os.mkfifo(path, 0o600)
         reader = os.open(path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -213,7 +214,7 @@ class Supervisor:
         self.events.watch(connection, lambda: self._serve(connection))
 
     def _serve(self, connection: socket.socket) -> None:
-        """Read one request and answer it, now or when what it waits for has come to pass."""
+        """Read one request, and reply now or when its condition is met."""
         packet = connection.recv(MAXIMUM_REQUEST)
         self.events.forget(connection)
         if not packet:
@@ -231,7 +232,7 @@ class Supervisor:
             self._answer(connection, answer)
 
     def _answer_waiting(self) -> None:
-        """Answer the requests whose time has come."""
+        """Reply to the waiting requests whose condition is met."""
         for entry in [entry for entry in self._waiting if entry[0]()]:
             self._waiting.remove(entry)
             self._answer(entry[1], {})
@@ -242,20 +243,20 @@ class Supervisor:
         try:
             connection.sendmsg([json.dumps(answer).encode()], attachment if descriptors else [])
         except OSError:
-            pass        # whoever asked does not want to know any more
+            pass        # the client has disconnected
         for descriptor in descriptors:
             os.close(descriptor)
         connection.close()
 
 
 def main() -> None:
-    """Be the supervisor of the lab that argv names; argv[2] is a descriptor to say "ready" on."""
+    """Run the supervisor of the lab named in argv. It writes "ready" to the descriptor argv[2]."""
     plan = Plan.from_json(Places(sys.argv[1]).plan.read_text())
     launcher.launch(plan.name, int(sys.argv[2]), lambda: _supervise(plan, int(sys.argv[2])))
 
 
 def _supervise(plan: Plan, ready: int) -> None:
-    """Be process 1 of the lab."""
+    """Run as process 1 of the lab."""
     linux.mount("proc", "/proc", "proc")
     groups = cgroup.hierarchy_or_mount(Places(plan.name).data / "cgroups")
     events = Events()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A node's /dev/watchdog: a file that the supervisor serves by FUSE, so its timer runs outside.
 
-It behaves as the kernel's watchdog API says. Opening arms it, a write feeds it, and closing disarms
+It follows the kernel's watchdog API. Opening arms it, a write feeds it, and closing disarms
 it only after a "V". It resets a frozen node, too. No watchdog of the host is ever opened.
 """
 

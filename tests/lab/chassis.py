@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the power of a laboratory's nodes remembers."""
+"""Read the chassis log of a lab's nodes."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from twonode.lab import Lab
 
 
 def orders(lab: Lab, node: str, since: float) -> List[Tuple[str, str]]:
-    """Return who did what to a node's power since a moment, without the readings.
+    """Return sender and command of each power action on a node since a given time, without queries.
 
-    An order that somebody gives again is told once: IPMI is datagrams, and who has no answer within
-    a third of a second, as on a busy machine, sends his again.
+    A repeated command counts once. IPMI uses UDP, and a client resends after a third of a second
+    without a reply, which happens on a busy machine.
     """
-    found: List[Tuple[str, str]] = []
+    commands: List[Tuple[str, str]] = []
     latest: Dict[str, str] = {}
     for entry in lab.chassis_log(node, since):
         if not entry.what.startswith("read") and latest.get(entry.who) != entry.what:
             latest[entry.who] = entry.what
-            found.append((entry.who, entry.what))
-    return found
+            commands.append((entry.who, entry.what))
+    return commands

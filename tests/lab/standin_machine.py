@@ -25,7 +25,7 @@ from waiting import wait_for
 KOPANO_IP, MYSQL_IP = "198.51.100.100", "198.51.100.101"
 DAEMONS = ("server", "spooler", "dagent", "monitor", "gateway", "ical")
 
-# Starts a program in a session of its own and outlives whoever asked for it, to keep its exit code.
+# Starts a program in a new session, and stays running to record its exit code.
 _RUNNER = r"""
 import os, subprocess, sys
 reader, writer = os.pipe()
@@ -59,11 +59,11 @@ class Process:
 
     @property
     def output(self) -> str:
-        """What it printed so far, standard error included."""
+        """Its stdout and stderr so far."""
         return self._machine.path(f"{self._base}.out").read_text()
 
     def code(self) -> int:
-        """Wait for its end and return its exit code, below 0 the signal that killed it."""
+        """Wait until it exits, and return its exit code; negative for a signal."""
         path = self._machine.path(f"{self._base}.code")
         wait_for(f"the end of process {self.pid}", path.exists)
         return int(path.read_text())
@@ -81,10 +81,7 @@ class Machine:
     """The machine, as a context manager; entering it takes about two seconds."""
 
     def __init__(self, image: Path, layer: Optional[Path] = None) -> None:
-        """Describe it.
-
-        layer: packages over the image, as of twonode.layer.
-        """
+        """layer: packages over the image; see twonode.layer."""
         self._image = image
         self._layers = [layer] if layer else []
         self._count = 0
@@ -94,7 +91,7 @@ class Machine:
         _remove_disks_of_dead_tests()
         self._disk = Path(tempfile.mkdtemp(prefix=f".standin-{os.getpid()}-", dir=DATA))
         for layer in self._layers:
-            # Its packages have added users to these, and so will the provision.
+            # The layer's packages have added users to these files, and so will the provision.
             (self._disk / "etc").mkdir()
             for name in ("passwd", "group", "shadow", "gshadow"):
                 shutil.copy2(layer / "etc" / name, self._disk / "etc")
@@ -131,23 +128,23 @@ class Machine:
 
     def answer(self, *argv: str, timeout: float = 60) -> Tuple[int, str]:
         """Run a program to its end and return its exit code and everything that it printed."""
-        found = self._sandbox.run(argv, timeout=timeout)
-        return found.returncode, found.stdout + found.stderr
+        result = self._sandbox.run(argv, timeout=timeout)
+        return result.returncode, result.stdout + result.stderr
 
     def path(self, inside: str) -> Path:
         """Return where the host finds a file of the machine."""
         return self._sandbox.path(inside)
 
     def start(self, *argv: str) -> Process:
-        """Start a program in a session of its own and return at once."""
+        """Start a program in a new session, and return at once."""
         self._count += 1
         base = f"/tmp/started-{self._count}"
-        found = self._sandbox.run(["python3", "-c", _RUNNER, base, *argv], timeout=60, check=True)
-        return Process(self, int(found.stdout), base)
+        result = self._sandbox.run(["python3", "-c", _RUNNER, base, *argv], timeout=60, check=True)
+        return Process(self, int(result.stdout), base)
 
     def connect(self, port: int, address: str = KOPANO_IP, timeout: float = 90) -> socket.socket:
         """Return a TCP connection made on the machine; OSError as connect raises it."""
-        found: List[socket.socket] = []
+        sockets: List[socket.socket] = []
         errors: List[OSError] = []
 
         def enter_and_connect() -> None:
@@ -155,7 +152,7 @@ class Machine:
             with open(self.path("/").parent / "ns/net", "rb") as namespace:
                 linux.setns(namespace.fileno(), linux.CLONE_NEWNET)
             try:
-                found.append(socket.create_connection((address, port), timeout))
+                sockets.append(socket.create_connection((address, port), timeout))
             except OSError as error:
                 errors.append(error)
 
@@ -164,12 +161,12 @@ class Machine:
         thread.join()
         if errors:
             raise errors[0]
-        return found[0]
+        return sockets[0]
 
     # -- Kopano -------------------------------------------------------------------------------
 
     def reset(self) -> None:
-        """Kill all daemons and forget everything that a test did, mail included."""
+        """Kill all daemons, and remove all changes of a test, including the mail."""
         self.run("pkill -KILL -f '/usr/sbin/[k]opano-' || :; rm -rf /run/kopano /var/log/kopano/*"
                  " /etc/kopano/standin.vices /tmp/kopano-upgrade-lock /tmp/started-*"
                  " /var/lib/kopano/attachments; install -d -m 0775 -o kopano -g kopano /run/kopano;"
@@ -181,7 +178,7 @@ class Machine:
                  + "; ".join(schema.statements(Release(provision.DEFAULT), provision.USERS)))
 
     def vices(self, *lines: str) -> None:
-        """Switch on exactly these vices."""
+        """Enable exactly these vices."""
         self.path("/etc/kopano/standin.vices").write_text("".join(f"{line}\n" for line in lines))
 
     def daemon(self, service: str) -> Process:
@@ -198,7 +195,7 @@ class Machine:
         return started
 
     def await_ready(self, service: str) -> None:
-        """Wait until a service that was just started does its work."""
+        """Wait until a started service is ready."""
         if service == "server":
             wait_for("the server's start", lambda: "Startup succeeded" in self.log("server"))
         else:
@@ -211,8 +208,8 @@ class Machine:
 
     def pids(self, service: str) -> List[int]:
         """Return every process of a service, by the script that it runs."""
-        found = self.run(f"pgrep -f '^/usr/bin/python3 /usr/sbin/kopano-{service}' || :")
-        return [int(word) for word in found.split()]
+        output = self.run(f"pgrep -f '^/usr/bin/python3 /usr/sbin/kopano-{service}' || :")
+        return [int(word) for word in output.split()]
 
     def sql(self, statements: str) -> str:
         """Run SQL as the database's administrator and return the rows, columns tabulated."""
@@ -233,7 +230,7 @@ class Machine:
 
 
 def _remove_disks_of_dead_tests() -> None:
-    """Remove what tests left that were killed."""
+    """Remove the disks that killed tests have left."""
     for disk in DATA.glob(".standin-*"):
         if not Path("/proc", disk.name.split("-")[1]).exists():
             shutil.rmtree(disk)

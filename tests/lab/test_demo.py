@@ -158,6 +158,6 @@ def test_failover_is_simulated_without_mount_rights(image: Path) -> None:
         (container.scratch / "tests/runner.py").write_text(
             "import os, sys\nprint(*sys.argv[1:], os.environ['LEFT_OUT'])\n")
         code, output = run("/mailha/tests/run")
-        assert code == 0 \
-            and output.startswith("unit lint anywhere lab and most of contract are left "
-                                               "out, since namespaces cannot"), output
+        assert code == 0 and output.startswith(
+            "unit lint anywhere lab and most of contract are left out, since namespaces cannot"
+        ), output

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The laboratory itself: are its machines machines, and does it end without a trace?"""
+"""The lab's machines behave like real ones, and the lab leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ MakeLab = Callable[..., Lab]
 
 
 def boot_id(lab: Lab, node: str) -> str:
-    """Return what differs from boot to boot, or nothing while the node cannot say; a systemd that
-    shuts down answers nobody. The kernel's own boot id is the host's."""
+    """Return a value that differs between boots; empty while the node's systemd does not respond.
+
+    The kernel's boot id cannot be used, because it is the host's.
+    """
     try:
         return lab.execute(node, ["systemctl", "show", "-p", "UserspaceTimestampMonotonic"],
                            timeout=20).stdout
@@ -43,25 +45,25 @@ def capabilities(status: str) -> Set[int]:
 
 
 def traces(name: str) -> List[str]:
-    """Return everything of a lab that the host can still see."""
-    found = [str(path) for path in (plan.RUNTIME / name, plan.DATA / name) if path.exists()]
+    """Return the remains of a lab on the host."""
+    remains = [str(path) for path in (plan.RUNTIME / name, plan.DATA / name) if path.exists()]
     for process in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             words = process.read_bytes().split(b"\0")
         except OSError:
             continue
         if b"twonode.supervisor" in words and name.encode() in words:
-            found.append(str(process))
+            remains.append(str(process))
     for bound in Path("/sys/block").glob("loop*/loop/backing_file"):
         try:
             if f"/mailha-lab/{name}/" in bound.read_text():
-                found.append(str(bound))
+                remains.append(str(bound))
         except OSError:
             continue
     if f"/mailha-lab/{name}/" in Path("/proc/self/mountinfo").read_text():
-        found.append("a mount")
+        remains.append("a mount")
     group = (cgroup.hierarchy() or Path("/nowhere")) / plan.Places(name).cgroup
-    return found + ([str(group)] if group.is_dir() else [])
+    return remains + ([str(group)] if group.is_dir() else [])
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +76,7 @@ def test_both_nodes_are_online_after_up(lab: Lab) -> None:
     assert lab.online("alice") == lab.online("bob") == {"alice", "bob"}
 
 
-def test_a_node_runs_the_units_of_the_distribution_and_none_failed(lab: Lab) -> None:
+def test_node_runs_distribution_units_without_failures(lab: Lab) -> None:
     for node in ("alice", "bob"):
         wait_for("the end of the boot", lambda: lab.execute(
             node, ["systemctl", "is-system-running"], timeout=20, check=False
@@ -86,7 +88,7 @@ def test_a_node_runs_the_units_of_the_distribution_and_none_failed(lab: Lab) -> 
                                            f"/usr/lib/systemd/system/{unit}")
 
 
-def test_no_service_but_the_cluster_is_enabled_on_a_node(lab: Lab) -> None:
+def test_only_the_cluster_is_enabled(lab: Lab) -> None:
     enabled = lab.execute("alice", ["systemctl", "list-unit-files", "--type=service",
                                     "--state=enabled", "--no-legend"], timeout=20).stdout
     assert {line.split()[0] for line in enabled.splitlines()} == {
@@ -98,7 +100,7 @@ def test_corosync_has_two_links(lab: Lab) -> None:
     assert status.count("connected") == 2
 
 
-def test_exec_gives_the_exit_code_of_the_command_and_its_output(lab: Lab) -> None:
+def test_exec_returns_exit_code_and_output(lab: Lab) -> None:
     result = lab.execute("alice", ["sh", "-c", "echo out; echo err >&2; cat; exit 7"],
                          timeout=20, input="in", check=False)
     assert (result.returncode, result.stdout, result.stderr) == (7, "out\nin", "err\n")
@@ -106,7 +108,7 @@ def test_exec_gives_the_exit_code_of_the_command_and_its_output(lab: Lab) -> Non
         lab.execute("alice", ["sh", "-c", "echo why >&2; exit 3"], timeout=20)
 
 
-def test_exec_on_the_command_line_gives_the_exit_code_too(lab: Lab) -> None:
+def test_exec_verb_returns_the_exit_code(lab: Lab) -> None:
     program = Path(__file__).resolve().parents[2] / "lab/lab"
     result = subprocess.run([program, "--name", lab.name, "exec", "bob", "sh", "-c",
                              "hostname; exit 5"], timeout=60, stdout=subprocess.PIPE,
@@ -114,14 +116,14 @@ def test_exec_on_the_command_line_gives_the_exit_code_too(lab: Lab) -> None:
     assert (result.returncode, result.stdout) == (5, "bob\n")
 
 
-def test_exec_kills_what_is_not_done_in_time(lab: Lab) -> None:
+def test_exec_kills_the_command_at_the_timeout(lab: Lab) -> None:
     with pytest.raises(subprocess.TimeoutExpired):
         lab.execute("alice", ["sleep", "4711"], timeout=0.5)
     wait_for("the end of the command", lambda: lab.execute(
         "alice", ["pgrep", "-f", "sleep 471[1]"], timeout=20, check=False).returncode == 1)
 
 
-def test_nothing_on_a_node_has_a_capability_that_reaches_the_host(lab: Lab) -> None:
+def test_node_has_no_capability_that_affects_the_host(lab: Lab) -> None:
     dangerous = set(linux.DANGEROUS_CAPABILITIES.values())
     assert {linux.DANGEROUS_CAPABILITIES[name] for name in
             ("sys_time", "sys_module", "sys_rawio", "syslog", "mknod")} <= dangerous
@@ -131,7 +133,7 @@ def test_nothing_on_a_node_has_a_capability_that_reaches_the_host(lab: Lab) -> N
     assert dangerous & capabilities(Path("/proc/self/status").read_text())
 
 
-def test_a_node_cannot_write_to_the_settings_of_the_kernel(lab: Lab) -> None:
+def test_node_cannot_change_kernel_settings(lab: Lab) -> None:
     for path in ("/proc/sys/kernel/core_pattern", "/proc/sys/vm/drop_caches", "/sys/power/state"):
         refused = lab.execute("alice", ["sh", "-c", f"echo 0 >> {path}"], timeout=20, check=False)
         assert refused.returncode != 0, path
@@ -141,12 +143,12 @@ def test_a_node_cannot_write_to_the_settings_of_the_kernel(lab: Lab) -> None:
     lab.execute("alice", ["sh", "-c", "echo 0 > /proc/sys/net/ipv4/ip_nonlocal_bind"], timeout=20)
 
 
-def test_a_node_has_its_own_disks_in_dev_and_no_other(lab: Lab) -> None:
-    found = lab.execute("alice", ["find", "/dev", "-type", "b"], timeout=20).stdout.split()
-    assert sorted(found) == ["/dev/san-kopano", "/dev/san-mysql"]
+def test_node_sees_only_its_block_devices(lab: Lab) -> None:
+    devices = lab.execute("alice", ["find", "/dev", "-type", "b"], timeout=20).stdout.split()
+    assert sorted(devices) == ["/dev/san-kopano", "/dev/san-mysql"]
 
 
-def test_the_bmc_tells_the_truth_and_moves_the_node(lab: Lab) -> None:
+def test_bmc_reports_and_controls_the_power(lab: Lab) -> None:
     before = boot_id(lab, "bob")
     assert "is on" in lab.ipmitool("bob", "chassis", "power", "status").stdout
     lab.ipmitool("bob", "chassis", "power", "off")
@@ -168,7 +170,7 @@ def test_the_bmc_refuses_a_wrong_password(lab: Lab) -> None:
     assert lab.status()["nodes"]["bob"]["power"] == "on"
 
 
-def test_a_power_loss_loses_what_was_not_synced_and_keeps_what_was(lab: Lab) -> None:
+def test_power_loss_keeps_only_synced_data(lab: Lab) -> None:
     lab.execute("alice", ["sh", "-c", "mount /dev/san-kopano /mnt && echo kept > /mnt/synced && "
                           "sync -f /mnt/synced && echo lost > /mnt/unsynced"], timeout=60)
     lab.poweroff("alice")
@@ -182,7 +184,7 @@ def test_a_power_loss_loses_what_was_not_synced_and_keeps_what_was(lab: Lab) -> 
         lab.wait_online()
 
 
-def test_both_nodes_see_the_same_disk_through_devices_of_their_own(lab: Lab) -> None:
+def test_nodes_share_a_disk_through_separate_devices(lab: Lab) -> None:
     lab.execute("alice", ["sh", "-c", "mount /dev/san-mysql /mnt && echo hello > /mnt/from-alice "
                           "&& umount /mnt"], timeout=60)
     seen = lab.execute("bob", ["sh", "-c", "mount -o ro /dev/san-mysql /mnt && cat /mnt/from-alice;"
@@ -193,8 +195,8 @@ def test_both_nodes_see_the_same_disk_through_devices_of_their_own(lab: Lab) -> 
     assert numbers["alice"] != numbers["bob"]
 
 
-def test_what_a_node_unmounts_no_service_of_it_keeps_mounted(lab: Lab) -> None:
-    """Else the next node's mount is a second one, and destroys the disk."""
+def test_unmount_propagates_to_services(lab: Lab) -> None:
+    """Otherwise the disk would be mounted on both nodes after a failover, and destroyed."""
     def holders() -> List[str]:
         return lab.execute("alice", ["sh", "-c", "grep -l /dev/san- /proc/[0-9]*/mountinfo || :"],
                            timeout=20).stdout.split()
@@ -222,14 +224,14 @@ def test_a_node_comes_back_from_a_reboot(lab: Lab, how: str) -> None:
     lab.wait_online()
 
 
-def test_a_node_that_shuts_down_stays_off_until_it_gets_power(lab: Lab) -> None:
+def test_node_stays_off_after_shutdown_until_power_on(lab: Lab) -> None:
     lab.shutdown("bob")
     assert lab.status()["nodes"]["bob"]["power"] == "off"
     lab.poweron("bob")
     lab.wait_online()
 
 
-def test_a_cut_cable_has_no_carrier_and_the_other_ones_go_on(lab: Lab) -> None:
+def test_only_the_cut_cable_loses_its_carrier(lab: Lab) -> None:
     def carrier(interface: str) -> str:
         return lab.execute("bob", ["cat", f"/sys/class/net/{interface}/carrier"],
                            timeout=20).stdout.strip()
@@ -250,14 +252,14 @@ def test_a_cut_cable_has_no_carrier_and_the_other_ones_go_on(lab: Lab) -> None:
     wait_for("the LAN", lambda: ping(lab.plan.address("alice", plan.LAN)) == 0)
 
 
-def test_a_link_or_node_that_is_not_there_is_named(lab: Lab) -> None:
+def test_unknown_link_or_node_is_refused(lab: Lab) -> None:
     with pytest.raises(LabError, match="no link 'wan'; there are lan, interconnect, management"):
         lab.cut("bob", "wan")
     with pytest.raises(LabError, match="no node 'carol'; there are alice, bob"):
         lab.poweroff("carol")
 
 
-def test_without_the_bmc_nobody_answers_at_its_address(lab: Lab) -> None:
+def test_powered_off_bmc_does_not_respond(lab: Lab) -> None:
     lab.bmc_off("alice")
     try:
         assert lab.ipmitool("alice", "power", "status", check=False).returncode != 0
@@ -281,8 +283,8 @@ def test_a_panicking_node_resets_itself_and_not_the_host(lab: Lab) -> None:
     lab.wait_online()
 
 
-def test_the_outside_machine_keeps_its_hardware_addresses_when_a_node_goes(lab: Lab) -> None:
-    """Else a BMC cannot be reached for half a minute, just after it has killed a node."""
+def test_outside_mac_addresses_survive_a_node_power_off(lab: Lab) -> None:
+    """Otherwise a BMC is unreachable for half a minute after it has powered off a node."""
     def addresses() -> List[str]:
         shown = lab.client("ip", "-o", "link", "show", "type", "bridge").stdout
         return re.findall(r"link/ether (\S+)", shown)
@@ -298,7 +300,7 @@ def test_the_outside_machine_keeps_its_hardware_addresses_when_a_node_goes(lab: 
     lab.wait_online()
 
 
-def test_a_plug_that_is_pulled_takes_node_and_controller(lab: Lab) -> None:
+def test_pulled_plug_powers_off_node_and_bmc(lab: Lab) -> None:
     lab.pull_plug("bob")
     assert lab.ipmitool("bob", "power", "status", check=False).returncode != 0
     assert lab.status()["nodes"]["bob"]["power"] == "off"
@@ -330,7 +332,7 @@ def test_a_socket_of_the_outside_network_works_in_any_thread(lab: Lab) -> None:
         thread.start()
         thread.join(30)
         assert greetings == [b"220 hello"] * 2
-        # Not proven by connecting from here: that would send packets to a network not ours.
+        # Do not test this by connecting from here, which would send packets to a foreign network.
         assert os.readlink("/proc/thread-self/ns/net") == before
     finally:
         lab.execute("alice", ["systemctl", "stop", "greeter"], timeout=60)
@@ -348,11 +350,11 @@ PLACES = ("/usr/lib/ocf/resource.d/mailha", "/usr/lib/ocf/lib/mailha", "/usr/sha
           "/usr/sbin/fence_racadm", "/usr/sbin/mailha",
           "/usr/lib/systemd/system/mailha-cyrus@.service",
           "/usr/lib/systemd/system/mailha-sync@.service", "/usr/share/man/man8/mailha.8.gz")
-"""Where a node has the suite; the folders are the suite's alone."""
+"""The paths of mailha on a node. The directories contain only mailha's files."""
 
 
-def is_all_of_the_package(lab: Lab, node: str) -> None:
-    """Prove that a node has the suite from its package: all of it, unchanged, and nothing else."""
+def assert_package_is_installed(lab: Lab, node: str) -> None:
+    """Assert that a node has all files of the package, unchanged, and no others."""
     def sh(script: str) -> str:
         return lab.execute(node, ["sh", "-euc", script], timeout=60).stdout
 
@@ -366,17 +368,17 @@ def is_all_of_the_package(lab: Lab, node: str) -> None:
             for path in checkout} == {path for path in files if path.startswith(PLACES[1] + "/")}
 
 
-def test_a_node_has_the_suite_from_its_package_and_nothing_besides(lab: Lab) -> None:
+def test_node_has_exactly_the_files_of_the_package(lab: Lab) -> None:
     for node in ("alice", "bob"):
-        is_all_of_the_package(lab, node)
+        assert_package_is_installed(lab, node)
 
 
-def test_a_running_node_is_upgraded_by_dpkg_and_the_library_is_compiled(lab: Lab) -> None:
+def test_reinstall_upgrades_and_compiles_the_library(lab: Lab) -> None:
     lab.reinstall()
     for node in ("alice", "bob"):
         log = lab.execute(node, ["cat", "/var/log/dpkg.log"], timeout=20).stdout
         assert re.search(r" upgrade mailha:all \S+ \S+\n", log), log
-        is_all_of_the_package(lab, node)
+        assert_package_is_installed(lab, node)
         tag = lab.execute(node, ["python3", "-c", "import sys; print(sys.implementation.cache_tag)"
                                  ], timeout=20).stdout.strip()
         listing = lab.execute(node, ["find", "/usr/lib/ocf/lib/mailha", "-name", "*.py", "-o",
@@ -392,15 +394,16 @@ def test_a_running_node_is_upgraded_by_dpkg_and_the_library_is_compiled(lab: Lab
         assert fresh.stdout == "True\n"
 
 
-def test_what_a_provision_writes_is_on_the_node_with_the_image_s_directories(
+def test_provision_adds_files_and_keeps_directory_modes(
         make_lab: MakeLab) -> None:
     def provision(node: str, disk: Path) -> None:
         (disk / "var/lib/mysql").mkdir(parents=True)
         (disk / "var/lib/mysql/note").write_text(f"this is {node}\n")
 
-    made = make_lab(provision=[provision])
-    seen = made.execute("bob", ["sh", "-c", "cat /var/lib/mysql/note; stat -c %U /var/lib/mysql"],
-                        timeout=20)
+    new_lab = make_lab(provision=[provision])
+    seen = new_lab.execute("bob",
+                           ["sh", "-c", "cat /var/lib/mysql/note; stat -c %U /var/lib/mysql"],
+                           timeout=20)
     assert seen.stdout == "this is bob\nmysql\n"
 
 
@@ -419,37 +422,37 @@ def test_labs_run_side_by_side_with_the_same_addresses(lab: Lab, make_lab: MakeL
 
 @pytest.mark.parametrize("victims", ["supervisor", "supervisor and launcher"])
 def test_a_killed_lab_leaves_nothing_running(make_lab: MakeLab, victims: str) -> None:
-    made = make_lab()
-    made.execute("alice", ["mount", "/dev/san-kopano", "/mnt"], timeout=20)
-    supervisor = launcher.supervisor(made.name)
-    assert supervisor is not None and traces(made.name)
+    new_lab = make_lab()
+    new_lab.execute("alice", ["mount", "/dev/san-kopano", "/mnt"], timeout=20)
+    supervisor = launcher.supervisor(new_lab.name)
+    assert supervisor is not None and traces(new_lab.name)
     status = Path(f"/proc/{supervisor}/status").read_text()
     parent = int(status.split("PPid:")[1].split()[0])
     if victims != "supervisor":
         os.kill(parent, signal.SIGKILL)
     os.kill(supervisor, signal.SIGKILL)
     if victims != "supervisor":
-        wait_for("its death", lambda: not made.is_up())
-        wait_for("free loop devices", lambda: not [trace for trace in traces(made.name)
+        wait_for("its death", lambda: not new_lab.is_up())
+        wait_for("free loop devices", lambda: not [trace for trace in traces(new_lab.name)
                                                    if "backing_file" in trace])
-        made.up()
-        assert made.online("bob") == {"alice", "bob"}
-        made.down()
-    wait_for("no trace", lambda: not traces(made.name))
-    assert not made.is_up()
+        new_lab.up()
+        assert new_lab.online("bob") == {"alice", "bob"}
+        new_lab.down()
+    wait_for("no trace", lambda: not traces(new_lab.name))
+    assert not new_lab.is_up()
 
 
 def test_a_provision_that_fails_leaves_nothing(image: Path) -> None:
     def provision(node: str, disk: Path) -> None:
         raise ValueError("no such mail")
 
-    made = Lab(f"t{os.getpid()}-99", provision=[provision])
+    new_lab = Lab(f"t{os.getpid()}-99", provision=[provision])
     with pytest.raises(ValueError, match="no such mail"):
-        made.up()
-    assert traces(made.name) == []
+        new_lab.up()
+    assert traces(new_lab.name) == []
 
 
-def test_a_sandbox_ends_with_whoever_made_it(image: Path) -> None:
+def test_sandbox_ends_with_its_creator(image: Path) -> None:
     script = ("import os, sys; sys.path.insert(0, sys.argv[1])\n"
               "from pathlib import Path\nfrom twonode.sandbox import Sandbox\n"
               "with Sandbox(Path(sys.argv[2])) as sandbox:\n"
@@ -457,26 +460,26 @@ def test_a_sandbox_ends_with_whoever_made_it(image: Path) -> None:
               "    print('started', flush=True)\n"
               "    os.kill(os.getpid(), 9)\n")
     lab_directory = Path(__file__).resolve().parents[2] / "lab"
-    done = subprocess.run([sys.executable, "-c", script, str(lab_directory), str(image)],
-                          stdout=subprocess.PIPE, timeout=60)
-    assert (done.returncode, done.stdout) == (-9, b"started\n")
+    result = subprocess.run([sys.executable, "-c", script, str(lab_directory), str(image)],
+                            stdout=subprocess.PIPE, timeout=60)
+    assert (result.returncode, result.stdout) == (-9, b"started\n")
     wait_for("the end of the sandbox", lambda: not [
         path for path in Path("/proc").glob("[0-9]*/cmdline")
         if _read(path) == b"sleep\x004712\x00"])
 
 
-def test_over_an_overlay_the_machines_have_a_file_system_of_their_own(image: Path) -> None:
-    """The root of a container is one."""
+def test_backing_file_system_is_used_on_an_overlay(image: Path) -> None:
+    """The root of a container is an overlay."""
     program = Path(__file__).resolve().parents[2] / "lab/lab"
     script = ('mkdir "$1/u" "$1/w"; mount -t overlay overlay '
               '-o "lowerdir=/var,upperdir=$1/u,workdir=$1/w" /var; "$2" check; '
               'stat --file-system --format=%T /var /var/lib/mailha-lab /var/cache/mailha-lab')
     with tempfile.TemporaryDirectory(prefix=".container-", dir=plan.DATA) as directory:
-        done = subprocess.run(["unshare", "--mount", "sh", "-euc", script, "sh", directory,
-                               program], stdout=subprocess.PIPE, timeout=60,
-                              encoding="utf-8")
-    assert done.stdout.splitlines() == ["this machine can run a lab", "overlayfs", "ext2/ext3",
-                                        "ext2/ext3"]
+        result = subprocess.run(["unshare", "--mount", "sh", "-euc", script, "sh", directory,
+                                 program], stdout=subprocess.PIPE, timeout=60,
+                                encoding="utf-8")
+    assert result.stdout.splitlines() == ["this machine can run a lab", "overlayfs", "ext2/ext3",
+                                          "ext2/ext3"]
 
 
 def _read(path: Path) -> bytes:

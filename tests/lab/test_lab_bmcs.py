@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The management controllers of the laboratory: two ways in, one power, and a log of who asked."""
+"""The lab's BMCs: IPMI and SSH control the same power, and the chassis log records both."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from twonode.lab import Lab, LabError
 pytestmark = pytest.mark.tools
 
 IPMI_LIMIT = 20.0
-"""Seconds that ipmitool may need to find out that nobody answers."""
+"""Seconds that ipmitool may need to give up on a BMC that does not respond."""
 
 
 @pytest.fixture(scope="module")
@@ -30,12 +30,12 @@ def lab(make_lab: Callable[..., Lab]) -> Lab:
 
 
 def ssh(*options: str) -> List[str]:
-    """Return an ssh command without its address, that asks nobody anything."""
+    """Return an ssh command, without the address, that never prompts."""
     return ["ssh", "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null",
             "-o", "NumberOfPasswordPrompts=1", "-o", "ConnectTimeout=20", *options]
 
 
-def test_the_idrac_reads_and_switches_the_power_and_ipmi_sees_the_same(lab: Lab) -> None:
+def test_idrac_controls_the_same_power_as_ipmi(lab: Lab) -> None:
     begin = time.time()
     assert "Server power status: ON" in lab.racadm("bob", "serveraction", "powerstatus").stdout
     lab.racadm("bob", "serveraction", "powerdown")
@@ -52,7 +52,7 @@ def test_the_idrac_reads_and_switches_the_power_and_ipmi_sees_the_same(lab: Lab)
     assert orders(lab, "alice", begin) == []
 
 
-def test_the_chassis_log_tells_the_button_and_the_node_itself_from_a_controller(lab: Lab) -> None:
+def test_chassis_log_distinguishes_button_node_and_bmc(lab: Lab) -> None:
     begin = time.time()
     lab.poweroff("alice")
     lab.poweron("alice")
@@ -77,41 +77,41 @@ def test_the_chassis_log_is_shown_on_the_command_line(lab: Lab) -> None:
         assert lines[-1][1:] == ["bob", "ipmi", "read", "on"]
 
 
-def test_a_node_can_reach_its_peers_controller_with_the_key_and_knows_who_it_is(lab: Lab) -> None:
+def test_node_has_login_and_host_key_for_the_peer_bmc(lab: Lab) -> None:
     """As an administrator would have set it up: see examples/fencing."""
-    said = lab.execute("alice", idracaccess.client_command(
+    result = lab.execute("alice", idracaccess.client_command(
         lab.bmc("bob").address, ["racadm", "serveraction", "powerstatus"]), timeout=60)
-    assert "Server power status: ON" in said.stdout
+    assert "Server power status: ON" in result.stdout
     modes = lab.execute("alice", ["stat", "-c", "%a %U", idracaccess.KEY], timeout=20).stdout
     assert modes == "600 root\n"
 
 
-def test_the_controllers_have_different_host_keys(lab: Lab) -> None:
-    """Or whoever is the one could play the other."""
+def test_bmcs_have_different_host_keys(lab: Lab) -> None:
+    """Otherwise one BMC could impersonate the other."""
     shown = lab.client("cat", idracaccess.KNOWN_HOSTS).stdout.splitlines()
     assert [line.split()[0] for line in shown] == [
         lab.bmc("alice").address, lab.bmc("bob").address]
     assert len({line.split()[2] for line in shown}) == 2
 
 
-def test_a_wrong_key_or_password_gets_nobody_into_the_idrac(lab: Lab) -> None:
+def test_idrac_refuses_wrong_key_or_password(lab: Lab) -> None:
     controller = lab.bmc("bob")
     script = ("import pexpect, sys\n"
               "s = pexpect.spawn(sys.argv[1], sys.argv[3:], timeout=30, encoding='utf-8')\n"
               "s.expect('assword:')\ns.sendline(sys.argv[2])\n"
               "print(['in', 'refused'][s.expect(['racadm>>', 'denied'])])\n")
     for password, outcome in ((controller.password, "in\n"), ("wrong", "refused\n")):
-        done = lab.client("python3", "-c", script, "ssh", password,
-                          *ssh("-o", "PubkeyAuthentication=no")[1:], "-l", controller.user,
-                          controller.address)
-        assert done.stdout == outcome
+        result = lab.client("python3", "-c", script, "ssh", password,
+                            *ssh("-o", "PubkeyAuthentication=no")[1:], "-l", controller.user,
+                            controller.address)
+        assert result.stdout == outcome
     lab.client("sh", "-c", "rm -f /tmp/k && ssh-keygen -q -t ed25519 -N '' -f /tmp/k")
     refused = lab.client(*ssh("-o", "BatchMode=yes", "-i", "/tmp/k"), "-l", controller.user,
                          controller.address, "racadm", check=False)
     assert refused.returncode == 255 and "denied" in refused.stderr
 
 
-def test_a_silent_ipmi_leaves_the_idrac_and_speaks_again(lab: Lab) -> None:
+def test_muted_ipmi_keeps_ssh_and_can_be_unmuted(lab: Lab) -> None:
     lab.mute_ipmi("bob")
     try:
         status = lab.status()["nodes"]["bob"]
@@ -127,7 +127,7 @@ def test_a_silent_ipmi_leaves_the_idrac_and_speaks_again(lab: Lab) -> None:
     assert not lab.status()["nodes"]["bob"]["muted"]
 
 
-def test_a_controller_without_power_cannot_be_silenced_and_comes_back_speaking(lab: Lab) -> None:
+def test_powered_off_bmc_cannot_be_muted_and_returns_unmuted(lab: Lab) -> None:
     lab.mute_ipmi("bob")
     lab.bmc_off("bob")
     with pytest.raises(LabError, match="bob's BMC is off"):
@@ -137,8 +137,8 @@ def test_a_controller_without_power_cannot_be_silenced_and_comes_back_speaking(l
                                                      timeout=IPMI_LIMIT).stdout)
 
 
-def test_a_session_in_the_idrac_ends_with_the_power_of_the_controller(lab: Lab) -> None:
-    """Else it would go on by itself, logged in, when the controller has power again."""
+def test_idrac_session_ends_when_the_bmc_loses_power(lab: Lab) -> None:
+    """Otherwise the session would continue, still logged in, when the BMC has power again."""
     address = lab.bmc("bob").address
     session = lab.door("outside").popen(
         [*idracaccess.client_command(address, [])[:1], "-tt", "-o", "ServerAliveInterval=1",
@@ -161,16 +161,16 @@ def test_a_session_in_the_idrac_ends_with_the_power_of_the_controller(lab: Lab) 
         "bob", "serveraction", "powerstatus", check=False).stdout)
 
 
-def test_a_killed_lab_leaves_no_controller_running(make_lab: Callable[..., Lab]) -> None:
-    made = make_lab()
-    supervisor = launcher.supervisor(made.name)
+def test_killed_lab_leaves_no_bmc_running(make_lab: Callable[..., Lab]) -> None:
+    new_lab = make_lab()
+    supervisor = launcher.supervisor(new_lab.name)
     assert supervisor is not None
     servers = [process for process in processes(supervisor)
                if command(process).startswith(("ipmi_sim", "sshd:"))]
     assert len(servers) == 4
     os.kill(supervisor, signal.SIGKILL)
-    wait_for("their end", lambda: not [each for each in servers
-                                       if command(each).startswith(("ipmi_sim", "sshd:"))])
+    wait_for("their end", lambda: not [pid for pid in servers
+                                       if command(pid).startswith(("ipmi_sim", "sshd:"))])
 
 
 def processes(ancestor: int) -> List[int]:
@@ -184,7 +184,7 @@ def processes(ancestor: int) -> List[int]:
     found, ahead = [], [ancestor]
     while ahead:
         parent = ahead.pop()
-        below = [each for each in parents if parents[each] == parent]
+        below = [pid for pid in parents if parents[pid] == parent]
         found += below
         ahead += below
     return found

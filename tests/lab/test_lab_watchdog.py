@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The laboratory's watchdog, its record of mounts, and its witness."""
+"""The lab's watchdog, its record of mounts, and its witness."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The way into a machine of the lab that is about to go down."""
+"""Entering a lab machine that is going down."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 from twonode.enter import NOT_ENTERED, CommandFailed, Door
 
 
-def test_a_machine_that_went_away_after_its_door_was_opened_is_a_failed_command() -> None:
-    # What is written to it is refused, as by cgroup.procs of a cgroup that has been removed: met
-    # when a node was asked for its boot while it rebooted.
+def test_command_fails_if_the_machine_went_down() -> None:
+    # Writes to this descriptor fail, like those to cgroup.procs of a removed cgroup. That happened
+    # when a test queried the boot id of a rebooting node.
     with Door({}, os.open("/dev/full", os.O_WRONLY)) as door:
         with pytest.raises(CommandFailed, match="has just gone down") as caught:
             door.run(["true"], timeout=60)

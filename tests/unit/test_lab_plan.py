@@ -31,12 +31,12 @@ def a_plan(**changes: object) -> plan.Plan:
 
 # -- plan ---------------------------------------------------------------------------------------
 
-def test_a_plan_survives_its_journey_to_the_supervisor() -> None:
+def test_plan_survives_a_json_round_trip() -> None:
     for ours in (a_plan(), a_plan(layers=("/mail", "/more"))):
         assert plan.Plan.from_json(ours.to_json()) == ours
 
 
-def test_every_machine_has_an_address_of_its_own() -> None:
+def test_addresses_are_unique() -> None:
     ours = a_plan()
     addresses = [ours.address(node, network) for node in ours.nodes for network in plan.NETWORKS]
     addresses += [ours.bmc_address(node) for node in ours.nodes]
@@ -45,7 +45,7 @@ def test_every_machine_has_an_address_of_its_own() -> None:
     assert (ours.address("alice"), ours.bmc_address("bob")) == ("198.51.100.11", "192.0.2.102")
 
 
-def test_management_is_no_cluster_link_or_there_would_be_no_fence_race() -> None:
+def test_management_network_is_not_a_cluster_link() -> None:
     assert plan.MANAGEMENT.name not in plan.CLUSTER_LINKS
 
 
@@ -54,12 +54,12 @@ def test_management_is_no_cluster_link_or_there_would_be_no_fence_race() -> None
     {"nodes": ("alice",)}, {"nodes": ("alice", "alice")}, {"nodes": ("alice", "b ob")},
     {"disks": {"a/b": 1}},
 ])
-def test_names_that_no_machine_could_have_are_refused(changes: dict) -> None:
+def test_invalid_names_are_refused(changes: dict) -> None:
     with pytest.raises(plan.BadPlan):
         a_plan(**changes)
 
 
-def test_the_names_of_interfaces_fit_into_the_kernel_s_15_characters() -> None:
+def test_interface_names_fit_into_15_characters() -> None:
     ours = a_plan(nodes=("a" * 10, "b" * 10))
     assert all(len(f"{node}-{network.interface}") <= 15
                for node in ours.nodes for network in plan.NETWORKS)
@@ -67,7 +67,7 @@ def test_the_names_of_interfaces_fit_into_the_kernel_s_15_characters() -> None:
 
 # -- configuration ------------------------------------------------------------------------------
 
-def test_corosync_has_two_links_and_knows_that_it_has_two_nodes() -> None:
+def test_corosync_has_two_links_and_two_node() -> None:
     text = configuration.corosync_conf(a_plan())
     assert "two_node: 1" in text and "token: 1000" in text
     assert re.findall(r"ring\d_addr: (\S+)", text) == [
@@ -75,18 +75,18 @@ def test_corosync_has_two_links_and_knows_that_it_has_two_nodes() -> None:
     assert text.count("{") == text.count("}")
 
 
-def test_a_cluster_of_three_is_not_told_that_it_has_two_nodes() -> None:
+def test_three_node_cluster_does_not_set_two_node() -> None:
     assert "two_node" not in configuration.corosync_conf(a_plan(nodes=("a", "b", "c")))
 
 
-def test_hosts_names_nodes_and_controllers() -> None:
+def test_hosts_lists_nodes_and_bmcs() -> None:
     names = {name: address for address, name in
              (line.split() for line in configuration.hosts(a_plan()).splitlines())}
     assert names["bob"] == "198.51.100.12"
     assert names["alice-bmc"] == "192.0.2.101"
 
 
-def test_the_seed_of_the_cib_belongs_to_hacluster_and_only_to_it(tmp_path: Path) -> None:
+def test_initial_cib_is_private_to_hacluster(tmp_path: Path) -> None:
     image_root, disk = tmp_path / "image", tmp_path / "disk"
     (image_root / "etc").mkdir(parents=True)
     (image_root / "etc/passwd").write_text(f"hacluster:x:{os.getuid()}:1::/:/bin/false\n")
@@ -97,14 +97,14 @@ def test_the_seed_of_the_cib_belongs_to_hacluster_and_only_to_it(tmp_path: Path)
     assert (disk / "var/lib/pacemaker/cib/cib.xml").stat().st_mode & 0o777 == 0o600
 
 
-def test_a_user_that_the_image_does_not_have_is_named(tmp_path: Path) -> None:
+def test_unknown_user_is_reported(tmp_path: Path) -> None:
     (tmp_path / "etc").mkdir()
     (tmp_path / "etc/passwd").write_text("root:x:0:0::/root:/bin/sh\n")
     with pytest.raises(LookupError, match="passwd does not know hacluster"):
         configuration.owner(tmp_path, "hacluster", "haclient")
 
 
-def test_a_file_on_the_disk_does_not_change_the_mode_of_the_image_s_directories(
+def test_added_file_keeps_the_modes_of_image_directories(
         tmp_path: Path) -> None:
     for directory, mode in (("image/var/private", 0o750), ("disk/var/private", 0o755),
                             ("disk/var/new", 0o711)):
@@ -115,7 +115,7 @@ def test_a_file_on_the_disk_does_not_change_the_mode_of_the_image_s_directories(
     assert (tmp_path / "disk/var/new").stat().st_mode & 0o777 == 0o711
 
 
-def test_a_layer_s_directories_count_before_those_of_the_image(tmp_path: Path) -> None:
+def test_layer_directories_override_the_image(tmp_path: Path) -> None:
     for directory, mode in (("image/srv", 0o750), ("layer/srv", 0o700), ("disk/srv", 0o755)):
         (tmp_path / directory).mkdir(parents=True)
         (tmp_path / directory).chmod(mode)
@@ -123,7 +123,7 @@ def test_a_layer_s_directories_count_before_those_of_the_image(tmp_path: Path) -
     assert (tmp_path / "disk/srv").stat().st_mode & 0o777 == 0o700
 
 
-def test_each_controller_has_the_address_of_its_node(tmp_path: Path) -> None:
+def test_each_bmc_has_the_address_for_its_node(tmp_path: Path) -> None:
     for node in ("alice", "bob"):
         bmc.write_files(tmp_path, a_plan(), node)
     files = tmp_path / bmc.DIRECTORY.lstrip("/")
@@ -134,7 +134,7 @@ def test_each_controller_has_the_address_of_its_node(tmp_path: Path) -> None:
     assert '/etc/lab-bmc/bob/chassis ipmi"' in (files / "bob/lan.conf").read_text()
 
 
-def test_each_controller_has_an_ssh_with_keys_and_a_shell_of_its_own(tmp_path: Path) -> None:
+def test_each_bmc_has_separate_ssh_keys_and_shell(tmp_path: Path) -> None:
     (tmp_path / "image/etc").mkdir(parents=True)
     for name in ("passwd", "shadow"):
         (tmp_path / "image/etc" / name).write_text("root:x:0:0::/root:/bin/sh\n")
@@ -162,17 +162,17 @@ def test_each_controller_has_an_ssh_with_keys_and_a_shell_of_its_own(tmp_path: P
     assert (node / idracaccess.KEY.lstrip("/")).stat().st_mode & 0o777 == 0o600
 
 
-def test_the_chassis_log_gives_back_what_was_noted(tmp_path: Path) -> None:
+def test_chassis_log_round_trip(tmp_path: Path) -> None:
     path = tmp_path / "chassis.log"
     assert chassislog.read(path) == []
     log = chassislog.ChassisLog(path)
     log.note("bob", chassislog.IPMI, "power off")
     log.note("bob", chassislog.POWER, "off")
-    found = chassislog.read(path)
-    assert [entry[1:] for entry in found] == [
+    entries = chassislog.read(path)
+    assert [entry[1:] for entry in entries] == [
         ("bob", "ipmi", "power off"), ("bob", "power", "off")]
-    assert found[0].when <= found[1].when
-    assert re.fullmatch(r"\d\d:\d\d:\d\d\.\d{3}  bob  ipmi    power off", str(found[0]))
+    assert entries[0].when <= entries[1].when
+    assert re.fullmatch(r"\d\d:\d\d:\d\d\.\d{3}  bob  ipmi    power off", str(entries[0]))
 
 
 @pytest.mark.parametrize("pairs, words", [
@@ -180,11 +180,11 @@ def test_the_chassis_log_gives_back_what_was_noted(tmp_path: Path) -> None:
     (["shutdown", "1"], ["shutdown"]), (["boot", "pxe"], ["boot pxe"]),
     (["boot", "pxe", "power", "0"], ["boot pxe", "power off"]), ([], []),
 ])
-def test_what_a_controller_sets_is_logged_in_words(pairs: List[str], words: List[str]) -> None:
+def test_bmc_commands_are_logged_in_words(pairs: List[str], words: List[str]) -> None:
     assert chassislog.orders(pairs) == words
 
 
-def test_the_password_of_a_controller_is_not_among_the_arguments() -> None:
+def test_bmc_password_is_not_in_argv() -> None:
     assert plan.BMC_PASSWORD not in bmc.client_command("192.0.2.101", ["power", "status"])
 
 
@@ -218,7 +218,7 @@ deb http://other.test/docker bookworm stable
 """
 
 
-def test_another_release_is_taken_from_the_places_of_the_host_s_own() -> None:
+def test_other_release_uses_the_mirrors_of_the_host() -> None:
     first, second = aptsources.derive(aptsources.parse_deb822(DEB822), ["bookworm"],
                                       "trixie")
     assert first["Suites"] == "trixie trixie-updates"
@@ -254,17 +254,17 @@ PUBLIC = {f"http://deb.debian.org/debian{part}" for part in ("", "-security")}
     ("ID=ubuntu\nVERSION_CODENAME=noble", "deb http://m.test noble main\n" + CHROME, PUBLIC),
     ("ID=debian", "deb http://m.test sid main\n", PUBLIC),
 ])
-def test_a_host_without_an_archive_of_debian_takes_the_public_one(
+def test_host_without_debian_source_uses_the_public_archive(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str, text: str,
         places: Set[str]) -> None:
     (tmp_path / "os-release").write_text(release + "\n")
     codename = aptsources.host_codename(tmp_path / "os-release")
     monkeypatch.setattr(aptsources, "host_codename", lambda: codename)
     monkeypatch.setattr(aptsources, "read_host", lambda: aptsources.parse_one_line(text))
-    found = aptsources.parse_deb822(aptsources.sources("trixie"))
-    assert {stanza["URIs"] for stanza in found} == places
-    assert all(stanza["Suites"].startswith("trixie") for stanza in found)
-    assert places != PUBLIC or {stanza["Signed-By"] for stanza in found} == {aptsources.KEYRING}
+    stanzas = aptsources.parse_deb822(aptsources.sources("trixie"))
+    assert {stanza["URIs"] for stanza in stanzas} == places
+    assert all(stanza["Suites"].startswith("trixie") for stanza in stanzas)
+    assert places != PUBLIC or {stanza["Signed-By"] for stanza in stanzas} == {aptsources.KEYRING}
 
 
 def test_sources_are_read_from_all_files_that_apt_reads(tmp_path: Path) -> None:
@@ -278,27 +278,27 @@ def test_sources_are_read_from_all_files_that_apt_reads(tmp_path: Path) -> None:
 
 
 @given(st.text(), st.sampled_from(["bookworm", "trixie"]))
-def test_no_sources_file_ends_in_a_traceback(text: str, suite: str) -> None:
+def test_no_sources_file_causes_a_traceback(text: str, suite: str) -> None:
     aptsources.render(aptsources.derive(
         aptsources.parse_deb822(text) + aptsources.parse_one_line(text), ["bookworm"], suite))
 
 
 # -- image --------------------------------------------------------------------------------------
 
-def test_each_release_has_its_own_image_and_its_own_fence_agents() -> None:
+def test_image_and_fence_agents_depend_on_the_release() -> None:
     assert len({image.place(suite) for suite in image.SUITES}) == len(image.SUITES)
     for peer in ("fence-agents-ipmilan", "fence-agents-drac5", "fence-agents-apc-snmp"):
         assert peer in image.packages("trixie")
     assert "fence-agents" in image.packages("bookworm")
 
 
-def test_another_recipe_never_meets_an_old_image(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changed_recipe_gets_a_new_image(monkeypatch: pytest.MonkeyPatch) -> None:
     before = image.place("bookworm")
     monkeypatch.setattr(image, "PACKAGES", image.PACKAGES + ("another",))
     assert image.place("bookworm") != before
 
 
-def test_a_killed_build_is_not_taken_for_an_image_and_the_next_one_removes_it(
+def test_killed_build_is_ignored_and_removed(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image, "CACHE", tmp_path)
     (tmp_path / ".building-bookworm-killed/root").mkdir(parents=True)
@@ -325,7 +325,7 @@ def test_a_killed_build_is_not_taken_for_an_image_and_the_next_one_removes_it(
     assert not list(tmp_path.glob(".building*"))
 
 
-def test_an_archive_that_lost_its_updates_still_gives_an_image(
+def test_image_is_built_without_unavailable_updates(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image, "CACHE", tmp_path)
     monkeypatch.setattr(image, "MUST_HAVE", ())
@@ -333,7 +333,7 @@ def test_an_archive_that_lost_its_updates_still_gives_an_image(
         "deb http://mirror.test/ bookworm main\ndeb http://mirror.test/ bookworm-security main"))
     monkeypatch.setattr(aptsources, "host_codename", lambda: "bookworm")
     monkeypatch.setattr(aptsources, "host_options", lambda: "")
-    said: List[str] = []
+    lines: List[str] = []
 
     def build(suite: str, root: Path, sources: Path, *rest: object) -> None:
         if "security" in sources.read_text():
@@ -341,11 +341,11 @@ def test_an_archive_that_lost_its_updates_still_gives_an_image(
         root.mkdir()
 
     monkeypatch.setattr(image, "_run_mmdebstrap", build)
-    assert image.ensure("bullseye", said.append).is_dir()
-    assert said == ["404; once more, from bullseye without its updates"]
+    assert image.ensure("bullseye", lines.append).is_dir()
+    assert lines == ["404; once more, from bullseye without its updates"]
 
 
-def test_an_image_that_lacks_what_the_lab_runs_is_not_used(
+def test_image_without_required_programs_is_refused(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image, "CACHE", tmp_path)
     monkeypatch.setattr(image, "_run_mmdebstrap", lambda suite, root, *rest: root.mkdir())
@@ -356,7 +356,7 @@ def test_an_image_that_lacks_what_the_lab_runs_is_not_used(
     assert not image.place("bookworm").exists()
 
 
-def test_an_unknown_release_is_refused_with_those_that_are_known() -> None:
+def test_unknown_release_error_lists_the_known_ones() -> None:
     with pytest.raises(image.ImageFailed, match="bullseye, bookworm, trixie"):
         image.ensure("sid")
 
@@ -365,7 +365,7 @@ def test_an_unknown_release_is_refused_with_those_that_are_known() -> None:
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """Return a checkout with a few files of the suite, and with some that are none of it."""
+    """Return a checkout with a few source files of mailha, and some other files."""
     for path, mode in (("agents/kopano", 0o700), ("lib/mailha/common/errors.py", 0o600),
                        ("lib/mailha/__pycache__/errors.pyc", 0o600), ("Makefile", 0o640),
                        ("tests/run", 0o755)):
@@ -375,15 +375,15 @@ def checkout(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_the_sources_of_the_package_are_root_s_and_nothing_else_is_in_them(checkout: Path) -> None:
+def test_source_archive_has_only_sources_owned_by_root(checkout: Path) -> None:
     with tarfile.open(fileobj=io.BytesIO(package.sources(checkout, "mailha-1"))) as tar:
-        found = {member.name: (member.mode, member.uid, member.uname) for member in tar}
-    assert found == {"mailha-1/agents/kopano": (0o755, 0, "root"),
-                     "mailha-1/lib/mailha/common/errors.py": (0o644, 0, "root"),
-                     "mailha-1/Makefile": (0o644, 0, "root")}
+        members = {member.name: (member.mode, member.uid, member.uname) for member in tar}
+    assert members == {"mailha-1/agents/kopano": (0o755, 0, "root"),
+                       "mailha-1/lib/mailha/common/errors.py": (0o644, 0, "root"),
+                       "mailha-1/Makefile": (0o644, 0, "root")}
 
 
-def test_a_package_is_built_anew_for_every_change_of_its_sources_and_for_no_other(
+def test_package_is_rebuilt_only_when_sources_change(
         checkout: Path) -> None:
     first = package.digest(checkout)
     os.utime(checkout / "Makefile", (1, 1))
@@ -399,7 +399,7 @@ def test_a_package_is_built_anew_for_every_change_of_its_sources_and_for_no_othe
     assert len(digests) == 4
 
 
-def test_a_package_that_nobody_wants_any_more_is_removed(
+def test_unused_package_is_removed(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image, "CACHE", tmp_path / "cache")
     monkeypatch.setattr(package, "DATA", tmp_path / "data")
@@ -419,7 +419,7 @@ def test_a_package_that_nobody_wants_any_more_is_removed(
 
 # -- identity -----------------------------------------------------------------------------------
 
-def test_a_process_is_known_by_its_start_time_and_not_by_its_number(
+def test_process_is_identified_by_its_start_time(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plan, "RUNTIME", tmp_path)
     places = plan.Places("demo")
@@ -432,7 +432,7 @@ def test_a_process_is_known_by_its_start_time_and_not_by_its_number(
 
 
 @pytest.mark.parametrize("text", ["", "12", "a b", "1 2 3"])
-def test_a_damaged_record_of_the_supervisor_means_that_there_is_none(
+def test_damaged_supervisor_file_means_no_supervisor(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     monkeypatch.setattr(plan, "RUNTIME", tmp_path)
     plan.Places("demo").runtime.mkdir()
@@ -440,7 +440,7 @@ def test_a_damaged_record_of_the_supervisor_means_that_there_is_none(
     assert launcher.supervisor("demo") is None
 
 
-def test_a_node_that_is_still_joining_is_no_member_yet() -> None:
+def test_joining_node_is_not_a_member() -> None:
     text = ('<pacemaker-result><nodes>'
             '<node name="alice" online="true" pending="false"/>'
             '<node name="bob" online="true" pending="true"/>'
@@ -451,11 +451,11 @@ def test_a_node_that_is_still_joining_is_no_member_yet() -> None:
 
 # -- command line -------------------------------------------------------------------------------
 
-def test_every_verb_of_the_command_line_does_something() -> None:
+def test_every_verb_has_a_handler() -> None:
     help_text = cli.parser().format_help()
     assert all(re.search(rf"^    {verb}( |$)", help_text, re.MULTILINE) for verb in cli.VERBS)
 
 
-def test_exec_leaves_the_options_of_the_command_alone() -> None:
+def test_exec_passes_options_to_the_command() -> None:
     options = cli.parser().parse_args(["--name", "x", "exec", "alice", "ls", "-l", "--name", "y"])
     assert (options.name, options.argv) == ("x", ["ls", "-l", "--name", "y"])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Each file says under which licence it may be used, in the form that programs read."""
+"""Each file has an SPDX licence line."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ LINE = b"SPDX-License-Identifier: GPL-2.0-or-later"
 
 NOT_OURS_TO_SHAPE = ("LICENSE", "debian/changelog", "debian/copyright", "debian/source/format",
                      "docs/cockpit.png")
-"""Files whose form others have laid down, without a place for the line."""
+"""Files whose format has no place for the line."""
 
 RECORDED = ("tests/unit/data/", "lib/mailha/metadata/")
-"""What programs have printed, word by word."""
+"""Recorded output of programs."""
 
 IGNORED = [line.rstrip("/") for line in (CHECKOUT / ".gitignore").read_text().splitlines()
            if not line.startswith("#")]
-"""What nobody has written, in the patterns of git."""
+"""The patterns of the files that git ignores."""
 
 
 def files() -> Iterator[str]:
-    """Yield every file of the checkout that somebody has written."""
+    """Yield every source file of the checkout."""
     for directory, folders, names in os.walk(CHECKOUT):
         place = os.path.relpath(directory, CHECKOUT)
         folders[:] = [folder for folder in folders
@@ -38,7 +38,7 @@ def files() -> Iterator[str]:
 
 
 def ignored(place: str, name: str) -> bool:
-    """Say whether git is told to pass over a name in a folder."""
+    """Return True if git ignores a name in a folder."""
     path = os.path.normpath(os.path.join(place, name))
     return any(fnmatch.fnmatch(path if "/" in pattern else name, pattern) for pattern in IGNORED)
 

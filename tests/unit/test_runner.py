@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""tests/run's runner: nothing that did not run to a good end is counted as passed."""
+"""The runner of tests/run counts a test as passed only if it ran and succeeded."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_that_ends_badly(breaking): pass
 """
 
 
-def test_only_a_test_that_ran_and_found_nothing_is_passed(
+def test_only_a_successful_test_counts_as_passed(
         tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     files = {"every": EVERY_KIND, "dying": "import os\ndef test_dying(): os._exit(3)\n",
              "broken": "import a_module_that_is_not_there\n",
@@ -44,24 +44,24 @@ def test_only_a_test_that_ran_and_found_nothing_is_passed(
     run = runner.Run()
     run.all([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 4)
     assert not run.conclude()
-    said = capfd.readouterr().out
-    assert said.splitlines()[-1] == "1 passed, 8 failed"
+    output = capfd.readouterr().out
+    assert output.splitlines()[-1] == "1 passed, 8 failed"
     for words in ("test_bad: failure: AssertionError: one is not two",
                   "test_skipped: skipped: no reason", "test_expected_to_fail: skipped",
                   "test_with_a_broken_fixture: error", "test_that_ends_badly: error",
                   "test_dying.py: exited with 3", "test_broken: error: collection failure",
                   "test_skipping: skipped"):
-        assert re.search(f"^FAILED .*{re.escape(words)}", said, re.MULTILINE), words
+        assert re.search(f"^FAILED .*{re.escape(words)}", output, re.MULTILINE), words
 
 
-def test_what_is_left_out_is_said_at_the_end_and_the_numbers_last(
+def test_summary_ends_with_omitted_parts_and_totals(
         monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
     monkeypatch.setenv("LEFT_OUT", "lab is left out")
     assert not runner.Run().conclude()      # without any test
     assert capfd.readouterr().out.endswith("\nlab is left out\n0 passed, 0 failed\n")
 
 
-def test_an_interrupt_lets_a_test_take_down_what_it_has_up(tmp_path: Path) -> None:
+def test_interrupted_test_runs_its_teardown(tmp_path: Path) -> None:
     (tmp_path / "test_one.py").write_text(
         "import time\nfrom pathlib import Path\nimport pytest\n@pytest.fixture\ndef laboratory():\n"
         f"    up = Path({str(tmp_path / 'up')!r})\n    up.touch()\n    yield\n    up.unlink()\n"
@@ -75,24 +75,24 @@ def test_an_interrupt_lets_a_test_take_down_what_it_has_up(tmp_path: Path) -> No
             assert time.monotonic() < deadline
             time.sleep(0.01)
         running.send_signal(signal.SIGTERM)
-        said, _ = running.communicate(timeout=60)
-    assert running.returncode == 1 and "\n0 passed, " in said, said
+        output, _ = running.communicate(timeout=60)
+    assert running.returncode == 1 and "\n0 passed, " in output, output
     assert not (tmp_path / "up").exists()
 
 
 @pytest.mark.parametrize("cores, mebibytes, number", [
     (2, 24000, 5), (1, 24000, 2), (16, 64000, 6), (2, 3100, 3), (2, 500, 2)])
-def test_as_many_files_run_side_by_side_as_fit_into_the_machine(
+def test_parallel_jobs_depend_on_cores_and_memory(
         cores: int, mebibytes: int, number: int) -> None:
     assert runner.jobs_at_a_time(cores, mebibytes) == number
 
 
-def test_each_file_runs_in_one_job_and_those_of_one_laboratory_together() -> None:
-    found = [set(job.arguments[2:]) for job in runner.waiting("lab", "bookworm")]
-    assert set().union(*found) == set(runner.files("tests/lab"))
-    assert sum(map(len, found)) == len(runner.files("tests/lab"))
+def test_each_file_runs_once_and_shared_labs_are_grouped() -> None:
+    groups = [set(job.arguments[2:]) for job in runner.waiting("lab", "bookworm")]
+    assert set().union(*groups) == set(runner.files("tests/lab"))
+    assert sum(map(len, groups)) == len(runner.files("tests/lab"))
 
     def sharing(start: str) -> Set[str]:
         return {file for file in runner.files("tests/lab") if Path(file).name.startswith(start)}
 
-    assert sharing("test_cluster_") in found and sharing("test_agent_") in found
+    assert sharing("test_cluster_") in groups and sharing("test_agent_") in groups

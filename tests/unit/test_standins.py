@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The stand-ins of the laboratory: what Kopano and BlueMind say there, and their services.
+"""The protocols and service lists of the stand-ins for Kopano and BlueMind.
 
-Most of what they do is tested by the tests of the agents.
+The tests of the agents cover most of their behaviour.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from mailha.products.bluemind import profile
 
 
 def answers(talk, *questions):
-    """Return what a talk answers to each question."""
+    """Return a protocol handler's reply to each request."""
     ours, theirs = socket.socketpair()
     ours.settimeout(60)
     thread = threading.Thread(target=talk, args=(theirs,), daemon=True)
     thread.start()
     with ours, theirs:
-        found = []
+        replies = []
         for question in questions:
             ours.sendall(question)
-            found.append(ours.recv(4096))
-        return found
+            replies.append(ours.recv(4096))
+        return replies
 
 
 class Session:
@@ -51,16 +51,16 @@ class Session:
         pass
 
 
-def test_kopano_acknowledges_a_message_by_lmtp_when_its_server_has_stored_it():
-    said = answers(lambda theirs: lmtp.talk(theirs, Session, print, on_refusal=print),
-                   b"", b"MAIL FROM:<>\r\n",
-                   b"RCPT TO:<test1@example.com>\r\n", b"DATA\r\n", b"a\r\n..b\r\n.\r\n")
-    assert said[0] == b"220 2.1.5 LMTP server is ready\r\n"
-    assert [each[:3] for each in said[1:]] == [b"250", b"250", b"354", b"250"]
+def test_kopano_acknowledges_a_stored_message_by_lmtp():
+    replies = answers(lambda theirs: lmtp.talk(theirs, Session, print, on_refusal=print),
+                      b"", b"MAIL FROM:<>\r\n",
+                      b"RCPT TO:<test1@example.com>\r\n", b"DATA\r\n", b"a\r\n..b\r\n.\r\n")
+    assert replies[0] == b"220 2.1.5 LMTP server is ready\r\n"
+    assert [reply[:3] for reply in replies[1:]] == [b"250", b"250", b"354", b"250"]
     assert Session.delivered == [("test1", b"a\r\n.b\r\n")]
 
 
-def test_a_milter_of_bluemind_lets_everything_pass():
+def test_bluemind_milter_accepts_everything():
     offer = struct.pack("!IcIII", 13, b"O", 6, 0x1FF, 0x1FFFFF)
     negotiated, answer = answers(talks.milter, offer, struct.pack("!Ic", 1, b"E"))
     assert negotiated[4:5] == b"O" and len(negotiated) == 17
@@ -68,12 +68,12 @@ def test_a_milter_of_bluemind_lets_everything_pass():
 
 
 @pytest.mark.parametrize("version", sorted(RELEASES))
-def test_the_agent_knows_every_service_of_bluemind_by_the_class_that_runs_it(version):
-    """Both were written from BlueMind's own list; neither from the other."""
+def test_agent_knows_the_java_class_of_each_bluemind_service(version):
+    """The agent's list and the stand-in's were written independently, from BlueMind's list."""
     release = RELEASES[version]
-    known = {each.unit.partition(".")[0]: each for each in profile.of_release(
+    known = {service.unit.partition(".")[0]: service for service in profile.of_release(
         (int(version[0]), int(version[2]))).services.values()}
-    for each in release.services:
-        if not each.oneshot:
-            assert each.name in known
-            assert (known[each.name].main or each.main) == each.main
+    for service in release.services:
+        if not service.oneshot:
+            assert service.name in known
+            assert (known[service.name].main or service.main) == service.main

@@ -19,7 +19,7 @@ DATABASE_PORT = 5432
 FOLDERS = ("/var/spool/bm-docs/lab", "/var/spool/bm-hsm/data", "/var/spool/bm-filehosting/lab",
            "/var/spool/bm-hollowed/directory", "/var/spool/bm-hollowed/tokens",
            "/var/backups/bluemind/lab")
-"""What core makes where it does not find it, mounted or not."""
+"""Directories that core creates if they are missing, whether the disk is mounted or not."""
 
 BODIES = "/var/spool/cyrus/data/by_hash"
 """Where core keeps mail in 5.x, which has no Cyrus."""
@@ -29,16 +29,16 @@ class Core:
     """The state of one bm-core."""
 
     def __init__(self, life: Life) -> None:
-        """Be in STARTING."""
+        """Start in the state STARTING."""
         self._life = life
         self._started = False
         self._lock = threading.Lock()
         self._letters = 0
 
     def begin(self) -> None:
-        """Join Hazelcast and take the ports; what follows after READY happens in the background.
+        """Join Hazelcast and open the ports. The steps after READY run in the background.
 
-        The ports are there before core is of any use: it takes connections in every state.
+        core accepts connections in every state, even before it can serve them.
         """
         address = installed.member_address()
         try:
@@ -49,7 +49,7 @@ class Core:
             os.makedirs(folder, exist_ok=True)
 
     def become_running(self) -> None:
-        """Wait for the database, then be RUNNING, or in UPGRADE where the data are older."""
+        """Wait for the database. Then enter RUNNING, or UPGRADE if the data is older."""
         while not self._life.stopping.is_set():
             try:
                 socket.create_connection(("127.0.0.1", DATABASE_PORT), 2).close()
@@ -63,7 +63,7 @@ class Core:
             file.write(f"{time.time()}\n")
 
     def state(self) -> str:
-        """Return the state, as in CORE_STATE_RUNNING without the beginning."""
+        """Return the state without its prefix, such as RUNNING for CORE_STATE_RUNNING."""
         if not installed.is_installed():
             return "NOT_INSTALLED"
         if self._life.stopping.is_set():
@@ -75,7 +75,7 @@ class Core:
         return "UPGRADE" if theirs < ours else "RUNNING"
 
     def is_running(self) -> bool:
-        """Say whether IMAP, POP and LMTP may be used."""
+        """Return True if IMAP, POP and LMTP may be used."""
         return self.state() == "RUNNING"
 
     def answer(self, method: str, path: str, body: bytes) -> "tuple[int, str]":
@@ -83,7 +83,7 @@ class Core:
         if path == STATE_PATH and method == "GET":
             return 200, f'"CORE_STATE_{self.state()}"'
         if path == "/api/system/installation/_upgrade" and method == "POST":
-            # What the setup wizard asks for, once the administrator has said yes.
+            # The setup wizard sends this request when the administrator confirms.
             self._write_schema()
             say("the database is upgraded")
             return 200, '"done"'
@@ -108,7 +108,7 @@ class Core:
         return b"" if line.upper() == b"QUIT" else b"-ERR not played\r\n"
 
     def lmtp(self, connection: socket.socket) -> None:
-        """Take mail and keep it, each in a file that is on the disk before it is acknowledged."""
+        """Receive mail. Each message is written to a file before it is acknowledged."""
         if not self.is_running():
             time.sleep(2)
             return

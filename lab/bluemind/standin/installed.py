@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files that tell a BlueMind who it is."""
+"""The files that identify a BlueMind installation."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ INI = f"{DIRECTORY}/bm.ini"
 
 VERSION = "/usr/share/bm-core/version"
 SCHEMA = "/var/spool/bm-hollowed/schema.version"
-"""Which release last opened the data. The real one asks PostgreSQL."""
+"""The release that last opened the data. The real BlueMind reads it from PostgreSQL."""
 
 
 def text(path: str) -> str:
-    """Return what is in a file, "" where there is none."""
+    """Return the content of a file, or "" if it is missing."""
     try:
         with open(path, encoding="utf-8") as file:
             return file.read()
@@ -23,11 +23,11 @@ def text(path: str) -> str:
 
 
 def value(key: str) -> str:
-    """Return a value of bm.ini, "" for one that is not there."""
+    """Return a value of bm.ini, or "" if it is missing."""
     for line in text(INI).splitlines():
-        name, equals, found = line.partition("=")
+        name, equals, setting = line.partition("=")
         if equals and name.strip() == key:
-            return found.strip()
+            return setting.strip()
     return ""
 
 
@@ -37,7 +37,7 @@ def member_address() -> str:
 
 
 def is_installed() -> bool:
-    """Say whether core would find its installation."""
+    """Return True if core would find its installation."""
     return bool(text(TOKEN)) and bool(text(IDENTITY))
 
 

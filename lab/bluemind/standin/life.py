@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The life of a stand-in's process, as systemd sees it."""
+"""The start and stop of a stand-in's process, as systemd sees them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def say(text: str) -> None:
 
 
 def notify(state: str) -> None:
-    """Tell systemd, where it has asked for it."""
+    """Send a state to systemd, if it expects notifications."""
     path = os.environ.get("NOTIFY_SOCKET", "")
     if path:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
@@ -30,7 +30,7 @@ def notify(state: str) -> None:
 
 
 def give_up(text: str) -> None:
-    """End with 1, as a blocking product check does."""
+    """Exit with 1, as after a blocking product check."""
     say(text)
     os._exit(1)
 
@@ -45,7 +45,7 @@ class Life:
         signal.signal(signal.SIGTERM, self._on_term)
 
     def begin(self) -> None:
-        """Be READY after a moment; end here where told so."""
+        """Report READY after a moment, or exit if the settings request it."""
         code = self._settings.get("exit_at_start")
         time.sleep(START_SECONDS)
         if code is not None:
@@ -54,13 +54,13 @@ class Life:
         notify("READY=1")
 
     def end(self, tidy_up: Callable[[], None]) -> None:
-        """Wait for the order to stop, and obey as slowly as told."""
+        """Wait for the stop signal, and exit after the configured delay."""
         while not self.stopping.wait(3600):
             pass
         notify("STOPPING=1")
         time.sleep(float(self._settings.get("stop_seconds", "0")))
         tidy_up()
-        # As a Java machine that SIGTERM has ended; the units call it a success.
+        # The exit code of a JVM after SIGTERM. The units treat it as success.
         os._exit(143)
 
     def _on_term(self, signum: int, frame: Optional[FrameType]) -> None:

@@ -7,13 +7,13 @@ import os
 
 from . import installed, settings
 from .life import Life, give_up
-from .roles import DATA, in_background, play
+from .roles import DATA, in_background, open_ports
 
 
 def main(arguments: "list[str]") -> None:
-    """Be a service until told to stop.
+    """Run a service until it is stopped.
 
-    arguments: its unit, its class, and where its process number is to be written.
+    arguments: its unit, its class, and its PID file.
     """
     unit, pid_file = arguments[0], "".join(arguments[2:3])
     life = Life(settings.read(unit))
@@ -21,7 +21,7 @@ def main(arguments: "list[str]") -> None:
         with open(pid_file, "w", encoding="ascii") as file:
             file.write(f"{os.getpid()}\n")
     try:
-        later = play(unit, installed.text(installed.VERSION), life)
+        later = open_ports(unit, installed.text(installed.VERSION), life)
     except OSError as error:
         give_up(f"{unit}: {error}")
     life.begin()
@@ -30,6 +30,6 @@ def main(arguments: "list[str]") -> None:
 
 
 def _tidy_up(unit: str) -> None:
-    """Remove what a clean stop removes and a killed process leaves."""
+    """Remove the files that only a killed process leaves behind."""
     if unit == "bm-elasticsearch" and os.path.exists(f"{DATA[unit]}/es.pid"):
         os.unlink(f"{DATA[unit]}/es.pid")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""bm-node: TLS that only somebody with a certificate of this installation gets through."""
+"""bm-node: a TLS port that requires a client certificate of this installation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from . import talks
 def listen(port: int, certificate: str) -> None:
     """Serve a port with TLS.
 
-    certificate: the file with key and certificate, which is its own authority.
+    certificate: the file with the key and the self-signed certificate.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)

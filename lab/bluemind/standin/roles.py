@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which unit listens on what, and writes where."""
+"""The ports and directories of each unit."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .life import Life
 from .talks import Talk, always, connect_only, http
 
 CERTIFICATE = "/etc/bm/bm.pem"
-"""Key and certificate of the node; whoever speaks to bm-node needs one of the same authority."""
+"""Key and certificate of the node. A client of bm-node needs one from the same authority."""
 
 PLAIN: Dict[str, Dict[int, Talk]] = {
     "bm-locator": {8084: http(always(404))},
@@ -34,15 +34,15 @@ PLAIN: Dict[str, Dict[int, Talk]] = {
         "Auth-Status": "OK", "Auth-Server": "127.0.0.1",
         "Auth-Port": "1143" if path.endswith("imap") else "1110"})},
 }
-"""Services of which nothing is to be told but what they answer: unit -> port -> talk."""
+"""Services that only reply on their ports: unit -> port -> handler."""
 
 DATA = {"bm-mapi": "/var/spool/bm-mapi/lab", "bm-lmtpd": "/var/spool/bm-lmtpd/dedup",
         "bm-elasticsearch": "/var/spool/bm-elasticsearch/data"}
-"""Directories of their data that some services make where they do not find them."""
+"""Data directories that some services create if they are missing."""
 
 
 def ping(method: str, path: str, body: bytes) -> "tuple[int, str]":
-    """Answer for the web server, whose handler of maintenance asks bm-core's state."""
+    """Reply for the web server, whose maintenance handler queries bm-core's state."""
     state = talks.get(STATE_PORT, STATE_PATH).strip('"').replace("CORE_STATE_", "")
     if state == "RUNNING":
         return 200, "pong"
@@ -55,8 +55,8 @@ def health(method: str, path: str, body: bytes) -> "tuple[int, str]":
     return 200, f'{{"cluster_name":"{name}","status":"green","number_of_nodes":1}}'
 
 
-def play(unit: str, release: str, life: Life) -> "Callable[[], None]":
-    """Take the ports of a unit; return what is to be done after READY. Raises OSError."""
+def open_ports(unit: str, release: str, life: Life) -> "Callable[[], None]":
+    """Open the ports of a unit. Return the function to run after READY. Raises OSError."""
     ports = dict(PLAIN.get(unit, {}))
     later: Callable[[], None] = _nothing
     if unit in DATA:
@@ -67,9 +67,9 @@ def play(unit: str, release: str, life: Life) -> "Callable[[], None]":
         later = core.become_running
         ports[STATE_PORT] = http(core.answer)
         if release.startswith("5."):
-            ports[1143] = talks.greeted("* OK IMAP4rev1 BlueMind (stand-in)", core.is_running,
-                                        core.imap)
-            ports[1110] = talks.greeted("+OK BlueMind (stand-in)", core.is_running, core.pop3)
+            ports[1143] = talks.with_banner("* OK IMAP4rev1 BlueMind (stand-in)", core.is_running,
+                                            core.imap)
+            ports[1110] = talks.with_banner("+OK BlueMind (stand-in)", core.is_running, core.pop3)
             ports[2400] = core.lmtp
         else:
             ports[2501] = connect_only
@@ -98,5 +98,5 @@ def _nothing() -> None:
 
 
 def in_background(work: "Callable[[], None]") -> None:
-    """Do some work beside the main thread, which waits for signals."""
+    """Run a function in a thread, because the main thread waits for signals."""
     threading.Thread(target=work, daemon=True).start()

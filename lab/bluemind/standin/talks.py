@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is answered on a port. Each talk has a connection of its own, in a thread of its own."""
+"""The protocol handlers, called talks. Each connection is handled in a separate thread."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ Talk = Callable[[socket.socket], None]
 
 MAXIMUM = 65536
 LIMIT = 60.0
-"""Seconds without a word, after which a talk is over."""
+"""An idle connection is closed after this many seconds."""
 
 
 def listen(port: int, talk: Talk, *, address: str = "0.0.0.0") -> None:
-    """Serve a port from now on. Raises OSError where it cannot be had."""
+    """Serve a port from now on. Raises OSError if it cannot be bound."""
     listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     listener.bind((address, port))
@@ -27,7 +27,7 @@ def listen(port: int, talk: Talk, *, address: str = "0.0.0.0") -> None:
 
 
 def listen_unix(path: str, talk: Talk) -> None:
-    """Serve a socket in the file system that everybody may use."""
+    """Serve a Unix socket that all users may use."""
     if os.path.lexists(path):
         os.unlink(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -38,21 +38,21 @@ def listen_unix(path: str, talk: Talk) -> None:
 
 
 def serve(listener: socket.socket, talk: Talk) -> None:
-    """Accept connections in the background, for as long as the process lives."""
+    """Accept connections in the background, until the process exits."""
     def one(connection: socket.socket) -> None:
         try:
             with connection:
                 connection.settimeout(LIMIT)
                 talk(connection)
         except (OSError, ValueError):
-            pass        # whoever talked has gone away, or made no sense
+            pass        # the client has disconnected, or sent invalid data
 
     def accept() -> None:
         while True:
             try:
                 connection, _ = listener.accept()
             except OSError:
-                time.sleep(0.1)     # it has no file descriptor left, and goes on when it has one
+                time.sleep(0.1)     # no file descriptor is left, so retry
                 continue
             threading.Thread(target=one, args=(connection,), daemon=True).start()
 
@@ -102,12 +102,12 @@ def http(answer: Answer, headers: "Callable[[str], dict[str, str]]" = lambda pat
 
 
 def always(status: int, text: str = "") -> Answer:
-    """Return an answer that is the same for everybody."""
+    """Return the same reply to every request."""
     return lambda method, path, body: (status, text)
 
 
 def get(port: int, path: str, timeout: float = 2.0) -> str:
-    """Return the body that a service of this node answers with, "" if it gives none."""
+    """Return the body of a local service's reply, or "" if there is none."""
     try:
         with socket.create_connection(("127.0.0.1", port), timeout) as connection:
             connection.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
@@ -123,34 +123,34 @@ def get(port: int, path: str, timeout: float = 2.0) -> str:
 
 # -- mail -----------------------------------------------------------------------------------------
 
-def greeted(greeting: str, is_open: Callable[[], bool], answer: Callable[[bytes], bytes]) -> Talk:
-    """Return a talk of lines that begins with a greeting.
+def with_banner(banner: str, is_open: Callable[[], bool], answer: Callable[[bytes], bytes]) -> Talk:
+    """Return a handler for a line protocol that starts with a banner.
 
-    is_open: where it says no, the connection is closed after two seconds without a word, as
-    BlueMind's IMAP does in every state but RUNNING.
-    answer: called with each line, without its end; an empty answer ends the talk.
+    is_open: if it returns False, the connection is closed silently after two seconds. BlueMind's
+    IMAP does that in every state except RUNNING.
+    answer: called with each line, without its end. An empty reply closes the connection.
     """
     def talk(connection: socket.socket) -> None:
         if not is_open():
             time.sleep(2)
             return
-        connection.sendall(greeting.encode() + b"\r\n")
+        connection.sendall(banner.encode() + b"\r\n")
         with connection.makefile("rb") as lines:
             for line in lines:
-                said = answer(line.rstrip(b"\r\n"))
-                if not said:
+                reply = answer(line.rstrip(b"\r\n"))
+                if not reply:
                     return
-                connection.sendall(said)
+                connection.sendall(reply)
     return talk
 
 
-def relay(port: int, greeting: str) -> Talk:
-    """Return a talk in which another server of this node answers, but for the greeting."""
+def relay(port: int, banner: str) -> Talk:
+    """Return a handler that proxies to another local server, but replaces the banner."""
     def talk(connection: socket.socket) -> None:
         with socket.create_connection(("127.0.0.1", port), LIMIT) as other:
             with other.makefile("rb") as lines:
                 lines.readline()
-                connection.sendall(greeting.encode() + b"\r\n")
+                connection.sendall(banner.encode() + b"\r\n")
                 threading.Thread(target=_pump, args=(connection, other), daemon=True).start()
                 while True:
                     got = lines.read1(MAXIMUM)
@@ -172,13 +172,13 @@ def _pump(source: socket.socket, target: socket.socket) -> None:
         pass
 
 
-# Version 6, no action on a message, and of the protocol as little as the other side lets us have:
+# Version 6, no actions on a message, and as few protocol steps as the MTA allows. See
 # sendmail's libmilter/mfapi.h, SMFIP_NOCONNECT to SMFIP_NODATA.
 _NEGOTIATED = struct.pack("!III", 6, 0, 0x1 | 0x2 | 0x4 | 0x8 | 0x10 | 0x20 | 0x40 | 0x100 | 0x200)
 
 
 def milter(connection: socket.socket) -> None:
-    """Be a milter that lets everything pass."""
+    """Act as a milter that accepts everything."""
     with connection.makefile("rb") as stream:
         while True:
             head = stream.read(4)

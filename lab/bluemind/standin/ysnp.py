@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""bm-ysnp: the sockets, on Postfix's spool, by which Cyrus and Postfix have passwords checked."""
+"""bm-ysnp: the sockets in Postfix's spool on which Cyrus and Postfix check passwords."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from .life import give_up
 SOCKETS = "/var/spool/postfix/var/run/saslauthd"
 LINK = "/var/run/saslauthd"
 USERS = "/etc/bluemind-standin/users"
-"""Lines "login password" of those that the laboratory's BlueMind knows."""
+"""The users of the lab's BlueMind, as lines "login password"."""
 
 
 def begin() -> None:
-    """Make the sockets, as YSNPConfiguration does; end where there is no token."""
+    """Create the sockets, as YSNPConfiguration does. Exit if there is no token."""
     if not installed.text(installed.TOKEN):
         give_up(f"{installed.TOKEN} is missing")
     shutil.rmtree(SOCKETS, ignore_errors=True)

@@ -14,16 +14,16 @@ _SECOND_LEVEL = 20
 
 
 class Attachments:
-    """The attachment files under one directory; every method raises OSError as it comes."""
+    """The attachment files in one directory. Every method may raise OSError."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def prepare(self) -> None:
-        """Create what is missing of the 210 directories and try to write.
+        """Create any of the 210 directories that are missing, and try to write.
 
-        Created on whatever disk lies below (measured): where the right one is not mounted, the
-        server runs and old mail has no attachments.
+        They are created even if the right disk is not mounted (measured). The server then runs, and
+        old mail has no attachments.
         """
         for first in range(_FIRST_LEVEL):
             for second in range(_SECOND_LEVEL):
@@ -40,15 +40,15 @@ class Attachments:
         return self._directory / str(first) / str(second) / f"{number}.gz"
 
     def store(self, number: int, content: bytes) -> None:
-        """Write message ``number``, and sync nothing, as the real one does (measured).
+        """Write message ``number`` without a sync, as Kopano does (measured).
 
-        So a power failure within half a minute takes the text of a message whose row in the
-        database is durable, unless file system or directory are synchronous.
+        So a power failure within half a minute loses the text of a message whose database row is
+        durable, unless the file system or directory is synchronous.
         """
         self.path(number).write_bytes(gzip.compress(content, compresslevel=6))
 
     def fetch(self, number: int) -> bytes:
-        """Return the content of message ``number``, nothing of a file that was not written out."""
+        """Return the content of message ``number``; empty if the file never reached the disk."""
         try:
             return gzip.decompress(self.path(number).read_bytes())
         except (EOFError, gzip.BadGzipFile):

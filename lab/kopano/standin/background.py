@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The services without a port: spooler and monitor.
 
-Both keep a session on the server and come back to it by themselves; neither has any sign of life
-but its process.
+Both keep a session on the server, and reconnect by themselves. Only their process shows that they
+are running.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def run(context: Context) -> int:
         context.write_pid_file(
             0o600 if context.service == "spooler" else 0o644, refuse=True)
     except lifecycle.AlreadyRunning as error:
-        # Exit code 1 in the foreground; whoever started a daemon has long seen 0 (measured).
+        # Exit code 1 in the foreground. The caller of a daemon has already seen 0 (measured).
         context.log(journal.CRITICAL, str(error))
         sys.stderr.write(f"{error}\n")
         return FAILED
@@ -53,9 +53,9 @@ def run(context: Context) -> int:
 
 
 def _keep_session(context: Context, signals: lifecycle.Signals) -> None:
-    """Come back to the server again and again until SIGTERM, which waits for its answer, too.
+    """Keep reconnecting to the server until SIGTERM. A pending reply delays the exit.
 
-    So a server that hangs keeps them from ending, until it answers or dies (measured).
+    So a hung server prevents the exit until it replies or dies (measured).
     """
     session: Optional[Session] = None
     failures = 0
@@ -76,7 +76,7 @@ def _keep_session(context: Context, signals: lifecycle.Signals) -> None:
 
 
 def _send(seconds: float) -> None:
-    """Be one of the spooler's children that keep sending when they are killed politely."""
+    """Act as a child of the spooler, which keeps sending after SIGTERM."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     end = time.monotonic() + seconds

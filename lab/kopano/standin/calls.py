@@ -14,7 +14,7 @@ from .link import SYSTEM
 from .mailbox import Mailboxes, NoSuchThing
 from .release import Release
 
-# All of them must be there; without szImpersonateUser the answer was 0x80000009 (measured).
+# All are required. Without szImpersonateUser the reply was 0x80000009 (measured).
 LOGON_ELEMENTS = (
     "szUsername", "szPassword", "szImpersonateUser", "szVersion", "ulCapabilities", "ulFlags",
     "sLicenseReq", "ullSessionGroup", "szClientApp", "szClientAppVersion", "szClientAppMisc")
@@ -56,7 +56,7 @@ class Calls:
         }
 
     def answer(self, call: soap.Call, *, trusted: bool) -> Optional[soap.Elements]:
-        """Return the elements of the answer, or None for a call that there is not.
+        """Return the elements of the reply, or None for an unknown call.
 
         trusted: the caller came through the unix socket as a local administrator.
         """
@@ -104,7 +104,7 @@ class Calls:
             return self._mailboxes.authenticate(
                 call.elements["szUsername"], call.elements["szPassword"])
         except (DatabaseDown, NoSuchThing):
-            # Measured: with MySQL dead, IMAP still says "wrong username or password".
+            # Measured: with MySQL dead, IMAP still replies "wrong username or password".
             return False
 
     def _get_store(self, user: str, call: soap.Call) -> soap.Elements:

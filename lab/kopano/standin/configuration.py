@@ -3,8 +3,8 @@
 
 ``key = value``, comments start with ``#`` in the first column, ``!include FILE`` reads another
 file, and the last assignment wins (measured), so that a line appended to a shipped file has effect.
-A line that is none of these is passed over without a word. A key that the running release does not
-know is an error; what the error leads to depends on the service.
+Any other line is silently ignored. A key that the running release does not know is an error; its
+effect depends on the service.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _INCLUDE_DEPTH = 8
 
 
 class Settings:
-    """The values in force, and what was wrong with the files that they came from.
+    """The effective values, and the errors in their files.
 
     defaults: every key that this service has in this release, with its built-in value.
     """
@@ -26,10 +26,10 @@ class Settings:
         self.errors: List[str] = []
 
     def read(self, path: Path, *, must_exist: bool) -> None:
-        """Add the assignments of ``path``; what is wrong is collected in ``errors``.
+        """Add the assignments of ``path``. Errors are collected in ``errors``.
 
-        must_exist: the file was named on the command line. A missing default file is no error to
-        Kopano: it runs with its built-in values.
+        must_exist: the file was named on the command line. If the default file is missing, Kopano
+        runs with its built-in values.
         """
         if not must_exist and not path.exists():
             return
@@ -46,7 +46,7 @@ class Settings:
             self.errors.append(f"Unable to open config file {path}: {error.strerror}")
             return
         for line in text.splitlines():
-            # A "#" after blanks is part of a key to Kopano, one that it does not know.
+            # Kopano treats a "#" after blanks as part of an unknown key.
             if line.startswith("#"):
                 continue
             line = line.strip()
@@ -57,7 +57,7 @@ class Settings:
                     self.errors.append(f"Too many nested includes in {path}")
                 continue
             key, separator, value = line.partition("=")
-            # A line without "=" is silently passed over.
+            # A line without "=" is silently ignored.
             if separator:
                 yield key.strip(), value.strip()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a service is given when it starts, and the moves that all services share."""
+"""The state of a starting service, and the steps that all services share."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Handler = Callable[[socket.socket], None]
 
 
 class ConfigurationUnreadable(Exception):
-    """The service may not read its file as run_as_user; the text says so."""
+    """run_as_user cannot read the service's configuration file."""
 
 
 class Context:
@@ -66,19 +66,19 @@ class Context:
                 f"Unable to open config file {self._configuration}: Permission denied")
 
     def go_to_background(self) -> None:
-        """Daemonise, unless the command line or the release say foreground."""
+        """Daemonise, unless the command line or the release selects the foreground."""
         if not self.foreground:
             lifecycle.daemonise()
 
     def hang_if_told(self) -> None:
-        """Stop right here for ever if ``hang_on_start`` is on: no handler, SIGTERM kills."""
+        """Hang forever if ``hang_on_start`` is set. SIGTERM still kills the process."""
         if self.vices.has("hang_on_start"):
             self.log(journal.NOTICE, "stand-in vice: hanging on start")
             while True:
                 signal.pause()
 
     def write_pid_file(self, mode: int, *, refuse: bool = False) -> None:
-        """Write the pid file, where the release has one; only ``refuse`` can raise (see there)."""
+        """Write the PID file, if the release has one. refuse: see lifecycle.write_pid_file."""
         path = self.settings["pid_file"]
         if not self.release.writes_pid_files or not path:
             return
@@ -93,10 +93,10 @@ class Context:
 
     def signals(self) -> lifecycle.Signals:
         """Install the signal handlers and the vices that belong to a running service."""
-        found = lifecycle.Signals(self._hang_up, ignore_stop=self.vices.has("ignore_term"))
+        signals = lifecycle.Signals(self._hang_up, ignore_stop=self.vices.has("ignore_term"))
         if self.vices.seconds("crash_after"):
             lifecycle.crash_in(self.vices.seconds("crash_after"))
-        return found
+        return signals
 
     def _hang_up(self) -> None:
         self.log.reopen()
@@ -107,9 +107,9 @@ class Context:
               most: int = 0) -> None:
         """Answer connections until SIGTERM.
 
-        handler: gives the function that talks to clients of one listener.
+        handler: returns the function that serves the clients of one listener.
         fork: a process for each client instead of a thread.
-        most: how many clients are talked to at a time, 0 for any number; the others wait.
+        most: the maximum number of concurrent clients, 0 for no limit; the others wait.
         """
         if self.vices.has("ignore_term_child"):
             lifecycle.leave_stubborn_child(listeners)
@@ -121,7 +121,7 @@ class Context:
                 try:
                     connection, _ = listener.accept()
                 except OSError:
-                    continue  # the client was quicker to leave
+                    continue  # the client has already disconnected
                 if self.vices.mute_now():
                     self._muted.append(connection)
                 elif fork:
@@ -141,7 +141,7 @@ class Context:
             self._threads.discard(threading.current_thread())
 
     def sessions(self, signals: lifecycle.Signals) -> int:
-        """Return how many clients the service believes it is talking to."""
+        """Return the number of sessions that the service counts."""
         return len(self._threads | self._leaked) + len(signals.children)
 
     def leak_thread(self) -> None:
@@ -149,7 +149,7 @@ class Context:
         self._leaked.add(threading.current_thread())
 
     def wait_for_sessions(self, signals: lifecycle.Signals, seconds: int) -> None:
-        """Give the sessions ``seconds`` to end, looking once a second as the real ones do."""
+        """Wait up to ``seconds`` for the sessions to end. Check once a second, as Kopano does."""
         signals.sleep(0)  # forget the signal that brought us here
         for remaining in range(seconds, 0, -1):
             if not self.sessions(signals):

@@ -39,12 +39,12 @@ def run(context: Context) -> int:
             context.log(journal.ERROR, text)
 
     def handler(listener: socket.socket) -> Handler:
-        # A thread that has said 421 counts as busy for ever (measured). A child process does not.
+        # A thread that has replied 421 stays busy forever (measured). A child process does not.
         return lambda connection: lmtp.talk(
             connection, lambda: Session(settings["server_socket"], context.program), complain,
             on_refusal=context.leak_thread)
 
-    # Whoever comes when all threads are busy gets no greeting until one is free (measured).
+    # If all threads are busy, a client gets no banner until one is free (measured).
     context.serve(signals, listeners, handler, fork=fork, most=settings.number("lmtp_max_threads"))
     context.log(journal.ALWAYS, "LMTP service will now exit")
     if fork:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""kopano-server's side of MariaDB: connections that last, creating and upgrading."""
+"""kopano-server's use of MariaDB: persistent connections, creation and upgrade."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from . import journal, schema
 from .configuration import Settings
 from .release import Release
 
-# PyMySQL brings no types, hence Any. Its name is looked up late, so that what never talks to the
-# database (and the unit tests) does not need it.
+# PyMySQL has no types, hence Any. It is imported late, so that the services without a database, and
+# the unit tests, do not need it.
 _UNKNOWN_DATABASE = 1049
 _CONNECT_SECONDS = 10
 
-# The errors after which Kopano reconnects; after any other it never asks again (measured). What
-# PyMySQL calls 2003 is 2002 in Kopano's library.
+# Kopano reconnects only after these errors (measured). PyMySQL's error 2003 is 2002 in Kopano's
+# library.
 _KILLED, _CANNOT_CONNECT, _GONE_AWAY, _LOST = 1927, 2003, 2006, 2013
 
 _REVISION_WITH_ALTER = 71
@@ -39,10 +39,9 @@ class DatabaseNewer(Exception):
 
 
 class Connection:
-    """One connection to MariaDB, which lasts; a transaction per ``with`` block.
+    """One persistent connection to MariaDB, with one transaction per ``with`` block.
 
-    DatabaseDown is raised for every failure of the database, DatabaseMissing where the database is
-    not there.
+    Every failure of the database raises DatabaseDown. A missing database raises DatabaseMissing.
     """
 
     def __init__(self, settings: Settings, release: Release, *,
@@ -70,11 +69,11 @@ class Connection:
             self._refusal = error.args
             kind = DatabaseMissing if error.args[0] == _UNKNOWN_DATABASE else DatabaseDown
             raise kind(str(error.args[1])) from error
-        self._refusal = (_LOST, "Lost connection")      # what is wrong if it does not answer
+        self._refusal = (_LOST, "Lost connection")      # the error if it does not respond
 
     @property
     def is_dead(self) -> bool:
-        """Whether the database has refused it with an error after which it never reconnects."""
+        """True after an error from which the connection never recovers."""
         return self._refusal[0] not in self._heals_after
 
     def __enter__(self) -> Connection:
@@ -120,7 +119,7 @@ class Connection:
 class Connections:
     """The connections of the running server: one for each thread.
 
-    A thread that the database has refused once, as with "Too many connections", stays without it
+    A thread that the database has refused once, as with "Too many connections", has no connection
     until the server is restarted. The other threads work as before (measured: 2 and 3 were left).
     Idle threads take the calls in turn, also calls that need no database (ECThreadPool.cpp).
     """
@@ -159,9 +158,9 @@ class Connections:
 
 
 def create(settings: Settings, release: Release) -> None:
-    """Create the database with a new server GUID, without asking anybody (measured).
+    """Create the database with a new server GUID, without confirmation (measured).
 
-    Over an unmounted or wrong disk this is how all mail seems to have vanished.
+    With an unmounted or wrong disk, all mail then seems to have vanished.
     """
     name = settings["mysql_database"].replace("`", "")
     connection = Connection(settings, release, without_database=True)
@@ -184,19 +183,19 @@ def newest_version(connection: Connection) -> Tuple[int, ...]:
 
 def pending_upgrade(connection: Connection, release: Release) -> bool:
     """Return whether ``release`` has to upgrade the database; DatabaseNewer if it cannot."""
-    found = newest_version(connection)
+    version = newest_version(connection)
     own = (*release.numbers, release.database_revision)
-    if found > own:
+    if version > own:
         raise DatabaseNewer(
-            f"Database version ({','.join(map(str, found))}) is newer than the server version "
+            f"Database version ({','.join(map(str, version))}) is newer than the server version "
             f"({','.join(map(str, own))})")
-    return found < own
+    return version < own
 
 
 def upgrade(connection: Connection, release: Release) -> None:
-    """Upgrade; TABLE locks of others are waited for.
+    """Upgrade the database. Waits for the table locks of other clients.
 
-    The one step that changes a table is that to revision 71 (measured from 70 to 118).
+    Only the step to revision 71 changes a table (measured from 70 to 118).
     """
     if newest_version(connection)[4] < _REVISION_WITH_ALTER <= release.database_revision:
         connection.run("ALTER TABLE settings COMMENT = 'revision 71'")

@@ -13,7 +13,7 @@ from .context import Context, Handler
 from .link import Session
 
 FAILED = 1
-# Ten looks, one a second: with a client attached a stop takes 10.04 s (measured).
+# Ten checks, one a second. With a connected client, a stop takes 10.04 s (measured).
 _SECONDS_FOR_SESSIONS = 10
 
 

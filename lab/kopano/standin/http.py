@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The little HTTP that kopano-server and kopano-ical speak."""
+"""The subset of HTTP that kopano-server and kopano-ical use."""
 
 from __future__ import annotations
 

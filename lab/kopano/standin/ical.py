@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""kopano-ical: CalDAV, as far as a probe can see it; there is never anything in a calendar."""
+"""kopano-ical: enough CalDAV for a probe. All calendars are empty."""
 
 from __future__ import annotations
 
@@ -58,8 +58,11 @@ def talk(connection: socket.socket, log_on: LogOn) -> None:
 
 
 def answer(request: http.Request, log_on: LogOn) -> bytes:
-    """Return the response: OPTIONS never asks the server, a wrong password is 401 even when the
-    server is dead (measured)."""
+    """Return the response.
+
+    OPTIONS never queries the server. A wrong password gets 401 even if the server is dead
+    (measured).
+    """
     if request.method == "OPTIONS":
         return http.response("200 OK", {
             **_HEADERS, "DAV": "1, access-control, calendar-access, calendar-schedule",

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""kopano-gateway's IMAP: greeting and login as measured, and enough to put mail in and to find it.
+"""kopano-gateway's IMAP: banner and login as measured, and enough to store and find mail.
 
-Nothing is ever deleted, whatever a client is told."""
+No message is ever deleted, although the replies report success.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +25,8 @@ LogOn = Callable[[str, str], Session]
 def talk(connection: socket.socket, log_on: LogOn, complain: Callable[[str], None]) -> None:
     """Answer one client until it leaves.
 
-    log_on: opens a user's session on the server. The greeting does not need the server, so it
-    proves nothing but the gateway itself (measured).
+    log_on: opens a user's session on the server. The banner does not need the server, so it proves
+    only that the gateway runs (measured).
     complain: logs an error.
     """
     conversation = Conversation(connection)
@@ -164,18 +165,19 @@ class Dialogue:
             self._conversation.say(f"{tag} OK FETCH completed")
 
     def _read(self, tag: str, command: str, arguments: List[str], session: Session) -> None:
-        """Search for a subject, or tell that of one message."""
+        """Search for a subject, or return the subject of one message."""
         try:
             messages = [session.fetch(item.number) for item in session.items()]
         except (ServerRefused, ServerUnreachable):
             self._conversation.say(f"{tag} NO {command} error reading folder")
             return
-        subjects = [re.search(rb"^Subject:.*", each, re.M | re.I) for each in messages]
-        lines = [each[0].decode("utf-8", "replace").strip() if each else "" for each in subjects]
+        subjects = [re.search(rb"^Subject:.*", message, re.M | re.I) for message in messages]
+        lines = [match[0].decode("utf-8", "replace").strip() if match else "" for match in subjects]
         if command == "SEARCH":
             wanted = [word for word in arguments if word][-1]
-            found = " ".join(str(number) for number, line in enumerate(lines, 1) if wanted in line)
-            self._conversation.say(f"* SEARCH {found}".rstrip())
+            numbers = " ".join(str(number)
+                               for number, line in enumerate(lines, 1) if wanted in line)
+            self._conversation.say(f"* SEARCH {numbers}".rstrip())
         else:
             number = int(arguments[0])
             text = f"{lines[number - 1]}\r\n\r\n"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Write a service's log where ``log_method`` and ``log_file`` say."""
+"""Write a service's log as ``log_method`` and ``log_file`` specify."""
 
 from __future__ import annotations
 
@@ -81,8 +81,8 @@ class Journal:
     def move_to_child(self) -> None:
         """Hand all writing to a child process, as dagent and spooler do.
 
-        The child ends when the last writer has gone, so also when its parent is killed with
-        SIGKILL (measured); signals do not reach it.
+        The child exits when the last writer has gone, even if its parent got SIGKILL (measured).
+        It ignores signals.
         """
         reader, writer = os.pipe()
         if os.fork() == 0:

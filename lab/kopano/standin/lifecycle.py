@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a daemon does about processes: background, pid file, privileges, signals."""
+"""The process handling of a daemon: background, PID file, privileges, signals."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ PROC = "/proc"
 
 
 class AlreadyRunning(Exception):
-    """The pid file seems to belong to a live predecessor; the text is the line for the log."""
+    """The PID file seems to belong to a running instance. The text is the log line."""
 
 
 def daemonise() -> None:
-    """Go on in the background; the caller's process ends with exit code 0 here and now.
+    """Continue in the background. The calling process exits with 0 at once.
 
-    That exit code proves nothing (measured): everything that can go wrong comes later.
+    That exit code proves nothing (measured), because all errors occur later.
     """
     if os.fork():
         os._exit(0)
@@ -39,11 +39,11 @@ def daemonise() -> None:
 
 
 def predecessor(path: str, program: str) -> int:
-    """Return the pid in the file ``path`` if Kopano would take it for a running ``program``, or 0.
+    """Return the PID in the file ``path`` if Kopano would treat it as a running ``program``, or 0.
 
-    Kopano's rule (measured): the process exists, and its command line is empty or contains, or is
-    contained in, the program's name. So a kernel thread, a zombie and, after the number was given
-    to somebody else, many an innocent process count as a predecessor.
+    Kopano's rule (measured): the process exists, and its command line is empty, contains the
+    program's name, or is a part of that name. So kernel threads, zombies and many unrelated
+    processes with a reused PID count as a predecessor.
     """
     try:
         with open(path, encoding="ascii") as file:
@@ -58,7 +58,7 @@ def predecessor(path: str, program: str) -> int:
 
 
 def write_pid_file(path: str, program: str, mode: int, *, refuse: bool) -> None:
-    """Write this process's pid to ``path``; nobody ever removes the file (measured).
+    """Write this process's PID to ``path``. The file is never removed (measured).
 
     refuse: raise AlreadyRunning over a predecessor's file (spooler and monitor do; the others
     only log it). OSError is raised when the file cannot be written; services log it and run on.
@@ -68,7 +68,7 @@ def write_pid_file(path: str, program: str, mode: int, *, refuse: bool) -> None:
         raise AlreadyRunning(
             f"Warning: Process {program} is probably already running (pid {pid}). "
             f"If this message is incorrect, please remove pidfile {path}")
-    # Written in place: real ones do not rename, so a full disk leaves an empty file.
+    # Kopano writes in place without a rename, so a full disk leaves an empty file.
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
     try:
         os.fchmod(descriptor, mode)
@@ -78,19 +78,18 @@ def write_pid_file(path: str, program: str, mode: int, *, refuse: bool) -> None:
 
 
 def account(user: str, group: str) -> Tuple[int, int]:
-    """Return the numbers of ``user`` and ``group`` (empty: root, and the user's own group).
+    """Return uid and gid of ``user`` and ``group`` (if empty: root, and the user's group).
 
     KeyError: there is no such user or group.
     """
-    found = pwd.getpwnam(user or "root")
-    return found.pw_uid, grp.getgrnam(group).gr_gid if group else found.pw_gid
+    entry = pwd.getpwnam(user or "root")
+    return entry.pw_uid, grp.getgrnam(group).gr_gid if group else entry.pw_gid
 
 
 def become(user: str, group: str) -> None:
     """Give up root for ``user`` and ``group``.
 
-    The real ones then execute themselves once more under the same pid; the stand-in spares itself
-    that.
+    The real services then execute themselves again with the same PID. The stand-in does not.
     """
     user_number, group_number = account(user, group)
     os.setgroups([])
@@ -120,7 +119,7 @@ def crash_in(seconds: float) -> None:
 
 
 def leave_stubborn_child(close: Sequence[socket.socket]) -> None:
-    """Fork a child that ignores every polite signal and outlives its parent."""
+    """Fork a child that only SIGKILL ends, and that survives its parent."""
     if os.fork():
         return
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -134,8 +133,8 @@ def leave_stubborn_child(close: Sequence[socket.socket]) -> None:
 class Signals:
     """The signals of one service: SIGTERM and SIGINT end it, SIGHUP is survived.
 
-    The first SIGTERM only sets ``stopping``; the handler is gone then, so a second one kills at
-    once whatever the process is doing, a database upgrade included (measured).
+    The first SIGTERM only sets ``stopping`` and removes the handler. So a second one kills the
+    process at once, even during a database upgrade (measured).
 
     on_hangup: called for SIGHUP in the main loop.
     """
@@ -175,9 +174,9 @@ class Signals:
 
     def wait(self, sockets: Sequence[socket.socket], timeout: Optional[float]) -> List[
             socket.socket]:
-        """Return those of ``sockets`` that have something, after a signal or ``timeout`` none.
+        """Return the readable ``sockets``; none after a signal or the ``timeout``.
 
-        timeout: seconds, None for as long as it takes.
+        timeout: seconds, or None to wait forever.
         """
         if self.stopping:
             return []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A conversation in lines, as LMTP, IMAP and POP3 have it."""
+"""A line-based connection, for LMTP, IMAP and POP3."""
 
 from __future__ import annotations
 

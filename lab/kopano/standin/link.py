@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The way from the other services to kopano-server."""
+"""The connection from the other services to kopano-server."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Item(NamedTuple):
 
 
 def _connect(location: str) -> socket.socket:
-    """Connect to what a ``server_socket`` says: ``default:``, ``file://PATH`` or ``http://…``.
+    """Connect to a ``server_socket``: ``default:``, ``file://PATH`` or ``http://…``.
 
     There is no timeout, as in the real ones: a hung server hangs its clients (measured).
     """
@@ -108,7 +108,7 @@ class Session:
         self.call("getStore", [])
 
     def resolve(self, address: str) -> str:
-        """Return the login name for a mail address; ServerRefused with NOT_FOUND if nobody's."""
+        """Return the login name for a mail address. Raises ServerRefused (NOT_FOUND) if unknown."""
         return self.call("standinResolve", [("szAddress", address)]).elements["szUsername"]
 
     def deliver(self, user: str, message: bytes) -> int:
@@ -118,7 +118,7 @@ class Session:
         return int(answer.elements["ulMessageId"])
 
     def items(self) -> List[Item]:
-        """Return what is in the mailbox of the session's user."""
+        """Return the messages in the mailbox of the session's user."""
         words = self.call("standinList", []).elements["sItems"].split()
         return [Item(int(number), int(size)) for number, size in zip(words[::2], words[1::2])]
 
@@ -128,11 +128,11 @@ class Session:
         return base64.b64decode(answer.elements["sMessage"])
 
     def features(self) -> List[str]:
-        """Return what the session's user may use, of imap and pop3."""
+        """Return the features that the session's user may use: imap, pop3."""
         return self.call("standinFeatures", []).elements["sFeatures"].split()
 
     def close(self) -> None:
-        """Log off as well as that still goes."""
+        """Log off, and ignore errors."""
         try:
             self.call("logoff", [])
         except (ServerUnreachable, ServerRefused):

@@ -20,7 +20,7 @@ class BindFailed(Exception):
 def parse(specification: str, default_port: int) -> Tuple[str, int]:
     """Split ``address:port``, ``[address]:port`` or ``*:port``; an empty address means any.
 
-    BindFailed is raised for what is none of these, as for an address that is not here.
+    Raises BindFailed for any other form, as for an address that is not local.
     """
     host, separator, port = specification.rpartition(":")
     if not separator or specification.endswith("]"):
@@ -47,7 +47,7 @@ def wanted(settings: Settings, listen_key: str, bind_port_key: str,
 
 
 def tcp(specifications: List[str], default_port: int) -> List[socket.socket]:
-    """Return listening sockets for all ``specifications``; BindFailed where one cannot be had."""
+    """Return listening sockets for all ``specifications``. Raises BindFailed."""
     sockets: List[socket.socket] = []
     for specification in specifications:
         host, port = parse(specification, default_port)
@@ -83,9 +83,9 @@ def _listen(family: socket.AddressFamily, host: str, port: int) -> socket.socket
 
 
 def unix(path: str, mode: int, owner: str = "") -> socket.socket:
-    """Return a listening socket at ``path``, in place of any that was left there.
+    """Return a listening socket at ``path``, replacing an old one.
 
-    owner: the user who gets the socket, if this is root.
+    owner: the user who gets the socket, if this process is root.
     """
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""kopano-dagent's LMTP. The greeting proves dagent, server and database (measured)."""
+"""kopano-dagent's LMTP. The banner proves that dagent, server and database work (measured)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NETWORK_ERROR = 0x80040115
 
 
 class Recipient(NamedTuple):
-    """A mail address as the client gave it, and whose it is."""
+    """A mail address as the client gave it, and its user."""
 
     address: str
     login: str
@@ -24,8 +24,8 @@ def talk(connection: socket.socket, log_on: Callable[[], Session],
          complain: Callable[[str], None], *, on_refusal: Callable[[], None]) -> None:
     """Receive mail from one client until it leaves.
 
-    log_on: opens a SYSTEM session on the server; this happens before the greeting, hence the 421
-    that is all a client hears when server or database are down.
+    log_on: opens a SYSTEM session on the server before the banner. So a client gets only a 421 if
+    the server or the database is down.
     complain: logs an error.
     on_refusal: called with each 421.
     """
@@ -46,7 +46,7 @@ def talk(connection: socket.socket, log_on: Callable[[], Session],
 
 
 class Dialogue:
-    """The commands of one client after the greeting (replies measured, or of DAgent.cpp)."""
+    """The commands of one client after the banner (replies measured, or from DAgent.cpp)."""
 
     def __init__(self, conversation: Conversation, session: Session,
                  complain: Callable[[str], None]) -> None:
@@ -99,7 +99,7 @@ class Dialogue:
         try:
             login = self._session.resolve(address)
         except ServerRefused:
-            # Of a user who exists, too, where the database has just gone (measured).
+            # An existing user gets this too, if the database has just gone down (measured).
             self._conversation.say("503 5.1.1 User does not exist")
             return
         except ServerUnreachable:
@@ -117,7 +117,7 @@ class Dialogue:
         message = self._conversation.hear_message()
         if message is None:
             return False
-        # One reply for each recipient, in their order: what distinguishes LMTP from SMTP.
+        # Unlike SMTP, LMTP sends one reply for each recipient, in their order.
         for recipient in self._recipients:
             self._conversation.say(self._deliver(recipient, message))
         self._recipients.clear()

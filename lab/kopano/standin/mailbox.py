@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What kopano-server does with mail: users and messages in MariaDB, contents in files."""
+"""kopano-server's mail store: users and messages in MariaDB, contents in files."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ class Mailboxes:
     """All mailboxes of the server.
 
     Every method may raise ``database.DatabaseDown``.
-    plugin: what knows the users. Only Kopano's own, db, is here; with another one the server runs,
-    and for it there are no users (measured).
+    plugin: the user backend. Only Kopano's db exists here. With another plugin the server runs, but
+    finds no users (measured).
     complain: logs an error.
     """
 
@@ -38,7 +38,7 @@ class Mailboxes:
         self._attachments = attachments
 
     def check(self) -> None:
-        """Do nothing but need the database."""
+        """Fail if the database is down, and otherwise do nothing."""
         with self._connections.transaction() as connection:
             connection.run("SELECT COUNT(*) FROM users")
 
@@ -47,10 +47,10 @@ class Mailboxes:
         self._connections.take_turn()
 
     def require_plugin(self) -> None:
-        """Raise NoSuchThing where the plugin that knows the users is not here."""
+        """Raise NoSuchThing if the configured user plugin is not available."""
         library = Path(f"/usr/lib/kopano/libkcserver-{self._plugin}.so")
         if self._plugin == "ldap" and library.exists():
-            # There is no directory server in the laboratory.
+            # The lab has no directory server.
             self._complain("Cannot instantiate user plugin: Failure connecting any of the LDAP "
                            "servers")
             raise NoSuchThing(self._plugin)
@@ -67,7 +67,7 @@ class Mailboxes:
         return bool(rows) and hmac.compare_digest(str(rows[0][0]), password)
 
     def resolve(self, address: str) -> str:
-        """Return the login for a mail address or login; NoSuchThing if it is nobody's."""
+        """Return the login for a mail address or login. Raises NoSuchThing if it is unknown."""
         self.require_plugin()
         with self._connections.transaction() as connection:
             rows = connection.run(
@@ -77,7 +77,7 @@ class Mailboxes:
         return str(rows[0][0])
 
     def features(self, login: str) -> str:
-        """Return what ``login`` may use, of imap and pop3, with blanks between."""
+        """Return the features that ``login`` may use (imap, pop3), separated by blanks."""
         with self._connections.transaction() as connection:
             rows = connection.run("SELECT features FROM users WHERE login = %s", (login,))
         return str(rows[0][0]) if rows else ""

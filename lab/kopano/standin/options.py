@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The keys that each service knows, with their built-in values, by release.
 
-Only keys that change what the stand-in does have a meaning here; the long lists of others are
-known so that an administrator's real file is not refused. Which keys a release knows is what
-matters to a cluster: one old key ends the start of a new release (measured).
+Only the keys that change the stand-in's behaviour have a meaning here. The others are listed so
+that an administrator's real file is accepted. The known keys matter to a cluster, because one
+obsolete key stops a new release from starting (measured).
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""kopano-gateway's POP3: greeting and login as measured, and reading of mail."""
+"""kopano-gateway's POP3: banner and login as measured, and reading of mail."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LogOn = Callable[[str, str], Session]
 
 
 def talk(connection: socket.socket, log_on: LogOn, complain: Callable[[str], None]) -> None:
-    """Answer one client until it leaves; the greeting does not need the server (measured).
+    """Serve one client until it disconnects. The banner does not need the server (measured).
 
     complain: logs an error.
     """
@@ -104,5 +104,5 @@ class Dialogue:
         except (ServerRefused, ServerUnreachable):
             self._conversation.say("-ERR Failed to load the message")
             return
-        # In one piece: the second of two would wait 40 ms for the client's acknowledgement.
+        # Send it in one piece. A second piece would wait 40 ms for the client's ACK.
         self._conversation.send(b"+OK\r\n" + quote_dots(message))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The command line of every service: options, configuration, and off it goes."""
+"""The entry point of every service: parse the options, read the configuration, and run."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CONFIGURATION = Path("/etc/kopano")
 
 
 class Kind(NamedTuple):
-    """What distinguishes the services' starts.
+    """The differences between the starts of the services.
 
     module: where its ``run`` is; bad_configuration: the exit code for a config error (measured for
     server, gateway, ical and dagent), or None where errors are ignored.
@@ -66,7 +66,7 @@ def main(service: str, arguments: Sequence[str]) -> int:
     settings = Settings(options.defaults(service, release))
     configuration = Path(paths[-1]) if paths else CONFIGURATION / f"{service}.cfg"
     settings.read(configuration, must_exist=bool(paths))
-    # dagent shrugs its errors off, unless the file was named on the command line (measured).
+    # dagent ignores errors in the file, unless it was named on the command line (measured).
     tolerant = "--ignore-unknown-config-options" in names or service == "dagent" and not paths
     if settings.errors and not tolerant:
         for text in settings.errors:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which Kopano the stand-in pretends to be, and what differs between releases.
+"""The simulated Kopano release, and the differences between releases.
 
-The release stands in the file ``version`` beside the package, so that a test upgrades a node by
-writing another number into it, as a package manager would.
+The release is read from the file ``version`` next to the package. A test upgrades a node by writing
+another number into it.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ DEFAULT = "8.7.25"
 
 Numbers = Tuple[int, int, int, int]
 
-# Revisions of the database by release. All three were seen in real databases, 118 up to 11.0.2;
-# which release brought the first two is invented.
+# Database revisions by release. All three were seen in real databases, 118 up to 11.0.2. The
+# releases for the first two are invented.
 _DATABASE_REVISIONS = (
     ((8, 0, 0, 0), 70),
     ((8, 5, 0, 0), 71),
@@ -25,10 +25,10 @@ _DATABASE_REVISIONS = (
 
 
 class Release:
-    """One release of Kopano, such as 8.7.25, and the habits that depend on it."""
+    """One release of Kopano, such as 8.7.25, and the behaviour that depends on it."""
 
     def __init__(self, text: str) -> None:
-        """Parse ``text``, one to four numbers with dots; ValueError says what else stood there."""
+        """Parse ``text``, one to four numbers with dots. Raises ValueError."""
         parts = text.strip().split(".")
         if not 1 <= len(parts) <= 4 or not all(part.isdigit() for part in parts):
             raise ValueError(f"release {text.strip()!r} is not one to four numbers with dots")
@@ -56,38 +56,38 @@ class Release:
 
     @property
     def reconnects_after_refusal(self) -> bool:
-        """Whether the server asks a database again that did not listen: 8.7.13, 9.0.7, 10.0.5."""
+        """True if the server reconnects after a refused connection: 8.7.13, 9.0.7, 10.0.5."""
         since = {8: (8, 7, 13, 0), 9: (9, 0, 7, 0), 10: (10, 0, 5, 0)}
         return self.numbers >= since.get(self.numbers[0], (0, 0, 0, 0))
 
     @property
     def daemonises(self) -> bool:
-        """Whether a start without -F goes into the background: all of 8.x up to 8.7.25 do."""
+        """True if a start without -F goes into the background, as in 8.x up to 8.7.25."""
         return self.numbers < (8, 7, 80, 0)
 
     @property
     def writes_pid_files(self) -> bool:
-        """Whether ``pid_file`` means anything: it is obsolete since 10.0."""
+        """True if ``pid_file`` has an effect. It is obsolete since 10.0."""
         return self.numbers < (10, 0, 0, 0)
 
     @property
     def kills_its_group(self) -> bool:
-        """Whether a server that cannot bind sends SIGTERM to its whole process group."""
+        """True if a server that cannot bind sends SIGTERM to its whole process group."""
         return self.numbers < (8, 7, 80, 0)
 
     @property
     def can_use_lmtp_threads(self) -> bool:
-        """Whether the dagent reads ``process_model``; before 8.7 it always forks (DAgent.cpp)."""
+        """True if the dagent reads ``process_model``. Before 8.7 it always forks (DAgent.cpp)."""
         return self.numbers >= (8, 7, 0, 0)
 
     @property
     def defaults_to_lmtp_threads(self) -> bool:
-        """Whether the dagent's default is a thread for each client, without plugins: 9.0 on."""
+        """True if the dagent without plugins defaults to a thread for each client: from 9.0."""
         return self.numbers >= (8, 7, 81, 0)
 
     @property
     def logs_lost_lmtp_clients(self) -> bool:
-        """Whether the dagent logs a client that hangs up: 11.0.2 does, 8.7.25 not (measured)."""
+        """True if the dagent logs a client that disconnects: 11.0.2, not 8.7.25 (measured)."""
         return self.numbers >= (11, 0, 0, 0)
 
     @property
@@ -98,10 +98,10 @@ class Release:
         return 0x80000031 if self.numbers >= (11, 0, 2, 0) else 0x80040103
 
     def has_listen_key(self, service: str) -> bool:
-        """Whether ``server_listen`` and its kin exist for ``service`` (8.5.0, others 8.6.81)."""
+        """True if ``service`` has a key like ``server_listen``: server 8.5.0, others 8.6.81."""
         return self.numbers >= ((8, 5, 0, 0) if service == "server" else (8, 6, 81, 0))
 
     @property
     def has_bind_keys(self) -> bool:
-        """Whether ``server_bind`` and the old port keys are still read; 8.6.82 removed them."""
+        """True if ``server_bind`` and the old port keys are still read. 8.6.82 removed them."""
         return self.numbers < (8, 6, 82, 0)

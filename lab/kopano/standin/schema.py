@@ -39,7 +39,7 @@ TABLES = (
 
 
 class User(NamedTuple):
-    """Somebody with a mailbox."""
+    """A user with a mailbox."""
 
     login: str
     email: str
@@ -53,7 +53,7 @@ def quote(text: str) -> str:
 
 
 def statements(release: Release, users: Iterable[User] = ()) -> List[str]:
-    """Return what fills an empty database, with a new server GUID, at the state of ``release``."""
+    """Return the SQL that fills an empty database for ``release``, with a new server GUID."""
     guid = f"INSERT INTO settings VALUES ('server_guid', X'{uuid.uuid4().hex}')"
     kind = "INSERT INTO settings VALUES ('attachment_storage', 'files')"
     people = [

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """kopano-server: the one service that touches the data.
 
-The order of its start is the order of its traps: sockets first (open and mute from here on), then
-user, database (ten tries, ten seconds apart, without pid file and without signal handler), then
-background, pid file, handlers, upgrade, attachments, and only then answers.
+The order of its start steps causes most problems for an agent. It first opens its sockets, which do
+not respond yet. It changes the user, and connects to the database: ten tries, ten seconds apart,
+without PID file or signal handler. Then come background, PID file, handlers, upgrade and
+attachments. Only then does it reply.
 """
 
 from __future__ import annotations
@@ -116,7 +117,7 @@ def _own_attachment_directory(context: Context) -> None:
 
 
 def _create_attachment_directory(context: Context) -> None:
-    """Create the top directory where it is missing, on whatever disk is below."""
+    """Create the top directory if it is missing, even if the disk is not mounted."""
     directory = context.attachment_directory
     try:
         directory.mkdir(parents=True, exist_ok=True)
@@ -135,7 +136,7 @@ def _connect(context: Context) -> database.Connection:
             database.create(context.settings, context.release)
             return database.Connection(context.settings, context.release)
         except database.DatabaseDown as error:
-            # The reason stands here only, and not in the last line (measured).
+            # Only this line has the reason; the last line does not (measured).
             context.log(journal.ERROR, f"mysql_real_connect: {error}")
             if attempt == _TRIES:
                 raise StartFailed(
@@ -181,10 +182,10 @@ def _take_time(seconds: float) -> None:
 
 
 def _check_attachment_storage(context: Context, connection: database.Connection) -> None:
-    found = (database.setting(connection, "attachment_storage") or b"files").decode()
+    storage = (database.setting(connection, "attachment_storage") or b"files").decode()
     wanted = context.settings["attachment_storage"]
-    if found != wanted and "ignore-attachment-storage-conflict" not in context.options:
-        raise StartFailed(f"Attachments are stored with option '{found}', but '{wanted}' is "
+    if storage != wanted and "ignore-attachment-storage-conflict" not in context.options:
+        raise StartFailed(f"Attachments are stored with option '{storage}', but '{wanted}' is "
                           "selected. Use --ignore-attachment-storage-conflict to start anyway.")
 
 
@@ -197,7 +198,7 @@ def _check_attachments(context: Context, attachments: Attachments) -> None:
 
 
 def _fail(context: Context, why: str) -> int:
-    """Say on standard error what the real server says there, and return its exit code."""
+    """Print the real server's error to stderr, and return its exit code."""
     settings = context.settings
     sys.stderr.write(f"\nAn error occurred: {why}. Please check logfile "
                      f"{settings['log_method']}:{settings['log_file']} for details.\n\n")

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The envelope around the calls to kopano-server: rpc/encoded SOAP, namespace urn:zarafa.
 
-Of Kopano's hundreds of calls there are ``logon``, ``getStore``, ``getGroupListOfUser`` and
+Of Kopano's hundreds of calls, the stand-in has ``logon``, ``getStore``, ``getGroupListOfUser`` and
 ``logoff``, with their elements and error numbers as measured. The calls whose names start with
-``standin`` are invented: they carry mail between the stand-in's processes, where the real ones use
+``standin`` are invented. They transfer mail between the stand-in's processes, where Kopano uses
 MAPI.
 """
 
@@ -25,7 +25,7 @@ DATABASE_ERROR = 0x80000007
 LOGON_FAILED = 0x80000009
 END_OF_SESSION = 0x80000010
 
-# What a client says in ulCapabilities if it understands Unicode.
+# A client sets this in ulCapabilities if it supports Unicode.
 UNICODE = 0x200
 
 Elements = List[Tuple[str, str]]
@@ -61,7 +61,7 @@ def fault(text: str, code: str = "SOAP-ENV:Client") -> bytes:
 
 
 def parse(document: bytes) -> Optional[Call]:
-    """Return the call in ``document``, or None if it is no SOAP envelope of Kopano's."""
+    """Return the call in ``document``, or None if it is not a Kopano SOAP envelope."""
     try:
         root = xml.etree.ElementTree.fromstring(document)
     except xml.etree.ElementTree.ParseError:

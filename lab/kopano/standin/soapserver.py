@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How kopano-server talks to one client: HTTP as gSOAP speaks it."""
+"""kopano-server's HTTP connection to one client, as gSOAP handles it."""
 
 from __future__ import annotations
 

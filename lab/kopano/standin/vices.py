@@ -1,23 +1,23 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Bad habits that cannot be provoked from outside, switched on by a file.
+"""Faults that cannot be provoked from outside, enabled by a file.
 
 /etc/kopano/standin.vices has lines ``service: vice`` or ``service: vice=SECONDS``; ``*`` means
-every service and ``#`` starts a comment. The file is read when a service starts; ``mute`` alone is
-looked up at every connection, so that a running service can fall silent and recover.
+every service and ``#`` starts a comment. The file is read when a service starts. Only ``mute`` is
+read at every connection, so that a running service can stop responding and recover.
 
-    slow_upgrade=SECONDS   server: every start upgrades the database, and that takes so long
+    slow_upgrade=SECONDS   server: every start upgrades the database, which takes this long
     mute                   connections are accepted and never answered
     ignore_term            SIGTERM and SIGINT have no effect
     ignore_term_child      leaves a child of the same executable that survives SIGTERM and parent
-    slow_stop=SECONDS      takes so long between SIGTERM and its end
-    dead_but_exit_0        ends with exit code 0 right after its start, without a word
-    hang_on_start          opens its ports and never gets further
-    crash_after=SECONDS    dies of SIGSEGV so long after it was ready
-    send_for=SECONDS       spooler: a child sends mail so long, and like the real one's ignores
-                           SIGTERM, SIGINT and SIGHUP while it does
+    slow_stop=SECONDS      exits this long after SIGTERM
+    dead_but_exit_0        exits silently with 0 right after its start
+    hang_on_start          opens its ports, and then hangs
+    crash_after=SECONDS    dies of SIGSEGV this long after it was ready
+    send_for=SECONDS       spooler: a child sends mail this long. Like the real child, it ignores
+                           SIGTERM, SIGINT and SIGHUP meanwhile
 
-A process that even SIGKILL does not end (state D) cannot be had this way: it takes a device or a
-file system that does not answer.
+A process that survives SIGKILL (state D) cannot be simulated here. That needs a device or a file
+system that does not respond.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ PLAIN = frozenset(
 def parse(text: str, service: str) -> Dict[str, float]:
     """Return the vices of ``service`` in ``text`` with their seconds (0 where there are none).
 
-    ValueError names a line that is no vice: a test that misspells one must not pass by luck.
+    Raises ValueError for an unknown vice, so that a test with a typo cannot pass.
     """
     vices: Dict[str, float] = {}
     for line in text.splitlines():
@@ -79,8 +79,8 @@ class Vices:
         return self._at_start.get(name, 0.0)
 
     def mute_now(self) -> bool:
-        """Return whether the service is to answer nobody at this moment."""
+        """Return True if the service must not respond at the moment."""
         try:
             return "mute" in self._read()
         except ValueError:
-            return False  # caught while somebody writes it; a start would have named the line
+            return False  # the file is being written; a start would have reported a bad line
