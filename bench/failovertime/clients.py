@@ -107,7 +107,7 @@ class Clients:
 
     def _send(self) -> None:
         with contextlib.closing(mail.Smtp(self._port(25))) as server:
-            message = mail.letter(next(self._numbers), self._account.address)
+            message = mail.create_message(next(self._numbers), self._account.address)
             server.sendmail(mail.SENDER, [message.recipient], message.text)
             self.accepted[message.message_id] = time.time()
             server.quit()

@@ -11,8 +11,9 @@ from typing import Sequence
 from failover import record
 from failover.cluster import wait_for
 from failover.record import Happening
+from failover.watchdogs import NODES
 from failovertime.clients import FIGURES, Clients, Gap
-from failovertime.pairs import NODES, TIMEOUT, NotMeasured, Pair, other
+from failovertime.pairs import TIMEOUT, NotMeasured, Pair, other
 from failovertime.sites import PULLED_PLUG, SWITCHOVER
 from sidebyside import command
 from sidebyside.order import rotated

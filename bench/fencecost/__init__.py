@@ -8,7 +8,7 @@ figures      the results of one candidate
 promises     the targets and their verdicts
 relay        a program that delays, drops and counts datagrams
 meter        a program that runs an agent, and then checks the power state
-controller   the simulated BMC and its chassis
+simulator    the simulated BMC and its chassis
 stage        the sandbox in which these programs run
 rounds       one run: every candidate once a round, in a rotating order
 report       the table, the verdicts, the raw figures

@@ -6,7 +6,7 @@ It reads one JSON request per line from stdin, and replies with one JSON line. T
 - ``{"do": "run", "argv": [...], "environment": {...}, "stdin": text, "limit": s}`` powers the node
   on and runs the program. The reply has its exit code (None if it was killed at the limit), its CPU
   and wall time, its stderr, and the history of the chassis.
-- ``{"do": "settle"}`` replies when the BMC has processed all earlier requests. The reply has the
+- ``{"do": "flush"}`` replies when the BMC has processed all earlier requests. The reply has the
   new lines of the system log.
 
 CPU is the user and system time from wait4(2), of the program and its reaped descendants. The kernel
@@ -36,8 +36,8 @@ ASK_CAPABILITIES = bytes.fromhex("0600ff07" "00" "00000000" "00000000" "09"
                                  "2018c88100388e04b5")
 """Get Channel Authentication Capabilities (IPMI 2.0, 22.13), which needs no session."""
 
-SETTLE_TRY = 0.5
-SETTLE_LIMIT = 30.0
+FLUSH_TRY = 0.5
+FLUSH_LIMIT = 30.0
 
 LAST_WORDS = 4000
 
@@ -63,20 +63,20 @@ class SystemLog:
                 self._lines.append(line)
 
 
-class Controller:
+class BmcClient:
     """A client of the BMC without a session."""
 
     def __init__(self, address: str, port: int) -> None:
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.connect((address, port))
-        self._socket.settimeout(SETTLE_TRY)
+        self._socket.settimeout(FLUSH_TRY)
 
-    def settle(self) -> None:
+    def flush(self) -> None:
         """Wait until the BMC replies. It works in order, so all earlier requests are then done.
 
         Raises TimeoutError.
         """
-        deadline = time.monotonic() + SETTLE_LIMIT
+        deadline = time.monotonic() + FLUSH_LIMIT
         while time.monotonic() < deadline:
             try:
                 self._socket.send(ASK_CAPABILITIES)
@@ -84,7 +84,7 @@ class Controller:
                 return
             except (socket.timeout, ConnectionRefusedError):
                 time.sleep(0.01)
-        raise TimeoutError(f"the BMC has not responded for {SETTLE_LIMIT:.0f} s")
+        raise TimeoutError(f"the BMC has not responded for {FLUSH_LIMIT:.0f} s")
 
 
 def run(argv: List[str], environment: Dict[str, str], stdin: str, limit: float) -> Dict[str, Any]:
@@ -92,18 +92,18 @@ def run(argv: List[str], environment: Dict[str, str], stdin: str, limit: float) 
     with open(CHASSIS, "w") as file:
         file.write("1\n")
     stderr = os.memfd_create("stderr")
-    told, stdin_writer = os.pipe()
+    stdin_reader, stdin_writer = os.pipe()
     os.write(stdin_writer, stdin.encode())      # all of it fits into the pipe's buffer
     os.close(stdin_writer)
     try:
-        answer = _measure(argv, environment, told, stderr, limit)
+        answer = _measure(argv, environment, stdin_reader, stderr, limit)
         with open(CHASSIS) as file:     # before anything else can happen to it
             answer["chassis"] = file.read().split()
         os.lseek(stderr, 0, os.SEEK_SET)
         answer["said"] = os.read(stderr, 1 << 20).decode(errors="replace").strip()[-LAST_WORDS:]
     finally:
         os.close(stderr)
-        os.close(told)
+        os.close(stdin_reader)
     return answer
 
 
@@ -133,7 +133,7 @@ def _measure(argv: List[str], environment: Dict[str, str], stdin: int, stderr: i
 
 def main() -> None:
     """Serve requests until stdin closes. The first two arguments are the BMC's address and port."""
-    controller, log = Controller(sys.argv[1], int(sys.argv[2])), SystemLog()
+    bmc, log = BmcClient(sys.argv[1], int(sys.argv[2])), SystemLog()
     os.chdir(WORKING_DIRECTORY)
     os.umask(UMASK)
     for line in sys.stdin:
@@ -142,7 +142,7 @@ def main() -> None:
         if request.pop("do") == "run":
             answer = run(**request)
         else:
-            controller.settle()
+            bmc.flush()
             answer = {"logged": log.taken()}
         print(json.dumps(answer), flush=True)
 

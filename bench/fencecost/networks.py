@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-CONTROLLER = "127.0.0.1"
+BMC_ADDRESS = "127.0.0.1"
 """The address on which the BMC listens."""
 
 PORT = 623
@@ -29,12 +29,12 @@ class Network:
     @property
     def relayed(self) -> bool:
         """True if the datagrams pass the relay, which counts them."""
-        return self.address != CONTROLLER
+        return self.address != BMC_ADDRESS
 
 
-LOOPBACK = Network("loopback", CONTROLLER)
+LOOPBACK = Network("loopback", BMC_ADDRESS)
 
-REDFISH = Network("Redfish", CONTROLLER)
+REDFISH = Network("Redfish", BMC_ADDRESS)
 """Loopback to the BMC's web server."""
 
 FAR = Network("20 ms RTT", "127.0.0.2", delay=0.010)

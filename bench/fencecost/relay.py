@@ -58,18 +58,18 @@ class Relay:
     """The sockets of all networks, and the datagrams that are under way."""
 
     def __init__(self, networks: Sequence[Tuple[str, float, float]], port: int,
-                 controller: Address) -> None:
+                 bmc: Address) -> None:
         """Listen.
 
         networks: address, delay in seconds and loss of each.
-        port: the port on all these addresses. controller: the address of the BMC.
+        port: the port on all these addresses. bmc: the address of the BMC.
         """
         self._listeners: Dict[socket.socket, Tuple[float, float]] = {}
         for address, delay, loss in networks:
             listener = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
             listener.bind((address, port))
             self._listeners[listener] = (delay, loss)
-        self._controller = controller
+        self._bmc = bmc
         # One socket towards the BMC for each client, so that replies reach the right client.
         self._clients: Dict[socket.socket, Tuple[socket.socket, Address]] = {}
         self._upstream: Dict[Tuple[socket.socket, Address], socket.socket] = {}
@@ -120,7 +120,7 @@ class Relay:
             if endpoint in self._listeners:
                 self._from_client(endpoint)
             elif endpoint in self._clients:
-                self._from_controller(endpoint)
+                self._from_bmc(endpoint)
 
     def deliver(self, now: float) -> None:
         """Deliver what is due."""
@@ -131,13 +131,13 @@ class Relay:
         data, client = listener.recvfrom(LARGEST)
         if (listener, client) not in self._upstream:
             client_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            client_socket.connect(self._controller)
+            client_socket.connect(self._bmc)
             self._upstream[listener, client] = client_socket
-            self._clients[made] = (listener, client)
+            self._clients[client_socket] = (listener, client)
         upstream = self._upstream[listener, client]
         self._send(self._towards[listener], lambda: upstream.send(data))
 
-    def _from_controller(self, upstream: socket.socket) -> None:
+    def _from_bmc(self, upstream: socket.socket) -> None:
         data = upstream.recv(LARGEST)
         listener, client = self._clients[upstream]
         self._send(self._back[listener], lambda: listener.sendto(data, client))
@@ -175,7 +175,7 @@ def serve(relay: Relay) -> None:
 def main() -> None:
     """Run the relay. The first argument has its networks, port and BMC as JSON."""
     facts = json.loads(sys.argv[1])
-    serve(Relay(facts["networks"], facts["port"], (facts["controller"], facts["port"])))
+    serve(Relay(facts["networks"], facts["port"], (facts["bmc"], facts["port"])))
 
 
 if __name__ == "__main__":

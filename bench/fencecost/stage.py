@@ -17,7 +17,7 @@ from typing import Any, Callable, Dict, Iterator, List, Sequence
 from twonode import image, redfish
 from twonode.sandbox import Sandbox
 
-from fencecost import controller, networks
+from fencecost import networks, simulator
 from fencecost.contestants import CERTIFICATE, OURS, PASSWORD, USER, Contest
 from fencecost.figures import Run
 
@@ -44,7 +44,7 @@ for source in $(find /usr/lib/ocf/lib/mailha /usr/lib/python3/dist-packages/cryp
     ls "${{source%/*}}/__pycache__/${{name%.py}}".*.pyc > /dev/null
 done
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=bmc \\
-    -addext subjectAltName=IP:{networks.CONTROLLER} -keyout key.pem -out {CERTIFICATE} 2> /dev/null
+    -addext subjectAltName=IP:{networks.BMC_ADDRESS} -keyout key.pem -out {CERTIFICATE} 2> /dev/null
 cat key.pem >> {CERTIFICATE}
 """
 
@@ -82,7 +82,7 @@ class Stage:
         answer = _ask(self._meter, do="run", argv=request.argv, environment=request.environment,
                       stdin=request.stdin, limit=LIMIT)
         count = _ask(self._relay, do="end")
-        logged = self.settle()
+        logged = self.flush()
         relayed = contest.network.relayed
         return Run(answer["code"], tuple(answer["chassis"]), answer["cpu"] * 1e3,
                    answer["wall"] * 1e3, count["sent"] if relayed else None, count["lost"],
@@ -97,19 +97,19 @@ class Stage:
 
     def _sessions(self) -> int:
         output = self._sandbox.run(
-            ["ipmitool", "-I", "lanplus", "-C", "3", "-H", networks.CONTROLLER, "-U", USER,
+            ["ipmitool", "-I", "lanplus", "-C", "3", "-H", networks.BMC_ADDRESS, "-U", USER,
              "-P", PASSWORD, "session", "info", "active"], timeout=START_LIMIT).stdout
         match = re.search(r"active sessions *: *(\d+)", output)
         if not match:
             raise BenchFailed("the BMC does not report its number of sessions")
         return int(match[1])
 
-    def settle(self) -> List[str]:
+    def flush(self) -> List[str]:
         """Wait until the BMC has processed all requests. Raises BenchFailed.
 
         Returns what has been written to the system's log since the last call.
         """
-        logged: List[str] = _ask(self._meter, do="settle")["logged"]
+        logged: List[str] = _ask(self._meter, do="flush")["logged"]
         return logged
 
 
@@ -122,10 +122,10 @@ def running(progress: Callable[[str], None]) -> Iterator["tuple[Stage, List[str]
     with Sandbox(image.ensure(SUITE, progress)) as sandbox, ExitStack() as programs:
         root = sandbox.path("/")
         _prepare(sandbox, root)
-        programs.enter_context(_program(sandbox, controller.command(),
+        programs.enter_context(_program(sandbox, simulator.command(),
                                         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL))
         web = programs.enter_context(_program(
-            sandbox, controller.redfish_command(f"/{LIBRARY}/redfish.py"),
+            sandbox, simulator.redfish_command(f"/{LIBRARY}/redfish.py"),
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
         assert web.stdout is not None
         if web.stdout.readline() != b"ready\n":
@@ -133,11 +133,11 @@ def running(progress: Callable[[str], None]) -> Iterator["tuple[Stage, List[str]
         relay = programs.enter_context(_module(sandbox, "relay", json.dumps({
             "networks": [[network.address, network.delay, network.loss]
                          for network in networks.RELAYED],
-            "port": networks.PORT, "controller": networks.CONTROLLER})))
-        meter = programs.enter_context(_module(sandbox, "meter", networks.CONTROLLER,
+            "port": networks.PORT, "bmc": networks.BMC_ADDRESS})))
+        meter = programs.enter_context(_module(sandbox, "meter", networks.BMC_ADDRESS,
                                                str(networks.PORT)))
         stage = Stage(sandbox, meter, relay)
-        stage.settle()
+        stage.flush()
         yield stage, _describe(sandbox)
 
 
@@ -148,7 +148,7 @@ def _prepare(sandbox: Sandbox, root: Path) -> None:
     shutil.copytree(Path(__file__).resolve().parent, root / LIBRARY / "fencecost",
                     ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(redfish.__file__, root / LIBRARY)
-    controller.write_files(root)
+    simulator.write_files(root)
     _shell(sandbox, PREPARE)
 
 

@@ -55,8 +55,8 @@ class Meter:
         self._bus = by_name["dbus-daemon"]
         self._executor = by_name[EXECUTOR]
         with open(f"{PACEMAKER}/cgroup.procs") as file:
-            self._beside = [process for process in file.read().split()
-                            if process != self._executor]
+            self._other_daemons = [process for process in file.read().split()
+                                   if process != self._executor]
 
     def run(self, commands: List[Command]) -> Dict[str, Any]:
         """Run commands to their ends; return what they cost, and which of them failed."""
@@ -105,7 +105,7 @@ class Meter:
     def _executor_and_agents(self) -> float:
         with open(f"{PACEMAKER}/cpu.stat") as file:
             usage = int(file.readline().split()[1]) / 1e6
-        return usage - sum(_on_cpu(process) for process in self._beside)
+        return usage - sum(_on_cpu(process) for process in self._other_daemons)
 
     def _wait_for_quiet(self) -> None:
         """Wait until systemd is idle. It may still be working for a client that has exited."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import List, Sequence, TypeVar
 
-Item = TypeVar("Each")
+Item = TypeVar("Item")
 
 
 def rotated(turns: Sequence[Item], number: int) -> List[Item]:

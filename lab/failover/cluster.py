@@ -18,7 +18,7 @@ from failover.product import Product
 from failover.replication import Pairing
 from twonode.lab import Lab, LabError
 
-Result = TypeVar("Found")
+Result = TypeVar("Result")
 Say = Callable[[str], None]
 
 PATIENCE = 240.0

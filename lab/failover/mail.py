@@ -41,7 +41,7 @@ ATTACHED_TO = 10
 
 
 @dataclass(frozen=True)
-class Letter:
+class Message:
     """One message."""
 
     message_id: str
@@ -95,7 +95,7 @@ def accepts(connect: Connect, recipient: str) -> bool:
         return server.rcpt(recipient)[0] == 250
 
 
-def letter(number: int, recipient: str) -> Letter:
+def create_message(number: int, recipient: str) -> Message:
     """Create a message with a unique Message-ID."""
     message = EmailMessage(policy=policy.SMTP)
     message["From"], message["To"] = SENDER, recipient
@@ -108,10 +108,10 @@ def letter(number: int, recipient: str) -> Letter:
     text = message.as_bytes()
     body = text.partition(b"\r\n\r\n")[2]
     message_id = f"<{number:05d}.{_checksum(body.splitlines())}@example.com>"
-    return Letter(message_id, recipient, f"Message-ID: {message_id}\r\n".encode() + text)
+    return Message(message_id, recipient, f"Message-ID: {message_id}\r\n".encode() + text)
 
 
-def whole_letter(lines: Sequence[bytes]) -> Optional[str]:
+def complete_message_id(lines: Sequence[bytes]) -> Optional[str]:
     """Return the Message-ID of a message given as lines, or None if it is incomplete.
 
     Added headers and trailing empty lines are ignored.
@@ -152,7 +152,7 @@ class Postman(threading.Thread):
         self._connect = connect
         self._recipients = list(recipients)
         self.per_second = per_second
-        self._queue: Deque[Letter] = collections.deque()
+        self._queue: Deque[Message] = collections.deque()
         self._written = 0
         self._finish_by: Optional[float] = None
         self._woken = threading.Event()
@@ -206,10 +206,10 @@ class Postman(threading.Thread):
         """Create messages until `due` exist, but at most MOST_AT_ONCE."""
         for _ in range(min(due - self._written, MOST_AT_ONCE)):
             recipient = self._recipients[self._written % len(self._recipients)]
-            self._queue.append(letter(self._written, recipient))
+            self._queue.append(create_message(self._written, recipient))
             self._written += 1
 
-    def _deliver(self, message: Letter) -> None:
+    def _deliver(self, message: Message) -> None:
         """Return when the message is acknowledged; raise OSError otherwise."""
         if self._delivery is None:
             self._delivery = self._protocol(self._connect)

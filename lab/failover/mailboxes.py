@@ -11,7 +11,7 @@ import ssl
 from typing import Callable, Optional, Sequence, Set, Tuple, Union
 
 from failover import mail
-from failover.mail import whole_letter
+from failover.mail import complete_message_id
 
 Connect = Callable[[float], socket.socket]
 """Called with a timeout in seconds; returns a connection to the server, or raises OSError."""
@@ -103,7 +103,7 @@ def by_pop3(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
             client.pass_(password)
             for number in range(1, client.stat()[0] + 1):
                 try:
-                    message_ids.add(whole_letter(client.retr(number)[1]))
+                    message_ids.add(complete_message_id(client.retr(number)[1]))
                 except poplib.error_proto:
                     continue        # the message is listed, but its text is lost
             client.quit()
@@ -135,7 +135,7 @@ def by_imap(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
 def fetch(client: imaplib.IMAP4, numbers: str) -> Set[str]:
     """Return the Message-IDs of the complete messages among `numbers` in the open mailbox."""
     return {message_id for part in client.fetch(numbers, "(RFC822)")[1]
-            if (message_id := whole_letter(_lines(part)))}
+            if (message_id := complete_message_id(_lines(part)))}
 
 
 def _lines(part: Union[bytes, Tuple[bytes, bytes], None]) -> Sequence[bytes]:

@@ -51,7 +51,7 @@ EXAMPLE = Path(__file__).resolve().parents[2] / "examples/dovecot-shared-storage
 FOR_POSTFIX = (EXAMPLE / "local.conf").read_text()
 
 SITE = f"""
-# The laboratory's own.
+# For the lab
 compatibility_level = 3.6
 inet_protocols = ipv4
 myhostname = mail.{DOMAIN}

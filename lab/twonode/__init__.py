@@ -45,7 +45,7 @@ chassislog        the log of power commands and power states
 events            the supervisor's event loop
 watchdog          a /dev/watchdog whose timer runs in the supervisor
 power             the power of a node: on, off, reset
-controllers       the processes of the BMCs
+bmcservers        the processes of the BMCs
 launcher          starts the supervisor, and cleans up after it
 supervisor        the process on which the whole lab depends
 lab               the interface for tests and the demo

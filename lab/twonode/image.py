@@ -32,7 +32,7 @@ PACKAGES = (
     # the cluster, and both of its shells
     "corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents", "crmsh", "pcs",
     "libxml2-utils",
-    # its baseboard management controllers, and how to reach them: ipmi_sim is part of openipmi
+    # the BMCs and their clients; ipmi_sim is part of openipmi
     "ipmitool", "openipmi", "openssh-server", "openssh-client", "python3-pyghmi", "python3-pexpect",
     # for mailha and its tests
     "rsync",

@@ -40,7 +40,7 @@ class LabError(Exception):
 
 
 @dataclass(frozen=True)
-class Controller:
+class BmcLogin:
     """The address of a node's BMC, and its login."""
 
     address: str
@@ -287,9 +287,9 @@ class Lab:
         """Undo `freeze` and `pause`, unless the node has been reset since."""
         self._request(do="thaw", node=node)
 
-    def bmc(self, node: str) -> Controller:
+    def bmc(self, node: str) -> BmcLogin:
         """Return the address and login of the node's BMC."""
-        return Controller(self.plan.bmc_address(node))
+        return BmcLogin(self.plan.bmc_address(node))
 
     def bmc_off(self, node: str) -> None:
         """Power off the node's BMC. Its address no longer responds."""

@@ -96,7 +96,7 @@ def launch(name: str, ready: int, supervise: Callable[[], None]) -> None:
     """
     places = Places(name)
     os.set_inheritable(ready, False)
-    known, tell = os.pipe()
+    known, notify = os.pipe()
     child = linux.fork_as_init()
     if child == 0:
         try:
@@ -112,7 +112,7 @@ def launch(name: str, ready: int, supervise: Callable[[], None]) -> None:
     os.close(ready)
     record = f"{child} {identity(child)}"
     places.supervisor.write_text(record)
-    os.write(tell, b"!")
+    os.write(notify, b"!")
     os.waitpid(child, 0)
     with alone(name):
         # Another lab of the same name may be up by now, or another process may have cleaned up.

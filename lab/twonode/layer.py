@@ -44,7 +44,7 @@ class LayerFailed(Exception):
 
 @dataclass(frozen=True)
 class Recipe:
-    """What a layer is made of.
+    """The packages and scripts of a layer.
 
     name: a part of the name of the layer's directory.
     packages: the names of Debian's packages.

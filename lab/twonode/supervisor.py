@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import Any, Callable, Dict, List, Tuple
 
 from twonode import bmc, boot, cgroup, chassislog, enter, launcher, linux, network
+from twonode.bmcservers import Bmc
 from twonode.chassislog import ChassisLog
-from twonode.controllers import Controller
 from twonode.events import Events
 from twonode.plan import NETWORKS, BadPlan, Places, Plan
 from twonode.power import Node
@@ -52,7 +52,7 @@ class Supervisor:
         self.events = events
         self.log = ChassisLog(self.places.chassis_log)
         self.nodes = {name: Node(name, plan, events, groups, self.log) for name in plan.machines}
-        self.controllers: Dict[str, Controller] = {}
+        self.bmcs: Dict[str, Bmc] = {}
         self.outside = 0
         self._waiting: List[Tuple[Callable[[], bool], socket.socket]] = []
         events.after_each = self._answer_waiting
@@ -68,8 +68,8 @@ class Supervisor:
         for name, node in self.nodes.items():
             self._guard_sysrq(node)
         for name in self.plan.nodes:
-            self.controllers[name] = Controller(name, self.plan, self.events, self.outside)
-            self.controllers[name].set_power(True)
+            self.bmcs[name] = Bmc(name, self.plan, self.events, self.outside)
+            self.bmcs[name].set_power(True)
         for node in self.nodes.values():
             node.power_on()
 
@@ -79,8 +79,8 @@ class Supervisor:
         """Return the state of the lab."""
         witness = {"witness": self.nodes[self.plan.witness].state} if self.plan.witness else {}
         return {"name": self.plan.name, "suite": self.plan.suite, **witness, "nodes": {
-            name: {"power": node.state, "controller": self.controllers[name].present,
-                   "muted": self.controllers[name].muted, "cut": sorted(node.cut),
+            name: {"power": node.state, "controller": self.bmcs[name].present,
+                   "muted": self.bmcs[name].muted, "cut": sorted(node.cut),
                    "address": self.plan.address(name), "bmc": self.plan.bmc_address(name)}
             for name, node in self.nodes.items() if name in self.plan.nodes}}
 
@@ -147,12 +147,12 @@ class Supervisor:
 
     def do_controller(self, request: Request) -> Answer:
         """Power a node's BMC off or on."""
-        self.controllers[self._node(request).name].set_power(request["present"])
+        self.bmcs[self._node(request).name].set_power(request["present"])
         return {}
 
     def do_mute(self, request: Request) -> Answer:
         """Mute or unmute the IPMI of a node's BMC."""
-        self.controllers[self._node(request).name].set_muted(request["muted"])
+        self.bmcs[self._node(request).name].set_muted(request["muted"])
         return {}
 
     def do_enter(self, request: Request) -> Answer:

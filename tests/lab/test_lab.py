@@ -312,30 +312,30 @@ def test_pulled_plug_powers_off_node_and_bmc(lab: Lab) -> None:
 
 
 def test_a_socket_of_the_outside_network_works_in_any_thread(lab: Lab) -> None:
-    lab.execute("alice", ["systemd-run", "--unit=greeter", "python3", "-c",
+    lab.execute("alice", ["systemd-run", "--unit=banner", "python3", "-c",
                           "import socket; s = socket.create_server(('198.51.100.11', 2003))\n"
                           "while True: s.accept()[0].sendall(b'220 hello')"], timeout=20)
-    greetings: List[bytes] = []
+    banners: List[bytes] = []
     before = os.readlink("/proc/thread-self/ns/net")
 
-    def greet() -> bool:
+    def read_banner() -> bool:
         try:
             with lab.connect("198.51.100.11", 2003, timeout=5) as connection:
-                greetings.append(connection.recv(100))
+                banners.append(connection.recv(100))
         except OSError:
             return False
         return True
 
     try:
-        wait_for("the greeter", greet)
-        thread = threading.Thread(target=greet)
+        wait_for("the banner", read_banner)
+        thread = threading.Thread(target=read_banner)
         thread.start()
         thread.join(30)
-        assert greetings == [b"220 hello"] * 2
+        assert banners == [b"220 hello"] * 2
         # Do not test this by connecting from here, which would send packets to a foreign network.
         assert os.readlink("/proc/thread-self/ns/net") == before
     finally:
-        lab.execute("alice", ["systemctl", "stop", "greeter"], timeout=60)
+        lab.execute("alice", ["systemctl", "stop", "banner"], timeout=60)
 
 
 def test_copy_in_replaces_a_file_with_its_mode(lab: Lab) -> None:

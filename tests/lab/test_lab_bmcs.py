@@ -95,19 +95,19 @@ def test_bmcs_have_different_host_keys(lab: Lab) -> None:
 
 
 def test_idrac_refuses_wrong_key_or_password(lab: Lab) -> None:
-    controller = lab.bmc("bob")
+    login = lab.bmc("bob")
     script = ("import pexpect, sys\n"
               "s = pexpect.spawn(sys.argv[1], sys.argv[3:], timeout=30, encoding='utf-8')\n"
               "s.expect('assword:')\ns.sendline(sys.argv[2])\n"
               "print(['in', 'refused'][s.expect(['racadm>>', 'denied'])])\n")
-    for password, outcome in ((controller.password, "in\n"), ("wrong", "refused\n")):
+    for password, outcome in ((login.password, "in\n"), ("wrong", "refused\n")):
         result = lab.client("python3", "-c", script, "ssh", password,
-                            *ssh("-o", "PubkeyAuthentication=no")[1:], "-l", controller.user,
-                            controller.address)
+                            *ssh("-o", "PubkeyAuthentication=no")[1:], "-l", login.user,
+                            login.address)
         assert result.stdout == outcome
     lab.client("sh", "-c", "rm -f /tmp/k && ssh-keygen -q -t ed25519 -N '' -f /tmp/k")
-    refused = lab.client(*ssh("-o", "BatchMode=yes", "-i", "/tmp/k"), "-l", controller.user,
-                         controller.address, "racadm", check=False)
+    refused = lab.client(*ssh("-o", "BatchMode=yes", "-i", "/tmp/k"), "-l", login.user,
+                         login.address, "racadm", check=False)
     assert refused.returncode == 255 and "denied" in refused.stderr
 
 

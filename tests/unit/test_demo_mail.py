@@ -158,14 +158,14 @@ def read(text: bytes) -> List[bytes]:
 @pytest.mark.parametrize("number", [1, mail.ATTACHED_TO], ids=["plain", "with an attachment"])
 def test_only_a_complete_message_counts(number: int) -> None:
     """After a power loss, messages were listed with sender, subject and size, but had no text."""
-    message = mail.letter(number, "test1@example.com")
+    message = mail.create_message(number, "test1@example.com")
     assert (len(message.text) > 60_000) == (number == mail.ATTACHED_TO)
     lines = read(message.text)
-    assert mail.whole_letter(lines) == message.message_id
+    assert mail.complete_message_id(lines) == message.message_id
     end = lines.index(b"")
     for damaged in (lines[:end], lines[:end + 1], lines[:-2], lines[:-3] + lines[-2:],
                     [*lines[:end + 1], b"\0" * 1000], [*lines[:-2], b"\0" * len(lines[-2])], []):
-        assert mail.whole_letter(damaged) is None
+        assert mail.complete_message_id(damaged) is None
 
 
 def test_refused_messages_stay_queued() -> None:

@@ -342,7 +342,7 @@ def test_image_is_built_without_unavailable_updates(
 
     monkeypatch.setattr(image, "_run_mmdebstrap", build)
     assert image.ensure("bullseye", lines.append).is_dir()
-    assert lines == ["404; once more, from bullseye without its updates"]
+    assert lines == ["404; retrying from bullseye without its updates"]
 
 
 def test_image_without_required_programs_is_refused(

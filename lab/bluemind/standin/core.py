@@ -33,7 +33,7 @@ class Core:
         self._life = life
         self._started = False
         self._lock = threading.Lock()
-        self._letters = 0
+        self._messages = 0
 
     def begin(self) -> None:
         """Join Hazelcast and open the ports. The steps after READY run in the background.
@@ -132,8 +132,8 @@ class Core:
     def _keep(self, text: bytes) -> None:
         os.makedirs(BODIES, exist_ok=True)
         with self._lock:
-            self._letters += 1
-            path = f"{BODIES}/{os.getpid()}-{time.time_ns()}-{self._letters}"
+            self._messages += 1
+            path = f"{BODIES}/{os.getpid()}-{time.time_ns()}-{self._messages}"
         # Without fsync, as in BlueMind's source.
         with open(path, "wb") as file:
             file.write(text)

@@ -60,7 +60,7 @@ PASSWORD = "lab"
 NODE_FILES = EXAMPLES / "cyrus-buddies/nodes"
 
 FOR_THE_LAB = """
-# The laboratory's own: users log in without TLS, and a mailbox begins with its first letter.
+# For the lab: users log in without TLS, and the first message creates a mailbox.
 allowplaintext: yes
 autocreate_quota: 0
 autocreate_post: yes

@@ -30,7 +30,7 @@ LOGINS_PER_SECOND = 1.0
 FOLDER = "cyrus-shared-storage/nodes"
 
 FOR_THE_LAB = """
-# The laboratory's own: passwords travel encrypted, and a mailbox begins with the first login.
+# For the lab: passwords are encrypted, and the first login creates a mailbox.
 tls_server_cert: /etc/ssl/mail.crt
 tls_server_key: /etc/ssl/mail.key
 allowplaintext: no
@@ -38,7 +38,7 @@ autocreate_quota: 0
 """
 
 SITE = """
-# The laboratory's own
+# For the lab
 compatibility_level = 3.6
 myhostname = mail.example.com
 alias_maps = hash:/etc/aliases

@@ -13,7 +13,7 @@ from typing import Callable, List, Mapping, Set
 from failover import mail, mailboxes
 from failover.behind_postfix import (ADDRESS, IMAP_PORT, POSTFIX, QUEUE_LIMIT, SMTP_PORT,
                                      BehindPostfix)
-from failover.mail import Postman, Smtp, whole_letter
+from failover.mail import Postman, Smtp, complete_message_id
 from failover.product import Connect, Move, Reader, once_delivered
 from mailserver import dovecot
 from mailserver.dovecot import DIRECTORY, DOMAIN, PASSWORD
@@ -129,6 +129,6 @@ def by_imap(connect: Connect) -> Set[str]:
 def in_queue(lab: Lab, node: str) -> Set[str]:
     """Return the Message-ID of every complete message in Postfix's queue on a node."""
     output = lab.execute(node, ["/bin/sh", "-euc", QUEUED], timeout=60).stdout
-    message_ids = {whole_letter(message.encode().strip(b"\n").splitlines())
+    message_ids = {complete_message_id(message.encode().strip(b"\n").splitlines())
                    for message in output.split(MARK)[1:]}
     return {message_id for message_id in message_ids if message_id}

@@ -35,7 +35,7 @@ def run(context: Context) -> int:
         context.log(journal.CRITICAL, str(error))
         sys.stderr.write(f"{error}\n")
         return FAILED
-    context.hang_if_told()
+    context.hang_if_configured()
     if context.service == "spooler":
         context.log.move_to_child()
     signals = context.signals()

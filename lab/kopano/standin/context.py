@@ -70,7 +70,7 @@ class Context:
         if not self.foreground:
             lifecycle.daemonise()
 
-    def hang_if_told(self) -> None:
+    def hang_if_configured(self) -> None:
         """Hang forever if ``hang_on_start`` is set. SIGTERM still kills the process."""
         if self.vices.has("hang_on_start"):
             self.log(journal.NOTICE, "stand-in vice: hanging on start")

@@ -25,7 +25,7 @@ def run(context: Context) -> int:
         context.log(journal.CRITICAL, f"Socket binding failed: {error}")
         return 0
     context.become_user()
-    context.hang_if_told()
+    context.hang_if_configured()
     signals = context.signals()
     context.write_pid_file(0o600)
     # Python plugins force a process for each client (DAgent.cpp).

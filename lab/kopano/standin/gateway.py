@@ -30,7 +30,7 @@ def run(context: Context) -> int:
         sys.stderr.write(f"{error}\n")
         return FAILED
     context.become_user()
-    context.hang_if_told()
+    context.hang_if_configured()
     context.go_to_background()
     context.write_pid_file(0o644)
     signals = context.signals()

@@ -63,7 +63,7 @@ class Dialogue:
                 return
             command = line.upper()
             if command.startswith("LHLO"):
-                self._greet(line)
+                self._lhlo(line)
             elif command.startswith("MAIL FROM:"):
                 self._conversation.say("250 2.1.0 Ok")
             elif command.startswith("RCPT TO:"):
@@ -84,7 +84,7 @@ class Dialogue:
                 # There is no NOOP either (measured).
                 self._conversation.say("555 5.5.4 Command not recognized")
 
-    def _greet(self, line: str) -> None:
+    def _lhlo(self, line: str) -> None:
         if len(line.split()) != 2:
             self._conversation.say("501 5.5.4 Syntax: LHLO hostname")
             return

@@ -46,7 +46,7 @@ def run(context: Context) -> int:
         _own_attachment_directory(context)
         context.become_user()
         _create_attachment_directory(context)
-        context.hang_if_told()
+        context.hang_if_configured()
         connection = _connect(context)
         context.log(journal.NOTICE, f"Connection to database "
                                     f"'{context.settings['mysql_database']}' succeeded")

@@ -17,7 +17,7 @@ NAMESPACE = "urn:zarafa"
 _SOAP = "http://schemas.xmlsoap.org/soap/envelope/"
 _ENCODING = "http://schemas.xmlsoap.org/soap/encoding/"
 
-# Kopano's error numbers, as the element <er> carries them (in decimal).
+# Kopano's error numbers, as the element <er> contains them (in decimal).
 OK = 0
 NOT_FOUND = 0x80000002
 CALL_FAILED = 0x80000005

@@ -60,7 +60,7 @@ def write_files(root: Path) -> None:
     (directory / "simulation").write_text(bmc.EMULATION)
     (directory / "redfish.json").write_text(json.dumps({"user": USER, "password": PASSWORD}))
     (directory / "lan.conf").write_text(bmc.LAN_CONF.format(
-        node=NODE, address=networks.CONTROLLER, number=1, directory=DIRECTORY, user=USER,
+        node=NODE, address=networks.BMC_ADDRESS, number=1, directory=DIRECTORY, user=USER,
         operator="operator", password=PASSWORD))
 
 
@@ -69,7 +69,7 @@ def redfish_command(program: str) -> List[str]:
 
     program: twonode/redfish.py in the sandbox.
     """
-    return ["python3", "-IS", program, "--address", networks.CONTROLLER, "--port", "443",
+    return ["python3", "-IS", program, "--address", networks.BMC_ADDRESS, "--port", "443",
             "--certificate", CERTIFICATE, "--manners", f"{DIRECTORY}/redfish.json",
             "--chassis", f"{DIRECTORY}/chassis redfish"]
 

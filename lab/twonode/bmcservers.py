@@ -24,7 +24,7 @@ COMMANDS = {IPMI: bmc.command, IDRAC: idracaccess.command}
 """Server of a BMC -> the function that returns its command."""
 
 
-class Controller:
+class Bmc:
     """The BMC of one node. It has no power until `set_power`."""
 
     def __init__(self, node: str, plan: Plan, events: Events, outside: int) -> None:
