@@ -102,7 +102,7 @@ def test_a_peer_that_is_away_holds_up_no_other(nodes: Nodes, monkeypatch: pytest
 def test_a_monitor_said_degraded_of_a_peer_that_was_back(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica, "RETRY", 3600.0)       # as after many attempts
-    for name in ("AGAIN", "CONNECTED"):
+    for name in ("RETRY_WAIT", "CONNECT_WAIT"):
         monkeypatch.setattr(reporting, name, 30.0)      # this machine may be busy
     nodes.reachable = False
     nodes.start()
@@ -138,7 +138,7 @@ def test_what_changes_again_on_its_way_is_not_acknowledged_with_it(
     waiting = threading.Thread(target=flush)
     nodes.start()
     nodes.flush()
-    monkeypatch.setattr(link.PeerLink, "carry", change)
+    monkeypatch.setattr(link.PeerLink, "send", change)
     nodes.alice.write("/etc/a", "1")
     nodes.until(lambda: bool(found))
     assert found == ["2"]
@@ -171,14 +171,14 @@ def test_a_monitor_hears_of_a_peer_without_room_until_it_has_some(
 
     nodes.start()
     nodes.flush()
-    monkeypatch.setattr(link.PeerLink, "carry", fail)
+    monkeypatch.setattr(link.PeerLink, "send", fail)
     nodes.alice.write("/etc/broken", "x")
     nodes.until(lambda: nodes.peer()["reason"] == "there is no space left")
     verdicts.clear()
     assert not nodes.ask("push", timeout=60)["equal"]
     # While it is tried again, too.
     assert verdicts and all("there is no space left" in reason for _, reason in verdicts)
-    monkeypatch.setattr(link.PeerLink, "carry", carry)
+    monkeypatch.setattr(link.PeerLink, "send", carry)
     assert nodes.ask("push", timeout=60)["equal"]
 
 

@@ -76,7 +76,7 @@ def bring(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYTHING
     selection = more.pop("selection", Selection(["/etc"]))
     order = SyncRequest(RESOURCE, source.root.name, selection, generation, session,
                         whole=frozenset(paths), **more)
-    order.take(Scanner(source.machine, selection).scan(order.whole))
+    order.set_entries(Scanner(source.machine, selection).scan(order.whole))
     between()
     if not files:
         return receiving.apply(target.machine, order)

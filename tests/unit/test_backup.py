@@ -53,7 +53,7 @@ def test_a_database_in_a_group_of_its_own_is_covered_while_it_is_on_the_same_nod
     together, apart = (status(others=f'<resource id="db"><node name="{node}"/></resource>')
                        for node in ("bob", "alice"))
     assert backup.node_with_disks(together, both.disks) == "bob"
-    with pytest.raises(errors.Failed, match="no node has all disks.*'db' on alice, 'lib' on bob"):
+    with pytest.raises(errors.Failed, match="no node has all mail disks.*'db' on alice, 'lib' on bob"):
         backup.node_with_disks(apart, both.disks)
 
 

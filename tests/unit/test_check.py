@@ -224,7 +224,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
         more='<failures><failure op_key="st-bob_start_0" node="alice" exitcode="1" '
              'exitreason="wrong password"/></failures>',
         others='<resource id="st-bob" failed="true"/>')}),
-    ("fence-device-name", "is 'bbo', which is no node", {
+    ("fence-device-name", "is 'bbo', which is not a node", {
         "devices": DEVICES.replace('value="bob"', 'value="bbo"')}),
     ("fence-address-twice", "through the same address, 192.0.2.1", {
         "devices": DEVICES.replace("192.0.2.2", "192.0.2.1")}),

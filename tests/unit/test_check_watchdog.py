@@ -77,8 +77,8 @@ def test_sound_and_ordinary_clusters_are_left_alone(case):
 
 
 @pytest.mark.parametrize("name, level, words, case", [
-    ("witness-away", "warning", "the witness is away", {"ballot": "away"}),
-    ("witness-away", "warning", "is away for bob", {"ballot": "away-for-bob"}),
+    ("witness-away", "warning", "the witness does not vote", {"ballot": "away"}),
+    ("witness-away", "warning", "does not vote for bob", {"ballot": "away-for-bob"}),
     ("witness-heuristic", "warning", "no heuristic",
      {"corosync": WITNESSED.replace("mode: sync", "mode: off")}),
     ("watchdog-reaction", "warning", "not panic", {"options": options(fence_reaction="")}),
@@ -173,10 +173,10 @@ def test_a_witness_that_is_away_sends_one_alert_and_one_all_clear(witnessed, mon
         '</resources><failures><failure op_key="guard_monitor_30000" node="alice" exitcode="190" '
         f'exitreason="{reason}"/></failures>').encode())
     witnessed.children.answer(pacemaker.MONITOR, stdout=shown)
-    assert pair.minutes(20) == ["the witness is away: do not stop or restart a node"]
+    assert pair.minutes(20) == ["the witness does not vote: do not stop or restart a node"]
     report = json.loads(pair.status("--json").out)
-    assert report["fencing"] == {"state": "warning", "text": "the witness is away"}
-    assert report["takeover"]["text"] == "not possible: the witness is away"
+    assert report["fencing"] == {"state": "warning", "text": "the witness does not vote"}
+    assert report["takeover"]["text"] == "not possible: the witness does not vote"
     assert 'check="witness-away",level="warning"} 1' in pair.status("--prometheus").out
     vote(witnessed, "all")
     assert pair.minutes(20) == [ALL_CLEAR]
@@ -205,7 +205,7 @@ def test_without_the_witness_only_what_costs_no_vote_is_allowed(witnessed, ballo
         call(witnessed, "maintenance", "on", "bob", "--dry-run").out.split())
     vote(witnessed, ballot)
     said = call(witnessed, "maintenance", "on", "bob", "--yes")
-    assert said.code == 1 and "the witness is away" in said.err and "203.0.113.9" in said.err
+    assert said.code == 1 and "the witness does not vote" in said.err and "203.0.113.9" in said.err
     assert call(witnessed, "switchover", "--dry-run").code == 0
     witnessed.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
     assert "so a drill could cost the quorum" in call(witnessed, "drill").err

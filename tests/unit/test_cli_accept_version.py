@@ -38,7 +38,7 @@ def test_the_installed_version_is_accepted_and_what_follows_is_said() -> None:
     assert (said.code, said.err) == (0, "") and accepted(where) == VERSION
     text = " ".join(said.out.split())
     assert f"Accepted: Kopano {VERSION}" in text
-    assert "unknown on this node: '/var/lib/kopano' is no mount point" in text
+    assert "unknown on this node: '/var/lib/kopano' is not a mount point" in text
     assert "upgrades the database. After that, no node can go back" in text \
         and "'mailha backup'" in text
     assert "\n     mailha switchover --ignore version-differs --ignore config-sync\n" in said.out
@@ -106,7 +106,7 @@ def test_a_disk_that_does_not_answer_keeps_nobody_waiting(tmp_path: Path) -> Non
     said = call(where, "accept-version", "mail")
     assert said.code == 0 and accepted(where) == VERSION
     assert where.clock.monotonic() - begin < 20.0
-    assert "did not answer" in " ".join(said.out.split())
+    assert "did not respond" in " ".join(said.out.split())
 
 
 @pytest.mark.parametrize("content, word", [
@@ -127,8 +127,8 @@ def test_a_record_that_says_nothing_is_no_obstacle(tmp_path: Path, content: str,
     ("g", ["'g' is a group of fs, mail", "name 'mail'"]),
     ("g2", ["'g2' is a clone of fs2", "name one of 'mail', 'leaves'"]),
     ("leaves", ["does not run Kopano's server", "name 'mail'"]),
-    ("mail:0", ["in no clone", "name 'mail'"]),
-    ("-x/../y", ["unrecognized arguments"]), ("a b", ["has a blank"]), ("", ["blanks"]),
+    ("mail:0", ["not in a clone", "specify 'mail'"]),
+    ("-x/../y", ["unrecognized arguments"]), ("a b", ["contains a space"]), ("", ["is blank"]),
     ("../etc", ["'/'"]), ("x" * 300, ["no resource"])])
 def test_a_name_that_cannot_be_meant_is_refused_with_those_that_can(
         name: str, words: "list[str]") -> None:
@@ -235,7 +235,7 @@ def test_a_damaged_approval_is_an_error_to_show_and_can_be_withdrawn() -> None:
     where = node(kopano("mail"))
     where.files.put(f"{release.DIRECTORY}/mail", b"garbage")
     said = call(where, "accept-version", "--show", "mail")
-    assert said.code == 1 and "does not name one accepted version" in said.err
+    assert said.code == 1 and "does not contain exactly one accepted version" in said.err
     assert call(where, "accept-version", "--withdraw", "mail").code == 0
     assert where.files.names(release.DIRECTORY) == []
 

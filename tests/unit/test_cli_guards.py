@@ -96,7 +96,7 @@ def test_on_fails_where_another_drop_in_takes_the_guard_away() -> None:
     where = node(kopano("mail", services="server"))
     unit(where, "server").properties["restart"] = "always"
     said = call(where, "guards", "on", "mail")
-    assert said.code == 1 and "not in force: Restart=always" in said.err
+    assert said.code == 1 and "not in effect: Restart=always" in said.err
     assert "systemctl cat kopano-server.service" in said.err
 
 
@@ -190,8 +190,8 @@ def test_on_without_a_cluster_asks_for_the_services() -> None:
 
 
 @pytest.mark.parametrize("given, word", [
-    (["sever"], "'sever' in it, which is unknown"), (["ical"], "'mail' does not run ical"),
-    (["server", "server"], "twice"), ([""], "nothing but blanks")])
+    (["sever"], "the unknown word 'sever'"), (["ical"], "'mail' does not run ical"),
+    (["server", "server"], "twice"), ([""], "the value is blank")])
 def test_on_refuses_services_that_the_resource_does_not_run(given: List[str], word: str) -> None:
     where = node(kopano("mail", services="server gateway"))
     said = call(where, "guards", "on", "mail", "--services", *given)
@@ -368,7 +368,7 @@ def test_show_tells_of_every_guard() -> None:
         "kopano-dagent.service": ["leaves", "not in force", "disabled", "no"],
         "kopano-gateway.service": ["?", "not in force", "disabled", "-"]}
     text = " ".join(said.out.split())
-    assert "its TimeoutStopSec=infinity is not in force: see 'systemctl cat kopano-spooler" in text
+    assert "its TimeoutStopSec=infinity is not in effect: see 'systemctl cat kopano-spooler" in text
     assert "the unit does not exist (systemd: not-found)" in text
     assert "is masked" in text and "is never changed" in text
 
@@ -414,7 +414,7 @@ def test_show_without_systemd() -> None:
     where = both(node())
     where.systemd.is_running = False
     said = call(where, "guards", "show")
-    assert said.code == 0 and "it is not running here" in said.out
+    assert said.code == 0 and "it is not running on this node" in said.out
 
 
 @pytest.mark.parametrize("argv", [["show"], ["off", "--all"], ["on", "mail"]])

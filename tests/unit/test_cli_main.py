@@ -244,4 +244,4 @@ def test_without_its_library_it_says_so(tmp_path: Path) -> None:
     shutil.copy(PROGRAM, tmp_path / "mailha")
     said = run(tmp_path / "mailha", "--version")
     assert said.returncode == 1 and said.stderr.count("\n") == 1
-    assert "cannot load the library of mailha" in said.stderr and "install" in said.stderr
+    assert "cannot load the mailha library" in said.stderr and "install" in said.stderr

@@ -325,7 +325,7 @@ def test_a_boot_does_not_repeat_an_alert_nor_forget_the_all_clear(pair):
 def test_a_misspelt_setting_is_reported_and_stops_no_alert(pair):
     pair.machine.files.put(watch_settings.FILE, SETTINGS + b"test-mailbx: a@example.com\n")
     [subject] = pair.minutes(3)
-    assert "'test-mailbx'" in subject and "'test-mailbox' is the nearest" in pair.status().out
+    assert "'test-mailbx'" in subject and "did you mean 'test-mailbox'?" in pair.status().out
 
 
 def test_one_line_without_a_colon_switched_all_alerts_off(pair):

@@ -54,7 +54,7 @@ def test_a_wrong_look_ahead_is_refused_in_one_line(
 
 def test_only_root_may_ask(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    assert "only root" in call(SyncNode(tmp_path), "status").err
+    assert "needs root" in call(SyncNode(tmp_path), "status").err
 
 
 @pytest.mark.parametrize("path, text, told", [

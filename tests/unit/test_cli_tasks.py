@@ -63,7 +63,7 @@ def test_a_switchover_names_the_option_that_overrides_a_doubt(node):  # noqa: F8
     said = call(node, "switchover", "--yes")
     assert said.code == 1 and "--ignore version-differs" in said.err
     said = call(node, "switchover", "--dry-run", "--ignore", "version-differs")
-    assert said.code == 0 and "move the mail to bob" in said.out
+    assert said.code == 0 and "switch over to bob" in said.out
     assert not [ran for ran in node.children.ran if ran.argv[0] == "systemd-run"]
 
 

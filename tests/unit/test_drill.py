@@ -204,15 +204,15 @@ def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server
     sender = DrillSender(Imap(account(server)))
     sender.deliver()
     sender.start()
-    wait_until(lambda: len(sender.taken) > 1)
+    wait_until(lambda: len(sender.accepted) > 1)
     connections[-1].shutdown(socket.SHUT_RDWR)
-    taken = len(sender.taken)
-    wait_until(lambda: len(sender.taken) > taken)
+    taken = len(sender.accepted)
+    wait_until(lambda: len(sender.accepted) > taken)
     sender.stop()
     # A message that was tried on the broken connection is missing.
-    before, after = sender.outage(sender.taken[0][1])
+    before, after = sender.outage(sender.accepted[0][1])
     assert after - before > 1.5 * mail.PAUSE
-    names = [word for word, _ in sender.taken]
+    names = [word for word, _ in sender.accepted]
     assert missing(server, names) == 0
     del mailbox.messages[1]
     assert missing(server, names) == 1
@@ -221,7 +221,7 @@ def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server
 def test_the_wait_for_a_first_letter_is_no_outage(server):
     """It was called one of 11 minutes, and the failover had taken 27 seconds."""
     sender = DrillSender(Imap(account(server)))
-    sender.taken = [("imap-0", 1.0), ("imap-1", 676.0), ("imap-2", 677.0), ("imap-3", 704.0)]
+    sender.accepted = [("imap-0", 1.0), ("imap-1", 676.0), ("imap-2", 677.0), ("imap-3", 704.0)]
     assert sender.outage(675.5) == (677.0, 704.0)
 
 
@@ -241,12 +241,12 @@ def test_letters_go_to_the_first_address_that_leads_to_the_mailbox(server, postf
     arrived = DrillMailbox(account(server))
     found = machine.call(probe_messages.choose, arrived, candidates,
                          lambda senders: told.extend(each.refusal for each in senders), 900)
-    assert found.way.account.letters_to == "anna@town.example"
+    assert found.path.account.letters_to == "anna@town.example"
     assert told[:2] == ["550 5.1.1 unknown", "451 4.7.1 Greylisted, come back later"]
     assert b"From: <anna@town.example>" in server[1].messages.pop()
     # What has arrived is removed, and no loss.
     reasons = RefusalPrinter(machine.clock, print)
-    assert machine.call(probe_messages.missing, arrived, [found.taken[0][0]], reasons, 10) == 0
+    assert machine.call(probe_messages.missing, arrived, [found.accepted[0][0]], reasons, 10) == 0
 
 
 def test_without_a_way_into_the_mailbox_the_reason_is_told(server, postfix):
@@ -272,10 +272,10 @@ def test_a_reason_is_told_after_half_a_minute_and_when_it_changes():
     machine, told = FakeMachine(), []
     reasons = RefusalPrinter(machine.clock, told.append)
     for second in range(200):
-        reasons.tell({"Letters": "refused" if second < 100 else "451 later"})
+        reasons.report({"Letters": "refused" if second < 100 else "451 later"})
         machine.clock.sleep(1)
-    reasons.tell({"Letters": ""})
-    reasons.tell({"Letters": "451 later"})
+    reasons.report({"Letters": ""})
+    reasons.report({"Letters": "451 later"})
     assert told == ["Letters: refused", "Letters: 451 later"]
 
 

@@ -67,7 +67,7 @@ def titles(alice, bob, size="", volumes=(MIRRORED,)):
 def test_both_volumes_grow_by_what_the_smaller_group_has_and_the_file_system_is_last():
     assert titles(below_drbd("alice", free=80 * G), below_drbd("bob", disk=50 * G)) == [
         f"alice: extend {VOLUME} from 100 GiB to 150 GiB",
-        "bob: let the volume group data use all 150 GiB of /dev/sdb",
+        "bob: extend the volume group data to all 150 GiB of /dev/sdb",
         f"bob: extend {VOLUME} from 100 GiB to 150 GiB",
         "alice: resize /dev/drbd0 on both nodes",
         "alice: grow the file system at /mail from 100 GiB to 150 GiB"]
@@ -127,7 +127,7 @@ def test_the_multipath_maps_of_both_nodes_grow_before_the_file_system():
      "grow; on bob, enlarge /dev/san .100 GiB, on each of its paths /dev/sdc and /dev/sdd"),
     (row("/dev/san", "disk", 300 * G), row("/dev/san", "disk", 200 * G), "xfs", "grow; on bob"),
     (row("/dev/san", "lvm", 200 * G), row("/dev/none", "lvm", 0), "ext4", "lvextend --resizefs"),
-    (row("/dev/san", "disk", 200 * G), row("/dev/none", "disk", 0), "ext4", "bob has no disk"),
+    (row("/dev/san", "disk", 200 * G), row("/dev/none", "disk", 0), "ext4", "does not exist on bob"),
     (row("/dev/san", "disk", 200 * G), row("/dev/san", "disk", 200 * G), "btrfs", "only ext4")])
 def test_a_shared_disk_is_refused_unless_both_nodes_see_all_of_it(here, there, kind, words):
     with pytest.raises(errors.Failed, match=words):

@@ -168,7 +168,7 @@ def test_an_outside_relayhost_is_proposed(pair, capsys, relayhost, proposed):
     ("test-mailbox: probe\ntest-password: s3cret", "needs an email address"),
     ("alert-webhook: http://chat.example/s3cret", "not an https URL"),
     (f"alert-to: {URL}\nalert-webhook: {URL}2", "different URLs"),
-    ("alert-to: admin", "no email address")])
+    ("alert-to: admin", "not an email address")])
 def test_a_wrong_answer_is_refused_before_any_change(pair, answers, trouble):
     pair.active.says["ahosts -- mx.town.example"] = f"{SITE.ip} STREAM mx.town.example"
     with pytest.raises(errors.Failed, match=trouble) as raised:

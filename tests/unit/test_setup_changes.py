@@ -80,7 +80,7 @@ def is_bobs(reported="", **in_band):
     """Return whether the BMC at 192.0.2.7 is proven to be bob's. reported: whose UUID it has."""
     pair = Pair(sample_sites.site(), *(ScriptedNode(name, {
         "product_uuid": UUIDS[name], "getent ahosts 192.0.2.7": "192.0.2.7",
-        "ask_identity": reported and UUID(UUIDS[reported]).bytes_le.hex(),
+        "query_guid": reported and UUID(UUIDS[reported]).bytes_le.hex(),
         "lan print": in_band.get(name, "")}) for name in UUIDS))
     return fencing_changes.is_proven(pair, FencingDevice(
         "fence_ipmi", "bob", {"ip": "192.0.2.7", **sample_sites.LOGIN}), None)
@@ -93,7 +93,7 @@ def test_a_bmc_is_proven_by_the_uuid_or_by_the_address_that_its_machine_reads():
 
 @pytest.mark.parametrize("signs", [{"reported": "alice"}, {"alice": "192.0.2.7"}])
 def test_the_bmc_of_the_other_node_is_refused(signs):
-    with pytest.raises(errors.Failed, match="is that of alice, and not of bob"):
+    with pytest.raises(errors.Failed, match="belongs to alice, not to bob"):
         is_bobs(**signs)
 
 

@@ -21,11 +21,11 @@ class Shell:
 
     name = "alice"
 
-    def ask(self, script):
+    def query(self, script):
         return subprocess.run(["sh", "-euc", script], stdout=subprocess.PIPE,
                               text=True).stdout.strip()
 
-    run = ask
+    run = query
 
     def call(self, function, timeout, **arguments):
         return function(None, **arguments)
@@ -62,7 +62,7 @@ class Bare:
     def __init__(self, name):
         self.name = name
 
-    def ask(self, script):
+    def query(self, script):
         return ""
 
 
@@ -80,7 +80,7 @@ def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
 class WithSan(Bare):
     """A machine with a disk that lsblk does not show, and on which nothing is known to be."""
 
-    def ask(self, script):
+    def query(self, script):
         return str(64 << 20) if "blockdev" in script else ""
 
     def test(self, script):
@@ -114,7 +114,7 @@ def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, tro
 
 def test_what_is_free_on_a_machine_is_listed():
     class Machine(Bare):
-        def ask(self, script):
+        def query(self, script):
             if "lsblk" in script:
                 return json.dumps({"blockdevices": [
                     {"name": name, "kname": name, "type": kind, "fstype": holds, "size": size << 30,
@@ -136,7 +136,7 @@ def test_what_is_free_on_a_machine_is_listed():
     assert disk.free_disks(Machine("alice"), ["/dev/disk/by-id/san"]) == {
         "/dev/disk/by-id/ata-1": "900.0 GiB, disk /dev/sdb",
         "/dev/sda2": "20.0 GiB, partition /dev/sda2",
-        "vg0": "50.0 GiB, free in this volume group, in which setup makes a volume"}
+        "vg0": "50.0 GiB, free in this volume group, in which setup creates a volume"}
     assert disk.capacity(Machine("alice"), "vg0:20G") == 20 << 30
     with pytest.raises(errors.Failed, match="vg0 of alice has 51200 MiB free"):
         disk.capacity(Machine("alice"), "vg0:1T")
@@ -148,7 +148,7 @@ class WithDisks:
     def __init__(self, devices, links):
         self._devices, self._links = devices, links
 
-    def ask(self, script):
+    def query(self, script):
         return json.dumps({"blockdevices": self._devices}) if "lsblk" in script else self._links
 
 

@@ -170,7 +170,7 @@ host.bob: two
 def test_virtual_machines_are_fenced_by_their_hypervisor(site):
     site.install("fence_pve")
     found = site.set_up(PROXMOX)
-    assert "192.0.2.9 102 is the right one for bob" in site.said
+    assert "192.0.2.9 102 is the right device for bob" in site.said
     assert [(each["action"], each["plug"]) for each in site.asked] == [
         ("status", "101"), ("status", "102"), ("off", "102"), ("on", "102"),
         ("off", "101"), ("on", "101")]
@@ -204,7 +204,7 @@ def test_exchanged_machines_are_found_and_not_restarted_twice(site):
     site.install("fence_pve")
     site.belongs("bob", "101")
     site.belongs("alice", "102")
-    with pytest.raises(fencing.SwappedDevices, match="102 is for alice, and not for bob"):
+    with pytest.raises(fencing.SwappedDevices, match="102 belongs to alice, not to bob"):
         site.set_up(PROXMOX)
     site.set_up(PROXMOX.replace(".bob: 102", ".bob: 101").replace(".alice: 101", ".alice: 102"))
     assert [each["plug"] for each in site.asked if each["action"] == "off"] == ["102", "101"]
@@ -213,7 +213,7 @@ def test_exchanged_machines_are_found_and_not_restarted_twice(site):
 def test_a_device_that_says_off_of_a_machine_that_runs_does_not_count(site):
     site.install("fence_pve")
     (site.root / "power-192.0.2.9-102").write_text("off")
-    with pytest.raises(errors.Failed, match="102 says that bob is off, and it runs"):
+    with pytest.raises(errors.Failed, match="102 reports bob as off, but the node is running"):
         site.questions(PROXMOX).choose()
     with pytest.raises(errors.Failed, match="on bob: no such machine$"):
         site.questions(PROXMOX.replace("101", "999")).choose()
@@ -284,7 +284,7 @@ def test_each_virtual_machine_is_switched_off_through_its_own_host(site):
 
 def test_fence_pve_never_takes_the_node_for_the_host():
     by_name = setup_offer("fence_pve")
-    assert devices.parse(HYPERVISOR, by_name).given["pve_node_auto"] == "1"
+    assert devices.parse(HYPERVISOR, by_name).preset["pve_node_auto"] == "1"
     with pytest.raises(errors.Failed, match="install fence-agents 4.11 or later"):
         devices.parse(metadata("nodename"), by_name)
 
@@ -369,10 +369,10 @@ def test_a_bmc_is_compared_with_the_machine_in_every_order_of_bytes():
 
 @pytest.mark.parametrize("text, trouble", [
     (metadata("snmp_version"), "shows its password to every user"),
-    (metadata(required=("ip", "api_key")), "wants the secret 'api_key'"),
-    (metadata(required=("apikey",)), "wants the secret 'apikey'"),
-    (metadata(required=("clientSecret",)), "wants the secret 'clientSecret'"),
-    ("no XML", "does not say what it needs")])
+    (metadata(required=("ip", "api_key")), "requires the secret 'api_key'"),
+    (metadata(required=("apikey",)), "requires the secret 'apikey'"),
+    (metadata(required=("clientSecret",)), "requires the secret 'clientSecret'"),
+    ("no XML", "cannot read the metadata")])
 def test_an_agent_that_would_show_a_secret_is_refused(text, trouble):
     with pytest.raises(errors.Failed, match=trouble):
         devices.parse(text, SetupOffer("x", "fence_x"))

@@ -112,8 +112,8 @@ def test_a_file_without_these_answers_asks_no_node():
 
 
 @pytest.mark.parametrize("record, trouble", [
-    (PASSED, ""), (f"{PASSED}11\0\0\0", ""), ("", "has not reset it"),
-    (f"{PASSED}survived\n", "has not reset it"), ("100.0\n101.2\n", "after 1 s"),
+    (PASSED, ""), (f"{PASSED}11\0\0\0", ""), ("", "did not reset the node"),
+    (f"{PASSED}survived\n", "did not reset the node"), ("100.0\n101.2\n", "after 1 s"),
     ("100.0\n115.0\n", "after 15 s")])
 def test_only_a_reset_at_the_right_time_counts(record, trouble):
     assert trouble in trial_error(record) and bool(trouble) == bool(trial_error(record))
@@ -145,13 +145,13 @@ def order(monkeypatch, planned, active={}, standby={}):
 
 def test_pacemaker_relies_on_the_watchdogs_last_and_sbd_follows_the_witness(monkeypatch):
     assert order(monkeypatch, WatchdogConfig("witness", "carol")) == [
-        "TryWatchdog alice", "AddVote alice", "StartSbd alice", "Switchover alice", "HandOver bob",
-        "TryWatchdog bob", "StartSbd bob", "RelyOnWatchdog bob"]
+        "VerifyWatchdog alice", "AddVote alice", "StartSbd alice", "Switchover alice", "HandOverChange bob",
+        "VerifyWatchdog bob", "StartSbd bob", "EnableWatchdogFencing bob"]
 
 
 def test_switching_off_has_the_opposite_order(monkeypatch):
     assert order(monkeypatch, WatchdogConfig(), ARMED, ARMED)[:5] == [
-        "ForgetWatchdog bob", "StopSbd alice", "Switchover alice", "StopSbd bob",
+        "DisableWatchdogFencing bob", "StopSbd alice", "Switchover alice", "StopSbd bob",
         "RemoveVote alice"]
 
 

@@ -45,4 +45,4 @@ def test_an_announced_key_expires_and_replaces_only_expired_ones(node):  # noqa:
 def test_a_task_is_refused_while_one_runs_on_the_other_node(node):  # noqa: F811
     announce(node, "mailha-task", "update")
     said = call(node, "switchover", "--yes")
-    assert said.code == 1 and "'mailha update' is under way on bob" in said.err
+    assert said.code == 1 and "'mailha update' is running on bob" in said.err

@@ -264,7 +264,7 @@ def test_the_web_console_and_the_exporter_stay_on_each_node(active):
 
 @pytest.mark.parametrize("change, name, words", [
     (lambda node: node.run("sogo"), "site-service", "sogo.service on bob does not move"),
-    (lambda node: node.put("/var/lib/sogo/1"), "site-data", "/var/lib/sogo is on the own disk"),
+    (lambda node: node.put("/var/lib/sogo/1"), "site-data", "/var/lib/sogo is on a local disk"),
     (lambda node: node.put(f"{PLUGINS}/new.php"), "site-file", "new.php on bob is not copied"),
     (lambda node: node.units[1].listens.append("203.0.113.12:6379"), "site-address",
      "redis.service listens on 203.0.113.12:6379"),

@@ -24,7 +24,7 @@ def answering(**reply):
     return SiteNode(machine, "bob", "192.0.2.12")
 
 
-@pytest.mark.parametrize("method", ["run", "ask", "test", "exists"])
+@pytest.mark.parametrize("method", ["run", "query", "test", "exists"])
 @pytest.mark.parametrize("reply", [{"code": 255, "stderr": b"No route to host"}, {"takes": 999}],
                          ids=["ssh fails", "timeout"])
 def test_an_unreachable_node_has_not_answered_no(method, reply):
@@ -34,7 +34,7 @@ def test_an_unreachable_node_has_not_answered_no(method, reply):
 
 def test_a_command_that_fails_on_a_reachable_node_is_a_no():
     other = answering(code=1, stderr=b"mailha: no such file")
-    assert (other.ask("x"), other.test("x"), other.exists("/x")) == ("", False, False)
+    assert (other.query("x"), other.test("x"), other.exists("/x")) == ("", False, False)
     with pytest.raises(CommandFailed, match="on bob: no such file"):
         other.run("x")
 
@@ -44,7 +44,7 @@ def test_a_request_of_another_release_is_refused():
         return json.dumps({"function": f"{survey.__name__}:{name}",
                            "arguments": {"directories": []}})
 
-    assert node.serve_request(FakeMachine(), request("amount")) == "[0, 0]"
+    assert node.serve_request(FakeMachine(), request("count_files")) == "[0, 0]"
     for wrong in (request("product"), request("gone"), '{"do": "move"}', ""):
         with pytest.raises(errors.Failed, match="install the same release"):
             node.serve_request(FakeMachine(), wrong)

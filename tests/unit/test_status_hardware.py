@@ -68,5 +68,5 @@ def test_silent_bmc_and_node_without_a_bmc_are_unknown(monkeypatch):
     alice, bob = hardware.read(machine, cib.parse(configurations.configuration(
         resources=configurations.device("bmc", targets="bob"))), ["alice", "bob"])
     assert (alice.state, bob.state) == ("unknown", "unknown")
-    assert "no fencing device is the controller (BMC) of alice; read its" in alice.text
-    assert "has not answered within 60 s; check the address" in bob.text
+    assert "no fence device uses the BMC of alice; read its" in alice.text
+    assert "timed out after 60 s; check the address" in bob.text

@@ -26,7 +26,7 @@ class Said:
         self._virtual = virtual
         self.links = []
 
-    def ask(self, script):
+    def query(self, script):
         assert "detect-virt" in script
         return self._virtual
 
@@ -116,7 +116,7 @@ def test_a_bridge_without_a_real_card_is_no_network_between_the_machines(ports, 
 
 def test_a_firewall_has_to_let_the_port_of_each_link_through(monkeypatch):
     """Only 5405 was named, and the second link has 5406."""
-    monkeypatch.setattr(corosync, "in_time", lambda seconds, look: False)
+    monkeypatch.setattr(corosync, "wait_until", lambda seconds, look: False)
     machine = FakeMachine()
     machine.children.answer(["sh"])
     with pytest.raises(errors.Failed) as failure:

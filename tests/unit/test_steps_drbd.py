@@ -29,7 +29,7 @@ class Machine:
                          "--version": f"DRBD_KERNEL_VERSION_CODE={code}", "/speed": speed,
                          "dd if=": f"67108864 bytes (67 MB, 64 MiB) copied, {seconds} s, 1 MB/s"}
 
-    def ask(self, script):
+    def query(self, script):
         return next((said for part, said in self._answers.items() if part in script), "")
 
 
@@ -80,5 +80,5 @@ other role:Secondary
     ("peer-disk:DUnknown", "not connected")])
 def test_whether_the_mirrored_disks_are_the_same(peer, behind):
     found = parse(STATUS.format(peer))
-    assert {name: each.behind for name, each in found.items()} == {
+    assert {name: each.why_behind for name, each in found.items()} == {
         "mail": behind, "other": "not connected"}

@@ -119,7 +119,7 @@ def test_the_lines_of_others_stay_as_they_are_to_the_byte() -> None:
 def test_an_offer_that_would_do_more_than_pair_is_refused(change: Dict[str, Any]) -> None:
     said = {**json.loads(offer_of("bob").to_line()), **change}
     with pytest.raises(errors.Failed):
-        PairingOffer.of(json.dumps(said))
+        PairingOffer.from_line(json.dumps(said))
 
 
 def test_a_node_is_never_its_own_peer() -> None:

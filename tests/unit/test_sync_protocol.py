@@ -42,7 +42,7 @@ def test_answer_has_the_members_that_release_0_2_0_reads(tmp_path):
 def test_order_of_a_later_release_may_have_more_members():
     message = {**ORDER.to_message(), "new": 1}
     message["entries"][0]["new"] = 1
-    assert SyncRequest.of(message).entries == ORDER.entries
+    assert SyncRequest.from_message(message).entries == ORDER.entries
 
 
 @pytest.mark.parametrize("answer, members, flawed", [

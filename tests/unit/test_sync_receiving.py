@@ -225,9 +225,9 @@ def _scan(pair: Pair, path: str) -> dict[str, Any]:
     {"selection": None}, {"packages": {"a": 1}}])
 def test_an_odd_order_is_refused_whole(changes: dict[str, Any]) -> None:
     message = SyncRequest(RESOURCE, "alice", Selection(["/etc"]), 1).to_message()
-    SyncRequest.of(message)
+    SyncRequest.from_message(message)
     with pytest.raises(errors.Failed):
-        SyncRequest.of({**message, **changes})
+        SyncRequest.from_message({**message, **changes})
 
 
 @pytest.mark.parametrize("options, code", [

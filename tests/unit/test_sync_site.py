@@ -50,7 +50,7 @@ def bob(tmp_path: Path) -> SyncNode:
 
 def send(source: SyncNode, target: SyncNode, generation: int = 1) -> dict[str, Any]:
     """Copy everything; return what a second comparison reports."""
-    selection = Selection.of(select_site(source.machine, CONTENTS).to_message())
+    selection = Selection.from_message(select_site(source.machine, CONTENTS).to_message())
     more: dict[str, Any] = {"selection": selection, "generation": generation,
                             "patterns": ["postfix"]}
     assert bring(source, target, **more)["problems"] == []
@@ -97,13 +97,13 @@ def test_whole_system_directories_are_refused(alice: SyncNode) -> None:
     with pytest.raises(errors.Failed, match="cannot copy '/usr/'"):
         select_site(alice.machine, Contents(files=["/usr/"]))
     with pytest.raises(errors.Failed, match="as a whole"):
-        Selection.of(Selection(["/usr/local"]).to_message())
+        Selection.from_message(Selection(["/usr/local"]).to_message())
 
 
 def test_file_that_names_the_node_is_copied(alice: SyncNode) -> None:
     alice.write("/etc/postfix/main.cf", "myhostname = alice.example.org")
     alice.write("/etc/hostname", "alice.example.org")
-    assert "/etc/postfix/main.cf" in start_sender(alice).order([EVERYTHING], 0).entries
+    assert "/etc/postfix/main.cf" in start_sender(alice).make_request([EVERYTHING], 0).entries
 
 
 def test_change_of_a_large_program_is_noticed(alice: SyncNode, monkeypatch: pytest.MonkeyPatch
@@ -128,7 +128,7 @@ def test_ssh_keys_are_exported_at_a_full_comparison(alice: SyncNode) -> None:
     source = start_sender(alice)
     assert "key of anna" not in alice.read(accounts.FILE)
     with ThreadPoolExecutor() as replica:
-        replica.submit(source.order, [EVERYTHING], 0).result()
+        replica.submit(source.make_request, [EVERYTHING], 0).result()
     assert "key of anna" in alice.read(accounts.FILE)
 
 
@@ -174,7 +174,7 @@ def test_former_active_node_keeps_its_own_files(alice: SyncNode, bob: SyncNode) 
 
 def test_system_file_with_an_unknown_owner_is_skipped(alice: SyncNode, bob: SyncNode) -> None:
     alice.write("/etc/polkit-1/rules", "")
-    order = start_sender(alice).order([EVERYTHING], 0)
+    order = start_sender(alice).make_request([EVERYTHING], 0)
     for path in ("/etc/polkit-1", "/etc/postfix"):
         order.entries[path] = order.entries[path]._replace(owner="polkitd")
     answer = receiving.apply(bob.machine, order)
@@ -187,9 +187,9 @@ def test_changed_list_takes_effect_without_a_restart(alice: SyncNode) -> None:
                                         "Package: postfix-ldap\nVersion: 1\n")
     alice.write("/opt/new", "")
     source = start_sender(alice)
-    assert source.order([EVERYTHING], 0).packages == {"postfix": "1"}
+    assert source.make_request([EVERYTHING], 0).packages == {"postfix": "1"}
     alice.write(contents.FILE, Contents(files=["/opt/new"]).to_json())
-    order = source.order([EVERYTHING], 0)
+    order = source.make_request([EVERYTHING], 0)
     assert "/opt/new" in order.entries and order.packages == {}
 
 

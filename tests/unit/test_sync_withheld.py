@@ -46,7 +46,7 @@ def was_active(node, generation=1):
     SyncSettings(RESOURCE, node.root.name, generation, include=["/etc/"]).write(node.machine)
     source = SyncSource(node.machine, RESOURCE)
     source.listeners["peer"] = lambda paths: None
-    source.agree("peer", source.order([EVERYTHING], 0), set())
+    source.agree("peer", source.make_request([EVERYTHING], 0), set())
 
 
 def send(source, target, generation=2, **more):

@@ -82,8 +82,8 @@ def pair(node, monkeypatch):  # noqa: F811
 
 
 STANDBY = ["stop all resources on bob", "install 2 packages"]
-BACK = ["let bob run resources again", "wait until bob can take over"]
-IN_PLACE = ["install 1 package while the mail runs here", "probe the mail"]
+BACK = ["allow bob to run resources again", "wait until bob can take over"]
+IN_PLACE = ["install 1 package on the active node", "probe the mail"]
 
 
 def test_with_nothing_to_update_it_says_so(pair):
@@ -106,9 +106,9 @@ def test_the_cluster_and_the_kernel_come_after_the_only_switchover(pair, name):
     pair.offer({"postfix": "3.7.11-1", name: "9"})
     steps, text = pair.plan()
     assert steps[2:] == [
-        *STANDBY, "reboot", *BACK, *IN_PLACE, BACK[1], "move the mail to bob", "probe the mail",
+        *STANDBY, "reboot", *BACK, *IN_PLACE, BACK[1], "switch over to bob", "probe the mail",
         "stop all resources on alice", "install 1 package", "reboot",
-        "let alice run resources again", "wait until alice can take over"]
+        "allow alice to run resources again", "wait until alice can take over"]
     assert f"after the switchover: {name} Reboot: bob and alice. Switchover: one" in text
     assert "When alice reboots, this connection ends" in text
 
@@ -119,7 +119,7 @@ def test_postfix_is_not_down_while_the_base_system_is_installed(pair):
 
 
 def test_a_reboot_that_is_left_over_is_done(pair):
-    pair.offers["bob"].asks_for_reboot = True
+    pair.offers["bob"].requires_reboot = True
     assert pair.plan()[0] == [STANDBY[0], "reboot", *BACK]
 
 
@@ -167,7 +167,7 @@ def test_a_site_package_never_pulls_the_cluster_onto_the_active_node(pair):
     ("command -v apt-get", None, "'mailha maintenance on'"),
     ("mailha update --help", None, "has no command 'update'"),
     ("Error-Mode", "E: Failed to fetch x\n1", "cannot read its repositories: E: Failed to fetch"),
-    ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would take the quorum")])
+    ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would lose the quorum")])
 def test_a_node_that_is_not_fit_is_refused(pair, script, answer, words):
     pair.offer({"libc6": "2.36-10"})
     del pair.answers[script]
@@ -179,7 +179,7 @@ def test_no_node_is_rebooted_while_the_witness_is_away_for_the_standby(pair):
     pair.offer({"libc6": "2.36-10"})
     pair.machine.files.put(stonith.COROSYNC, WITNESSED.encode())
     vote(pair.machine, "away-for-bob")
-    assert "the witness is away for bob, so the update could cost the quorum" in pair.refusal()
+    assert "the witness does not vote for bob, so the update could cost the quorum" in pair.refusal()
 
 
 @pytest.mark.parametrize("agent, words", [
