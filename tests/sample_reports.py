@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Reports as the timers of a healthy pair make them: bob is active, and alice is the standby."""
+"""Status reports of a healthy pair: bob is active, and alice is the standby."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DAY = 86400
 
 
 def of_standby(now):
-    """The standby's timer does not log in to the active node, so it knows no probe and no disk."""
+    """Return the standby's report. It lacks probe and disk: its timer does not log in to bob."""
     return StatusReport(
         "alice", now, mail=MailPart("ok", "", "Dovecot", "bob", "192.0.2.25", now - DAY),
         nodes=[NodePart("ok", "", "alice", "standby"), NodePart("ok", "", "bob", "active")],

@@ -42,7 +42,7 @@ def site(group="dovecot", mirror="", **changes):
                       f"/var/lib/mailha-disk{suffix}", [directory], f"{group}{number}_disk")
                for number, (suffix, directory) in enumerate([("", "/var/lib/redis"),
                                                              ("-2", "/var/vmail")])]
-    listed = Contents(
+    contents = Contents(
         group, group if server else "", "203.0.113.100", ["bob", "alice"],
         [SiteUnit("redis.service", SERVICES, True, ["127.0.0.1:6379"]),
          SiteUnit("cron.service", JOBS, True, [])],
@@ -50,11 +50,11 @@ def site(group="dovecot", mirror="", **changes):
         {path: volume.place + path for volume in volumes for path in volume.directories},
         files=[], excluded=[], owned=[], packages=[], machine=[], both=[])
     mta = None if group == "bluemind" else POSTFIX.resources(INSTALLED, volumes, [])[0] \
-        if server else render.part(listed, MTA)
+        if server else render.part(contents, MTA)
     return replace(Site(
         server.name if server else "the mail server", ["bob", "alice"], "bob",
-        render.address(group, listed.address, 24, "eth0"), volumes,
-        server.resources(INSTALLED, volumes, []) if server else [render.part(listed, MAILSERVER)],
+        render.address(group, contents.address, 24, "eth0"), volumes,
+        server.resources(INSTALLED, volumes, []) if server else [render.part(contents, MAILSERVER)],
         database=MARIADB.primitive(), needs_database=group == "kopano", mta=mta,
         sync=f"{group}_config", mirror=mirror, fencing=FENCING, gateway="203.0.113.1",
-        recipient="admin@example.com", contents=listed), **changes)
+        recipient="admin@example.com", contents=contents), **changes)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes in directories, a sender on one and receivers on the other; real rsync between them.
+"""Two nodes in directories: one sends, the other receives, and the real rsync copies the files.
 
-No root is needed: ssh alone has a stand-in, see sync_peer.
+No root is needed. Only ssh is replaced, by sync_peer.
 """
 
 from __future__ import annotations
@@ -36,32 +36,32 @@ PEER = Path(__file__).with_name("sync_peer.py")
 
 @functools.lru_cache(maxsize=None)
 def start_server() -> str:
-    """Start what serves all connections to peers, see sync_peer; return the name of its socket."""
+    """Start the server for all connections to peers (sync_peer); return its socket name."""
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind("")       # the kernel finds a name, of which no file is left
+        listener.bind("")       # an abstract socket: the kernel chooses the name
         listener.listen(100)
         subprocess.Popen([sys.executable, "-I", str(PEER), "serve", str(listener.fileno())],
                          stdin=subprocess.PIPE, pass_fds=[listener.fileno()])
         return str(listener.getsockname()[1:].decode())
 
 
-class Told:
-    """Stands for the signal that ends a sender."""
+class StopRequest:
+    """A stand-in for the signal that stops a sender."""
 
     def __init__(self) -> None:
         self.reader, self._writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self.told = False
+        self.is_set = False
 
     def __bool__(self) -> bool:
-        return self.told
+        return self.is_set
 
     def stop(self) -> None:
-        self.told = True
+        self.is_set = True
         os.write(self._writer, b"!")
 
 
 class Nodes:
-    """alice, who sends, and bob, who receives. reachable: whether bob can be reached."""
+    """alice sends and bob receives. reachable: True if alice can connect to bob."""
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.alice = SyncNode(root / "alice")
@@ -69,7 +69,7 @@ class Nodes:
         peers.write(self.alice.machine, Peer("bob", "192.0.2.2"))
         self.settings: dict[str, Any] = {"include": ("/etc/",), "exclude": ("/etc/only-*",)}
         self.reachable = True
-        self._told = Told()
+        self._stop = StopRequest()
         self._thread: threading.Thread | None = None
         monkeypatch.setattr(sending, "POLL_INTERVAL", 0.01)
         monkeypatch.setattr(replica, "BATCH_DELAY", 0.0)
@@ -79,24 +79,24 @@ class Nodes:
             str(self.bob.root) if self.reachable else "/none"])
 
     def start(self, generation: int = 1) -> None:
-        """Start a sender on alice. Raises what it ends with before it begins."""
+        """Start a sender on alice. Raise its error if it fails to start."""
         SyncSettings(RESOURCE, "alice", generation, **self.settings).write(self.alice.machine)
-        self._told = Told()
-        failed: list[BaseException] = []
+        self._stop = StopRequest()
+        failures: list[BaseException] = []
 
         def run() -> None:
             try:
-                sending.send(self.alice.machine, RESOURCE, self._told)      # type: ignore[arg-type]
+                sending.send(self.alice.machine, RESOURCE, self._stop)      # type: ignore[arg-type]
             except errors.MailhaError as error:
-                failed.append(error)
+                failures.append(error)
 
         self._thread = threading.Thread(target=run)
         self._thread.start()
-        self.until(lambda: bool(failed) or self._answers())
-        if failed:
-            raise failed[0]
+        self.until(lambda: bool(failures) or self._responds())
+        if failures:
+            raise failures[0]
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         try:
             control.query(self.alice.machine, RESOURCE, {"do": "status"}, LONG)
         except control.NoSender:
@@ -104,12 +104,12 @@ class Nodes:
         return True
 
     def has_ended(self) -> bool:
-        """Tell whether the sender is gone."""
+        """Return True if the sender has exited."""
         return self._thread is None or not self._thread.is_alive()
 
     def stop(self) -> None:
-        """Stop the sender, and wait until nothing of it is left."""
-        self._told.stop()
+        """Stop the sender, and wait for all its threads."""
+        self._stop.stop()
         if self._thread is not None:
             self._thread.join(LONG)
             assert not self._thread.is_alive()
@@ -118,26 +118,26 @@ class Nodes:
             if isinstance(thread, replica.Replica):
                 thread.join(LONG)
 
-    def ask(self, what: str, **more: Any) -> Mapping[str, Any]:
-        """Ask the sender."""
-        return control.query(self.alice.machine, RESOURCE, {"do": what, **more}, LONG)
+    def query(self, verb: str, **more: Any) -> Mapping[str, Any]:
+        """Send a request to the sender, and return the reply."""
+        return control.query(self.alice.machine, RESOURCE, {"do": verb, **more}, LONG)
 
     def peer(self) -> Mapping[str, Any]:
-        """Return what the sender says of bob."""
-        found: Mapping[str, Any] = self.ask("status")["peers"][0]
-        return found
+        """Return the state of bob as the sender reports it."""
+        state: Mapping[str, Any] = self.query("status")["peers"][0]
+        return state
 
     def flush(self) -> None:
-        """Wait until bob has all that alice has."""
-        self.ask("flush", timeout=LONG)
+        """Wait until bob has all changes of alice."""
+        self.query("flush", timeout=LONG)
 
     def verdict(self) -> tuple[int, str]:
-        """Return what a monitor is told."""
+        """Return the exit code and the reason that a monitor gets."""
         return control.query_monitor(self.alice.machine, RESOURCE, LONG)
 
     def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until something holds."""
+        """Wait until a condition is true."""
         end = time.monotonic() + LONG
         while not condition():
-            assert time.monotonic() < end, "it never came to be"
+            assert time.monotonic() < end, "the condition never became true"
             select.select([], [], [], 0.01)

@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Stands for ssh: runs the receiver on a node in a directory, as the peer's SSH server does.
+"""A stand-in for ssh: it runs the receiver on a node in a directory, as the peer's sshd does.
 
-Called as ssh is, with the socket of a server and the directory for the options, then the name of
-the node and the command. To load the receiver takes longer than all that it does, so the server has
-loaded it once for all tests, and forks for each call.
+The arguments are the server's socket, the node's directory, the node's name and the command.
+Importing the receiver takes longer than running it. So a server imports it once for all tests, and
+forks for each call.
 """
 
 import os
 import struct
 import sys
 
-import _socket      # what socket adds to it takes as long to load as all of Python
+import _socket      # importing socket would take as long as starting Python
 
 
 def call(server: str, *words: str) -> int:
-    """Have it done with our files, and return the exit code."""
+    """Make the server run the command with our standard files; return the exit code."""
     connection = _socket.socket(_socket.AF_UNIX)
     connection.connect("\0" + server)
     connection.sendmsg(["\0".join(words).encode()], [
@@ -23,28 +23,28 @@ def call(server: str, *words: str) -> int:
 
 
 def serve(number: int) -> None:
-    """Serve the listener with this descriptor until our standard input ends, as the tests do."""
+    """Serve the listening socket with this descriptor until the tests close our stdin."""
     import select
     import signal
     import socket
 
     sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../lib"))
-    from mailha.node.machine import Machine         # only now is it to be found
+    from mailha.node.machine import Machine         # needs the changed sys.path
     from mailha.sync import receiving
 
     listener = socket.socket(fileno=number)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)       # nobody waits for them
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)       # reap the children automatically
     while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
         connection, _ = listener.accept()
         if os.fork():
             connection.close()
             continue
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-        said, files, _, _ = socket.recv_fds(connection, 1 << 16, 3)
+        request, files, _, _ = socket.recv_fds(connection, 1 << 16, 3)
         for number, file in enumerate(files):
             os.dup2(file, number)
             os.close(file)
-        root, _, *command = said.decode().split("\0")
+        root, _, *command = request.decode().split("\0")
         code = 255
         try:
             if os.path.isdir(root):

@@ -33,15 +33,16 @@ FAULT = 10
 
 @pytest.fixture(scope="module")
 def machine():
-    with BareSandbox(image.ensure(SUITE), layers=[layer.ensure(SUITE, PROMETHEUS, print)]) as made:
-        shutil.copy(RULES, made.path("/rules.yml"))
-        yield made
+    with BareSandbox(image.ensure(SUITE),
+                     layers=[layer.ensure(SUITE, PROMETHEUS, print)]) as sandbox:
+        shutil.copy(RULES, sandbox.path("/rules.yml"))
+        yield sandbox
 
 
 def promtool(machine, *arguments, text=None):
-    done = machine.run(["promtool", *arguments], input=text, timeout=LIMIT)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    result = machine.run(["promtool", *arguments], input=text, timeout=LIMIT)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
 def finding(check, level="critical"):
@@ -49,7 +50,7 @@ def finding(check, level="critical"):
 
 
 def full_report():
-    """Return a report that has every metric, and the worst of labels."""
+    """Return a report that has every metric, and labels that need escaping."""
     report = of_active(1798272000.25)
     report.findings = [finding("certificate"), finding("certificate")]
     report.disk.file_systems.append(Space('/ä "b"\\\n\udcff', 1, 1, 0, 0, 50))
@@ -60,7 +61,7 @@ def full_report():
 
 @pytest.mark.parametrize("report", [full_report(), of_standby(1), StatusReport("bob", 1)],
                          ids=["active", "standby", "unknown"])
-def test_promtool_has_no_complaint_about_the_metrics(machine, report):
+def test_promtool_accepts_the_metrics(machine, report):
     assert promtool(machine, "check", "metrics", text=render(report)) == ""
 
 
@@ -69,7 +70,7 @@ def test_promtool_accepts_the_rules(machine):
                                                 "/rules.yml")
 
 
-def test_node_exporter_serves_every_series_and_the_manual_names_each_metric(machine):
+def test_exporter_serves_and_manual_lists_every_metric(machine):
     text = render(full_report())
     machine.path("/var/lib/prometheus/node-exporter/mailha.prom").write_text(text, "utf-8")
     served = machine.run(["sh", "-c", """
@@ -85,7 +86,7 @@ def test_node_exporter_serves_every_series_and_the_manual_names_each_metric(mach
     assert [name for name in names if f"`{name}`" not in page] == []
 
 
-# Each story changes the reports of a healthy minute, and returns those that Prometheus gets.
+# Each scenario changes the reports of a healthy minute, and returns those that Prometheus gets.
 
 def healthy(minute, bob, alice):
     return bob, alice
@@ -98,7 +99,7 @@ def standby_off(minute, bob, alice):
 
 
 def standby_reboots(minute, bob, alice):
-    """It is off for 10 minutes, serves its old file, and then its copy is behind."""
+    """The standby is off for 10 minutes and serves its old file; then its copy is behind."""
     if minute < FAULT + 10:
         return standby_off(minute, bob, alice)
     if minute < FAULT + 14:
@@ -166,12 +167,12 @@ def both_nodes_are_off(minute, bob, alice):
     return ()
 
 
-def scraped(story, cluster):
+def scraped(scenario, cluster):
     """Return the series of a pair in promtool's notation, with a value for each minute."""
     values = {}
     for minute in range(MINUTES + 1):
         reports = of_active(60 * minute), of_standby(60 * minute)
-        for report in story(minute, *reports) if minute >= FAULT else reports:
+        for report in scenario(minute, *reports) if minute >= FAULT else reports:
             target = f'job="node",cluster="{cluster}",instance="{report.node}.{cluster}"'
             for line in render(report).splitlines():
                 if not line.startswith("#"):
@@ -184,7 +185,7 @@ def scraped(story, cluster):
 
 
 def expect(machine, series, alert, labels, first):
-    """Assert that nothing fires before a minute, and from then on only one alert."""
+    """Assert that no alert fires before the minute `first`, and exactly one from then on."""
     firing = [{"labels": f'ALERTS{{alertstate="firing",alertname="Mailha{alert}",{labels}}}',
                "value": 1}]
     machine.path("/test.yml").write_text(json.dumps({
@@ -196,12 +197,12 @@ def expect(machine, series, alert, labels, first):
     assert "SUCCESS" in promtool(machine, "test", "rules", "/test.yml")
 
 
-@pytest.mark.parametrize("story", [healthy, standby_reboots, failover])
-def test_no_alert_fires(machine, story):
-    expect(machine, scraped(story, "town"), "", "", MINUTES + 1)
+@pytest.mark.parametrize("scenario", [healthy, standby_reboots, failover])
+def test_no_alert_fires(machine, scenario):
+    expect(machine, scraped(scenario, "town"), "", "", MINUTES + 1)
 
 
-@pytest.mark.parametrize("story, alert, labels, after", [
+@pytest.mark.parametrize("scenario, alert, labels, after", [
     (standby_off, "NoFailover", 'severity="warning"', 15),
     (mail_refused, "MailDown", 'severity="critical"', 2),
     (mail_runs_nowhere, "MailDown", 'severity="critical"', 2),
@@ -214,8 +215,8 @@ def test_no_alert_fires(machine, story):
     (exporter_of_active_node_stops, "MetricsAbsent", 'severity="critical"', 5),
     (both_nodes_are_off, "MetricsAbsent", 'severity="critical"', 5),
 ], ids=lambda value: getattr(value, "__name__", ""))
-def test_one_alert_fires_in_time_next_to_a_healthy_pair(machine, story, alert, labels, after):
-    expect(machine, scraped(story, "town") + scraped(healthy, "school"), alert,
+def test_one_alert_fires_in_time_next_to_a_healthy_pair(machine, scenario, alert, labels, after):
+    expect(machine, scraped(scenario, "town") + scraped(healthy, "school"), alert,
            f'job="node",cluster="town",{labels}', FAULT + after)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha setup` loads, with the real cibadmin, scheduler, crm and pcs."""
+"""The configuration of `mailha setup`, tested with the real cibadmin, scheduler, crm and pcs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from mailha.steps.cluster import MODIFY
 from mailha.steps.corosync import CommonNetwork, NetworkCard
 from test_examples import OF_OLD, load, machine_with_examples, ready, running
 
-PROOF = 300.0
+PROVE_TIMEOUT = 300.0
 
 DISKS = pytest.mark.parametrize("mirror", ["", drbd.NAME], ids=["shared", "drbd"])
 
@@ -48,15 +48,15 @@ def machine():
 
 
 def on_file(machine, command, **more):
-    """Run a command on the CIB in /new.xml; return what it prints."""
-    done = machine.run(["sh", "-c", command], environment={"CIB_file": "/new.xml"}, timeout=LIMIT,
-                       **more)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    """Run a command on the CIB in /new.xml; return its output."""
+    result = machine.run(["sh", "-c", command], environment={"CIB_file": "/new.xml"}, timeout=LIMIT,
+                         **more)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
 def patched(machine, cib, patch):
-    """Return a CIB with a patch in it, and leave it in /new.xml."""
+    """Apply a patch to a CIB. Return the result, which also stays in /new.xml."""
     clusterplan.write(machine, "/new.xml", cib)
     on_file(machine, MODIFY, input=str(patch))
     return machine.path("/new.xml").read_text()
@@ -76,7 +76,7 @@ def read_back(cib, listed):
 
 @DISKS
 @pytest.mark.parametrize("server", sample_sites.SERVERS)
-def test_the_configuration_is_valid_and_starts_in_order(machine, monkeypatch, server, mirror):
+def test_configuration_is_valid_and_starts_in_order(machine, monkeypatch, server, mirror):
     site, cib = sample_sites.site(server, mirror), loaded(machine, server, mirror)
     monkeypatch.setattr(render, "SCHEMAS", machine.path(render.SCHEMAS))
     render.validate(cib)
@@ -87,7 +87,7 @@ def test_the_configuration_is_valid_and_starts_in_order(machine, monkeypatch, se
         f"{server}_guard", *(resource.name for resource in render.start_order(site)),
         f"{server}_site_jobs")]
     if not site.needs_database:
-        # It does not wait for the address.
+        # MariaDB does not wait for the address.
         starts.remove("mysqld_start_0 bob")
         assert plan.in_order(f"{server}_site_mounts_start_0 bob", "mysqld_start_0 bob",
                              f"{server}_site_services_start_0 bob")
@@ -95,8 +95,8 @@ def test_the_configuration_is_valid_and_starts_in_order(machine, monkeypatch, se
 
 
 @DISKS
-def test_the_first_start_is_on_the_original_node_although_the_other_is_ready_first(machine, mirror):
-    """DNS still names the original node."""
+def test_first_start_is_on_the_original_node(machine, mirror):
+    """DNS still points to the original node, so it must win even if the other is ready first."""
     site = sample_sites.site("cyrus", mirror)
     patch = render.new_pair(site, old=OF_OLD)
     render.first_start(patch, site, "2999-01-01T00:00:00Z")
@@ -113,11 +113,11 @@ def test_the_first_start_is_on_the_original_node_although_the_other_is_ready_fir
 
 @sites(("dovecot", drbd.NAME))
 def test_no_fault_makes_the_data_active_twice(machine, server, mirror):
-    """Setup asks the same of `mailha prove` before it loads a configuration."""
+    """Setup runs the same check with `mailha prove` before it loads a configuration."""
     clusterplan.write(machine, "/draft.xml", loaded(machine, server, mirror))
-    said = machine.run(["mailha", "prove", "/draft.xml", "--json"], timeout=PROOF)
-    assert [finding for finding in json.loads(said.stdout)["findings"]
-            if finding["severity"] == "data"] == [], said.stderr
+    result = machine.run(["mailha", "prove", "/draft.xml", "--json"], timeout=PROVE_TIMEOUT)
+    assert [finding for finding in json.loads(result.stdout)["findings"]
+            if finding["severity"] == "data"] == [], result.stderr
 
 
 @sites(("cyrus", drbd.NAME))
@@ -127,11 +127,11 @@ def test_no_fault_makes_the_data_active_twice(machine, server, mirror):
     ("pcs -f /new.xml resource config && pcs -f /new.xml constraint --full",
      "pcs -f /new.xml resource update {0} op monitor interval=10s timeout=33s")],
     ids=["crm", "pcs"])
-def test_crm_and_pcs_show_and_edit_it(machine, server, mirror, show, edit):
+def test_crm_and_pcs_show_and_edit_the_configuration(machine, server, mirror, show, edit):
     site, cib = sample_sites.site(server, mirror), loaded(machine, server, mirror)
     clusterplan.write(machine, "/new.xml", cib)
     shown, root = on_file(machine, show), ElementTree.fromstring(cib)
-    assert "<" not in shown, "crm shows as XML what it does not understand"
+    assert "<" not in shown, "crm shows unknown elements as XML"
     for element in (*root.findall(".//primitive[@class='ocf']"), *root.find(".//constraints")):
         assert element.get("id") in shown
     on_file(machine, edit.format(site.address.name))
@@ -141,8 +141,8 @@ def test_crm_and_pcs_show_and_edit_it(machine, server, mirror, show, edit):
     assert ("monitor", "10s", "33s") in {operation[:3] for operation in new[-1]}
 
 
-def touches(machine, cib, server, failures):
-    """Return whether some failures, one after the other, stop the mail server."""
+def stops_server(machine, cib, server, failures):
+    """Return True if this sequence of failures stops the mail server."""
     for failure in failures:
         plan = clusterplan.plan(machine, cib, "--op-inject", failure)
         if f"{server} stop" in plan.changed():
@@ -152,25 +152,27 @@ def touches(machine, cib, server, failures):
 
 
 @sites(("dovecot", ""))
-def test_a_failed_companion_service_never_restarts_or_moves_the_mail(machine, server, mirror):
+def test_failed_companion_service_never_stops_the_mail_server(machine, server, mirror):
     site = sample_sites.site(server, mirror)
     cib, mail = running(machine, loaded(machine, server, mirror)), site.server[-1].name
     # A dead service is "degraded".
-    assert not touches(machine, cib, mail, [f"{server}_site_services_monitor_10000@bob=190"])
+    assert not stops_server(machine, cib, mail, [f"{server}_site_services_monitor_10000@bob=190"])
     for name in (f"{server}_site_jobs", "mysqld"):
         # More often than the default migration-threshold.
         failures = [f"{name}_monitor_20000@bob=1"] * 4 + [f"{name}_start_0@bob=1"] * (not OF_OLD)
-        assert touches(machine, cib, mail, failures) == (name == "mysqld" and site.needs_database)
+        assert stops_server(machine, cib, mail, failures) == (name == "mysqld"
+                                                              and site.needs_database)
 
 
-def test_a_monitor_of_the_services_that_fails_or_hangs_does_not_restart_the_mail(machine):
-    assert not touches(machine, running(machine, loaded(machine, "dovecot", "")), "dovecot_imapd",
-                       ["dovecot_site_services_monitor_10000@bob=1"])
+def test_failed_services_monitor_does_not_restart_the_mail_server(machine):
+    assert not stops_server(machine, running(machine, loaded(machine, "dovecot", "")),
+                            "dovecot_imapd",
+                            ["dovecot_site_services_monitor_10000@bob=1"])
 
 
 @functools.lru_cache(maxsize=None)
 def converted(machine, server):
-    """Return the site and the CIB of a running pair of an earlier release, with the conversion."""
+    """Return the site and the CIB of a running pair of an earlier release, after conversion."""
     text = machine.path(f"/examples/data/earlier-{server}.crm")
     if OF_OLD:
         text.write_text(text.read_text().replace("Unpromoted", "Slave")
@@ -185,12 +187,12 @@ EARLIER = pytest.mark.parametrize("server", ["cyrus", "dovecot"])
 
 
 @EARLIER
-def test_the_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
+def test_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
     site, cib = converted(machine, server)
     plan = clusterplan.plan(machine, cib)
     assert plan.changed() == {f"{server}_site_{part} start"
                               for part in ("mounts", "services", "jobs")}
-    assert not touches(machine, plan.after, site.server[-1].name, [
+    assert not stops_server(machine, plan.after, site.server[-1].name, [
         *[f"{server}_site_services_monitor_10000@bob=1"] * 4,
         *[f"{server}_site_services_start_0@bob=1"] * (not OF_OLD)])
 
@@ -206,7 +208,7 @@ def test_a_converted_pair_fails_over_in_order(machine, server):
         site.server[-1].name, f"{server}_site_jobs")))
 
 
-def test_the_mail_of_a_converted_pair_does_not_start_without_its_directories(machine):
+def test_converted_pair_does_not_start_without_its_directories(machine):
     site, cib = converted(machine, "dovecot")
     cib = patched(machine, clusterplan.plan(machine, cib).after,
                   render.mount_constraints(site, old=OF_OLD))
@@ -217,7 +219,7 @@ def test_the_mail_of_a_converted_pair_does_not_start_without_its_directories(mac
 
 
 @pytest.mark.parametrize("major, drbdadm", [(8, "/lib/drbd/drbdadm-84"), (9, "drbdadm")])
-def test_drbdadm_reads_what_setup_writes_for_it(machine, major, drbdadm):
+def test_drbdadm_accepts_the_resource_file(machine, major, drbdadm):
     hosts = [SimpleNamespace(name=name) for name in ("alice", "bob")]
     network = IPv4Network("192.0.2.0/24")
     link = CommonNetwork(network, tuple(NetworkCard("eth1", IPv4Interface(f"192.0.2.{number}/24"))
@@ -225,10 +227,10 @@ def test_drbdadm_reads_what_setup_writes_for_it(machine, major, drbdadm):
     disks = {"alice": ["/dev/sdb1", "/dev/sdb2"], "bob": ["/dev/vg/one", "/dev/disk/by-id/x:1"]}
     clusterplan.write(machine, drbd.FILE,
                       drbd.render_resource(hosts, link, disks, "secret", major=major))
-    for number, (name, own) in enumerate(disks.items()):
+    for number, (name, node_disks) in enumerate(disks.items()):
         calls = machine.run(["unshare", "--uts", "sh", "-ec", f"hostname {name}; "
                              f"{drbdadm} --dry-run adjust {drbd.NAME}"], timeout=LIMIT)
-        for minor, disk in enumerate(own):
+        for minor, disk in enumerate(node_disks):
             assert f"attach {minor} {disk} " in calls.stdout, calls.stderr
         assert f"ipv4:192.0.2.{11 + number}:{drbd.PORT} ipv4:192.0.2.{12 - number}:" in calls.stdout
         assert "--c-min-rate=20M" in calls.stdout
@@ -236,7 +238,7 @@ def test_drbdadm_reads_what_setup_writes_for_it(machine, major, drbdadm):
 
 
 def require_ban_to_stop_only_services(machine, cib):
-    """Apply the ban of `mailha backup --stop` to a running cluster, and let it end."""
+    """Apply the ban of `mailha backup --stop` to a running cluster, then end the ban."""
     def modified(cib, options, xml):
         clusterplan.write(machine, "/new.xml", cib)
         on_file(machine, f"cibadmin --modify {options} --xml-pipe", input=xml)
@@ -283,7 +285,7 @@ def serving(machine, server, mirror):
 
 @pytest.mark.matrix
 @PAIRS
-def test_a_new_address_restarts_only_what_starts_after_it(machine, server, mirror):
+def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
     before = cib_model.parse(ElementTree.tostring(
         ElementTree.fromstring(cib).find("configuration")))
@@ -298,7 +300,7 @@ def test_a_new_address_restarts_only_what_starts_after_it(machine, server, mirro
 
 @pytest.mark.matrix
 @PAIRS
-def test_an_ipv6_address_follows_the_mail_and_never_restarts_it(machine, server, mirror):
+def test_ipv6_address_follows_and_never_restarts_the_mail_server(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
     patch = render.Patch(old=OF_OLD)
     patch.companion(render.address6("six", "2001:db8::7", 64, ""))
@@ -309,7 +311,7 @@ def test_an_ipv6_address_follows_the_mail_and_never_restarts_it(machine, server,
     plan = clusterplan.plan(machine, cib)
     assert plan.changed() == {"six start"}
     [node] = plan.all_placed("start", "six")
-    assert not touches(machine, plan.after, site.server[-1].name, [
+    assert not stops_server(machine, plan.after, site.server[-1].name, [
         *[f"six_monitor_10000@{node}=7"] * 4, *[f"six_start_0@{node}=1"] * (not OF_OLD)])
     assert clusterplan.plan(machine, plan.after, "--node-fail", node).all_placed("start", "six") \
         == {"alice", "bob"} - {node}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha setup` adds for a watchdog and removes again, with the real cibadmin."""
+"""`mailha setup` adds and removes the configuration for a watchdog, with the real cibadmin."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def elements(text):
 
 @pytest.mark.parametrize("mirror, kind, disk", [("mail", "witness", ""),
                                                 ("", "disk", "/dev/mapper/sbd")])
-def test_a_running_pair_gets_what_a_new_pair_has_and_loses_it_again(machine, mirror, kind, disk):
+def test_watchdog_is_added_to_and_removed_from_a_running_pair(machine, mirror, kind, disk):
     site = replace(sample_sites.site("dovecot", mirror), watchdog=kind, sbd_disk=disk)
     new = patched(machine, clusterplan.empty_cib(machine), render.new_pair(site, old=OF_OLD))
     before = loaded(machine, "dovecot", mirror)

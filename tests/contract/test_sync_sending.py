@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A sender and its peer: what changes arrives, whatever happens, and it says how things are."""
+"""A sender replicates every change to its peer despite failures, and reports its state."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ pytestmark = pytest.mark.anywhere
 @pytest.fixture
 def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:
     monkeypatch.setattr(replica, "HOOK_DELAY", 0.0)
-    made = Nodes(tmp_path, monkeypatch)
-    yield made
-    made.stop()
+    pair = Nodes(tmp_path, monkeypatch)
+    yield pair
+    pair.stop()
 
 
-def test_every_change_arrives_and_a_monitor_finds_both_sides_equal(nodes: Nodes) -> None:
+def test_every_change_is_replicated(nodes: Nodes) -> None:
     for name in ("changed", "deleted", "moved"):
         nodes.alice.write(f"/etc/app/{name}", "1")
     nodes.start()
@@ -47,16 +47,16 @@ def test_every_change_arrives_and_a_monitor_finds_both_sides_equal(nodes: Nodes)
     assert sorted(os.listdir(nodes.bob.path("/etc/app"))) == ["a", "changed", "here"]
     assert nodes.bob.read("/etc/app/a/b/c/file") == "1"
     assert nodes.verdict() == (0, "") and nodes.peer()["state"] == "in step"
-    # Somebody changes the wrong node: put right, kept, and told until somebody has looked at it.
+    # A change on the standby is overwritten, kept, and reported until the administrator reviews it.
     nodes.bob.write("/etc/app/changed", "by hand")
-    assert not nodes.ask("push", timeout=60)["equal"]
+    assert not nodes.query("push", timeout=60)["equal"]
     assert nodes.bob.read("/etc/app/changed") == "2"
     code, reason = nodes.verdict()
     assert code == errors.DEGRADED and "locally changed files: /etc/app/changed;" in reason
 
 
-def test_a_file_that_somebody_is_writing_waits_for_its_end(nodes: Nodes) -> None:
-    # lsyncd copies at the creation already; incron with rsync of the whole tree exposed ten states.
+def test_file_is_not_sent_while_it_is_being_written(nodes: Nodes) -> None:
+    # lsyncd copies a file when it is created. incron with rsync of a whole tree exposed ten states.
     nodes.start()
     with open(nodes.alice.path("/etc/list"), "w") as file:
         for line in "12":
@@ -65,21 +65,21 @@ def test_a_file_that_somebody_is_writing_waits_for_its_end(nodes: Nodes) -> None
             nodes.alice.write("/etc/other", line)
             nodes.flush()
             assert nodes.bob.read("/etc/other") == line
-            nodes.ask("push", timeout=60)
+            nodes.query("push", timeout=60)
             assert not nodes.bob.path("/etc/list").exists()
     nodes.flush()
     assert nodes.bob.read("/etc/list") == "12"
-    # A daemon that never closes its file does not keep it from the other node for ever.
+    # A file is sent in the end even if a daemon never closes it.
     with open(nodes.alice.path("/etc/list"), "a") as file:
         file.write("3")
         file.flush()
         os.utime(file.fileno(), (0, 0))
-        nodes.ask("push", timeout=60)
+        nodes.query("push", timeout=60)
         assert nodes.bob.read("/etc/list") == "123"
 
 
-def test_a_peer_that_is_away_holds_up_no_other(nodes: Nodes, monkeypatch: pytest.MonkeyPatch
-                                               ) -> None:
+def test_unreachable_peer_does_not_block_other_peers(nodes: Nodes, monkeypatch: pytest.MonkeyPatch
+                                                     ) -> None:
     carol = SyncNode(nodes.bob.root.parent / "carol")
     peers.write(nodes.alice.machine, Peer("carol", "192.0.2.3"))
     to_bob = link.command
@@ -89,17 +89,17 @@ def test_a_peer_that_is_away_holds_up_no_other(nodes: Nodes, monkeypatch: pytest
     nodes.start()
     nodes.flush()
     assert nodes.bob.read("/etc/a") == carol.read("/etc/a") == "1"
-    nodes.reachable = False                         # that is bob
+    nodes.reachable = False                         # only bob
     nodes.alice.write("/etc/a", "2")
     nodes.until(lambda: carol.read("/etc/a") == "2")
-    nodes.until(lambda: [peer["state"] for peer in nodes.ask("status")["peers"]]
+    nodes.until(lambda: [peer["state"] for peer in nodes.query("status")["peers"]]
                 == ["unreachable", "in step"])
     nodes.reachable = True
     nodes.flush()
     assert nodes.bob.read("/etc/a") == "2" and nodes.verdict() == (0, "")
 
 
-def test_a_monitor_said_degraded_of_a_peer_that_was_back(
+def test_monitor_recovers_as_soon_as_the_peer_is_back(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica, "RETRY", 3600.0)       # as after many attempts
     for name in ("RETRY_WAIT", "CONNECT_WAIT"):
@@ -112,14 +112,14 @@ def test_a_monitor_said_degraded_of_a_peer_that_was_back(
     assert nodes.verdict() == (0, "")
 
 
-def test_what_changes_again_on_its_way_is_not_acknowledged_with_it(
+def test_flush_waits_for_a_change_made_during_the_transfer(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    found, waits = [], threading.Event()
-    carry, changes = link.PeerLink.send, replica.Replica._changes
+    contents, waits = [], threading.Event()
+    real_send, changes = link.PeerLink.send, replica.Replica._changes
 
     def flush() -> None:
         nodes.flush()
-        found.append(nodes.bob.read("/etc/a"))
+        contents.append(nodes.bob.read("/etc/a"))
 
     def notice(self):
         seen = changes(self)
@@ -127,25 +127,24 @@ def test_what_changes_again_on_its_way_is_not_acknowledged_with_it(
             waits.set()
         return seen
 
-    def change(self, *given):
+    def change(self, *arguments):
         if not waiting.ident:
             nodes.alice.write("/etc/a", "2")
             monkeypatch.setattr(replica.Replica, "_changes", notice)
             waiting.start()
             assert waits.wait(60)
-        return carry(self, *given)
+        return real_send(self, *arguments)
 
     waiting = threading.Thread(target=flush)
     nodes.start()
     nodes.flush()
     monkeypatch.setattr(link.PeerLink, "send", change)
     nodes.alice.write("/etc/a", "1")
-    nodes.until(lambda: bool(found))
-    assert found == ["2"]
+    nodes.until(lambda: bool(contents))
+    assert contents == ["2"]
 
 
-def test_a_node_that_is_paired_later_is_sent_to_at_once(
-        nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_newly_paired_node_is_synced_at_once(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica, "COMPARE_INTERVAL", 1000.0)
     peers.forget(nodes.alice.machine, "bob")
     nodes.start()
@@ -153,7 +152,7 @@ def test_a_node_that_is_paired_later_is_sent_to_at_once(
     peers.write(nodes.alice.machine, Peer("bob", "192.0.2.2"))
     nodes.alice.write("/etc/a", "1")
     nodes.until(lambda: nodes.bob.path("/etc/a").exists())
-    # Paired again after it was replaced: it gets all at once.
+    # A replaced node is paired again, and gets all files at once.
     nodes.flush()
     shutil.rmtree(nodes.bob.path("/var/lib/mailha"))
     nodes.bob.path("/etc/a").unlink()
@@ -161,11 +160,11 @@ def test_a_node_that_is_paired_later_is_sent_to_at_once(
     nodes.until(lambda: nodes.bob.path("/etc/a").exists())
 
 
-def test_a_monitor_hears_of_a_peer_without_room_until_it_has_some(
+def test_monitor_reports_a_full_peer_until_it_has_space(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    carry, verdicts = link.PeerLink.send, []
+    real_send, verdicts = link.PeerLink.send, []
 
-    def fail(self, *given):
+    def fail(self, *arguments):
         verdicts.append(nodes.verdict())
         raise protocol.PeerFailed("there is no space left")
 
@@ -175,19 +174,19 @@ def test_a_monitor_hears_of_a_peer_without_room_until_it_has_some(
     nodes.alice.write("/etc/broken", "x")
     nodes.until(lambda: nodes.peer()["reason"] == "there is no space left")
     verdicts.clear()
-    assert not nodes.ask("push", timeout=60)["equal"]
-    # While it is tried again, too.
+    assert not nodes.query("push", timeout=60)["equal"]
+    # The monitor also reports it during a retry.
     assert verdicts and all("there is no space left" in reason for _, reason in verdicts)
-    monkeypatch.setattr(link.PeerLink, "send", carry)
-    assert nodes.ask("push", timeout=60)["equal"]
+    monkeypatch.setattr(link.PeerLink, "send", real_send)
+    assert nodes.query("push", timeout=60)["equal"]
 
 
-def test_a_node_of_release_0_1_0_is_sent_nothing(nodes: Nodes, monkeypatch: pytest.MonkeyPatch,
-                                                 tmp_path: Path) -> None:
-    greeting = tmp_path / "greeting"
-    greeting.write_bytes(protocol.PREAMBLE + b'\x01\x00\x00\x00\x13{"release":"0.1.0"}')
+def test_nothing_is_sent_to_release_0_1_0(nodes: Nodes, monkeypatch: pytest.MonkeyPatch,
+                                          tmp_path: Path) -> None:
+    banner = tmp_path / "banner"
+    banner.write_bytes(protocol.PREAMBLE + b'\x01\x00\x00\x00\x13{"release":"0.1.0"}')
     monkeypatch.setattr(link, "command", lambda peer, shared="": [
-        "/bin/sh", "-c", f"cat {greeting}", "ssh"])
+        "/bin/sh", "-c", f"cat {banner}", "ssh"])
     nodes.start()
     nodes.until(lambda: nodes.peer()["state"] == "refused")
     code, reason = nodes.verdict()
@@ -195,16 +194,16 @@ def test_a_node_of_release_0_1_0_is_sent_nothing(nodes: Nodes, monkeypatch: pyte
     assert reason.startswith(f"bob has mailha 0.1.0 and {os.uname().nodename} has {__version__}")
 
 
-def answer_always(monkeypatch: pytest.MonkeyPatch, answer: object) -> None:
-    """Let the peer give one answer to every call."""
-    line = protocol.ANSWER + base64.b64encode(zlib.compress(json.dumps(answer).encode())).decode()
+def set_reply(monkeypatch: pytest.MonkeyPatch, reply: object) -> None:
+    """Make the peer send the same reply to every request."""
+    line = protocol.ANSWER + base64.b64encode(zlib.compress(json.dumps(reply).encode())).decode()
     monkeypatch.setattr(link, "command", lambda peer, shared="": [
         "/bin/sh", "-c", f"echo '{line}' >&2", "ssh"])
 
 
-FIRST_ANSWER = {"session": 1, "differing": [], "wanted": [], "due": [], "problems": [],
-                "conflicts": 0, "unsent": 0, "crowded": "", "missing": []}
-"""What the first receiver of protocol 2 answers to a comparison of everything."""
+FIRST_REPLY = {"session": 1, "differing": [], "wanted": [], "due": [], "problems": [],
+               "conflicts": 0, "unsent": 0, "crowded": "", "missing": []}
+"""The reply of the first receiver of protocol 2 to a full comparison."""
 
 
 @pytest.mark.parametrize("changes, verdict", [
@@ -212,25 +211,24 @@ FIRST_ANSWER = {"session": 1, "differing": [], "wanted": [], "due": [], "problem
     ({"release": "9.0.0", "new": {"member": 1}}, (0, "")),
     ({"conflicts": 1}, (190, "bob keeps copies of locally changed files; run 'mailha sync "
                              "kept' on bob"))])
-def test_sender_does_not_crash_on_the_answer_of_another_release(
+def test_sender_accepts_the_reply_of_another_release(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch, changes: dict, verdict: tuple) -> None:
-    answer_always(monkeypatch, {**FIRST_ANSWER, **changes})
+    set_reply(monkeypatch, {**FIRST_REPLY, **changes})
     nodes.start()
     assert nodes.verdict() == verdict and nodes.peer()["state"] == "in step"
 
 
-def test_incomplete_answer_is_no_defect_and_names_both_releases(
+def test_incomplete_reply_error_names_both_releases(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    answer_always(monkeypatch, {**FIRST_ANSWER, "release": "9.0.0", "due": None})
+    set_reply(monkeypatch, {**FIRST_REPLY, "release": "9.0.0", "due": None})
     nodes.start()
     assert nodes.verdict() == (190, (
         f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the reply of bob "
         "has no valid 'due'; upgrade mailha on the node with the older release"))
 
 
-def test_a_sender_that_a_killed_stop_has_left_behind_ends_when_the_other_node_sends(
-        nodes: Nodes) -> None:
-    """Each would refuse the other, until somebody comes."""
+def test_leftover_sender_exits_when_the_peer_sends(nodes: Nodes) -> None:
+    """A killed stop can leave a sender running. The two senders would refuse each other forever."""
     bob = nodes.bob
     bob.places.make(bob.machine)
     SyncState(bob.machine, bob.places).become_sender(2, "bob")
@@ -242,7 +240,7 @@ def test_a_sender_that_a_killed_stop_has_left_behind_ends_when_the_other_node_se
     lock.release()
 
 
-def test_a_sender_that_cannot_write_its_records_says_so(nodes: Nodes) -> None:
+def test_sender_reports_an_unwritable_manifest(nodes: Nodes) -> None:
     nodes.start()
     nodes.flush()
     manifest = nodes.alice.path(nodes.alice.places.manifest)
@@ -251,24 +249,24 @@ def test_a_sender_that_cannot_write_its_records_says_so(nodes: Nodes) -> None:
     nodes.alice.write("/etc/a", "1")
     nodes.flush()
     assert nodes.bob.read("/etc/a") == "1"
-    # For as long as it is so, and not only until the next look.
+    # The report stays as long as the problem exists, not only until the next comparison.
     nodes.until(lambda: "manifest" in nodes.verdict()[1])
-    nodes.ask("push", timeout=60)
+    nodes.query("push", timeout=60)
     assert nodes.verdict()[0] == errors.DEGRADED and "manifest" in nodes.verdict()[1]
     manifest.rmdir()
-    nodes.ask("push", timeout=60)
+    nodes.query("push", timeout=60)
     assert nodes.verdict() == (0, "")
 
 
-def test_without_rsync_the_monitor_names_it(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Although there is nothing to carry: the day on which there is may be the last.
+def test_monitor_reports_missing_rsync(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    # It must report this even if there is nothing to copy, before the first change fails.
     monkeypatch.setattr(link, "ENVIRONMENT", {"PATH": "/none"})
     nodes.start()
     nodes.until(lambda: "rsync is not installed on" in nodes.verdict()[1])
     assert nodes.verdict()[0] == errors.DEGRADED
 
 
-def test_what_the_configuration_names_goes_along_or_is_told(nodes: Nodes) -> None:
+def test_referenced_files_are_replicated_or_reported(nodes: Nodes) -> None:
     nodes.settings = {"profile": "cyrus"}
     nodes.alice.write("/etc/imapd.conf", "@include: /etc/imapd.d/parts.conf\n"
                       "tls_server_key: /etc/ssl/private/ssl-cert-snakeoil.key\n"
@@ -288,9 +286,9 @@ def test_what_the_configuration_names_goes_along_or_is_told(nodes: Nodes) -> Non
     assert code == errors.DEGRADED and reason.startswith(
         "bob lacks /etc/ssl/private/ssl-cert-snakeoil.key (used by /etc/imapd.conf)")
     nodes.bob.write("/etc/ssl/private/ssl-cert-snakeoil.key", "its own")
-    nodes.ask("push", timeout=60)
+    nodes.query("push", timeout=60)
     assert nodes.verdict() == (0, "")
-    # What is named from now on follows at once, and what lies elsewhere is only told.
+    # A newly referenced file is sent at once. A file outside the replicated paths is only reported.
     nodes.alice.write("/etc/new.pem", "new")
     nodes.alice.write("/usr/local/ssl/ca.pem", "elsewhere")
     nodes.alice.write("/run/made.pid", "1")
@@ -303,15 +301,15 @@ def test_what_the_configuration_names_goes_along_or_is_told(nodes: Nodes) -> Non
     assert "made.pid" not in nodes.verdict()[1] and "more" not in nodes.verdict()[1]
 
 
-def test_a_file_of_the_product_that_is_withheld_and_missing_there_is_told(nodes: Nodes) -> None:
+def test_withheld_file_missing_on_the_peer_is_reported(nodes: Nodes) -> None:
     nodes.settings = {"profile": "kopano"}
     nodes.alice.write("/etc/hostname", "alice.example.com\n")
     nodes.alice.write("/etc/kopano/server.cfg", "server_hostname = alice.example.com\n")
-    nodes.alice.path("/etc/kopano/old.cfg").symlink_to("../gone.cfg")       # is on neither node
+    nodes.alice.path("/etc/kopano/old.cfg").symlink_to("../gone.cfg")       # dangling on both nodes
     nodes.start()
     nodes.flush()
     assert nodes.verdict()[1].startswith(
         "bob lacks /etc/kopano/server.cfg, which is not sent: it contains 'alice.example.com'")
     nodes.bob.write("/etc/kopano/server.cfg", "server_hostname = bob.example.com\n")
-    nodes.ask("push", timeout=60)
+    nodes.query("push", timeout=60)
     assert nodes.verdict() == (0, "")

@@ -28,7 +28,7 @@ def make_certificates(directory):
 
 
 class Server:
-    """Serves one connection after the other with talk(), until the context ends."""
+    """A server that calls talk() for one connection at a time, until the context ends."""
 
     def __init__(self, context, host="127.0.0.1"):
         self._context = context
@@ -64,22 +64,23 @@ class Server:
         self.file.close()
         self._use(self._context.wrap_socket(self.connection, server_side=True))
 
-    def say(self, text):
+    def send_line(self, text):
         self.connection.sendall(f"{text}\r\n".encode())
 
 
 class Trickler(Server):
-    """Sends the first line of a banner for ever, so that no single read times out."""
+    """A server that repeats the first banner line forever, so that no single read times out."""
 
     def talk(self):
         while True:
-            self.say("220-wait")
+            self.send_line("220-wait")
 
 
 class Relay(Server):
-    """tls: "starttls", "implicit", "broken" or "". replies: by the beginning of a command.
+    """An SMTP relay that records commands, logins and messages.
 
-    commands: each with whether it came over TLS. logins: user and password.
+    tls: "starttls", "implicit", "broken" or "". replies: fixed replies, by command prefix.
+    commands: pairs of the line and True if it came over TLS. logins: pairs of user and password.
     """
 
     def __init__(self, context, tls="starttls", auth="PLAIN LOGIN", replies=(), **options):
@@ -90,19 +91,19 @@ class Relay(Server):
     def talk(self):
         if self._tls == "implicit":
             self.start_tls()
-        self.say(self._replies.get("banner", "220 relay.example ESMTP"))
+        self.send_line(self._replies.get("banner", "220 relay.example ESMTP"))
         while line := self.file.readline().decode().strip():
             self.commands.append((line, isinstance(self.connection, ssl.SSLSocket)))
             verb = line.split()[0].upper()
             reply = next((reply for start, reply in self._replies.items()
                           if line.upper().startswith(start.upper())), None)
             if reply:
-                self.say(reply)
+                self.send_line(reply)
             elif verb == "EHLO":
-                self.say("250-relay.example\r\n" + "250-STARTTLS\r\n" * bool(self._tls)
-                         + f"250 AUTH {self._auth}")
+                self.send_line("250-relay.example\r\n" + "250-STARTTLS\r\n" * bool(self._tls)
+                               + f"250 AUTH {self._auth}")
             elif verb == "STARTTLS":
-                self.say("220 go on")
+                self.send_line("220 go on")
                 if self._tls == "broken":
                     return
                 self.start_tls()
@@ -111,7 +112,7 @@ class Relay(Server):
             elif verb == "DATA":
                 self._receive()
             elif verb != "QUIT":        # a client must not wait for that reply
-                self.say("250 ok")
+                self.send_line("250 ok")
 
     def _log_in(self, words):
         if words[1] == "PLAIN":
@@ -119,25 +120,28 @@ class Relay(Server):
         else:
             login = []
             for _ in range(2):
-                self.say("334 ")
+                self.send_line("334 ")
                 login.append(base64.b64decode(self.file.readline()).decode())
         self.logins.append(login)
-        self.say("235 ok")
+        self.send_line("235 ok")
 
     def _receive(self):
-        self.say("354 go on")
+        self.send_line("354 go on")
         lines = [line.removeprefix(b".") for line in iter(self.file.readline, b".\r\n")]
         self.messages.append(email.message_from_bytes(b"".join(lines).replace(b"\r\n", b"\n"),
                                                       policy=email.policy.default))
-        self.say(self._replies.get("end", "250 queued"))
+        self.send_line(self._replies.get("end", "250 queued"))
 
 
 class Webhook(Server):
-    """head: status and headers of its answer. requests: first line, headers and JSON of each."""
+    """A webhook that records the request line, the headers and the JSON body of each request.
+
+    head: the status and the headers of its response.
+    """
 
     def __init__(self, context, head="200 OK", body="ok"):
         super().__init__(context)
-        self._answer = f"HTTP/1.1 {head}\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+        self._response = f"HTTP/1.1 {head}\r\nContent-Length: {len(body)}\r\n\r\n{body}"
         self.url = f"https://{self.address}/hooks/s3cret-path?key=s3cret-key"
         self.requests = []
 
@@ -147,4 +151,4 @@ class Webhook(Server):
             headers = http.client.parse_headers(self.file)
             self.requests.append((line, headers,
                                   json.loads(self.file.read(int(headers["Content-Length"])))))
-            self.say(self._answer)
+            self.send_line(self._response)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A fake node of a cluster with Kopano on it, and the administrator's tool called there."""
+"""A fake cluster node with Kopano, and a function that runs `mailha` on it."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ VERSION = "11.0.0-0+1.1"
 
 
 class Said(NamedTuple):
-    """What a call of the tool came to."""
+    """The exit code and the output of one run of `mailha`."""
 
     code: int
     out: str
     err: str
 
 
-def call(where: FakeMachine, *argv: str) -> Said:
-    """Call the tool; what it says must be readable in a terminal."""
+def call(machine: FakeMachine, *argv: str) -> Said:
+    """Run `mailha` on a machine, and assert that its error output is well-formed."""
     out, err = io.StringIO(), io.StringIO()
-    code = perform(argv, where, Terminal(out, err))  # type: ignore[arg-type]
-    said = Said(code, out.getvalue(), err.getvalue())
-    assert "Traceback" not in said.err and "internal error" not in said.err, said.err
-    assert all(line.startswith("mailha: ") for line in said.err.splitlines()), said.err
-    assert said.err == "" or said.err.endswith("\n")
-    return said
+    code = perform(argv, machine, Terminal(out, err))  # type: ignore[arg-type]
+    result = Said(code, out.getvalue(), err.getvalue())
+    assert "Traceback" not in result.err and "internal error" not in result.err, result.err
+    assert all(line.startswith("mailha: ") for line in result.err.splitlines()), result.err
+    assert result.err == "" or result.err.endswith("\n")
+    return result
 
 
 def kopano(name: str, *, template: str = "", **parameters: str) -> str:
@@ -55,37 +55,37 @@ def configuration(*resources: str) -> bytes:
 
 
 def node(*resources: str, version: Optional[str] = VERSION, units: bool = True) -> FakeMachine:
-    """Return a node. resources: of its cluster, in XML; without any no cluster runs there."""
-    made = FakeMachine()
+    """Return a node. resources: the XML of its cluster's resources; none means no cluster runs."""
+    machine = FakeMachine()
     if resources:
-        made.children.answer(QUERY, stdout=configuration(*resources))
+        machine.children.answer(QUERY, stdout=configuration(*resources))
     else:
-        made.children.answer(QUERY, code=102, stderr=b"Could not connect: Not connected")
+        machine.children.answer(QUERY, code=102, stderr=b"Could not connect: Not connected")
     if version is not None:
-        made.children.answer(["dpkg-query"], function=lambda ran: ChildResult(
+        machine.children.answer(["dpkg-query"], function=lambda ran: ChildResult(
             0, f"installed {version}\n".encode(), b"") if ran.argv[-1] == "kopano-server"
-            else _unknown(ran))
-    made.files.directories.add("/etc/systemd/system")
+               else _unknown(ran))
+    machine.files.directories.add("/etc/systemd/system")
     for name in SERVICES if units else ():
-        made.systemd.add(f"kopano-{name}.service",
-                         FakeUnit(properties={"enabled": "disabled"}))
-    return made
+        machine.systemd.add(f"kopano-{name}.service",
+                            FakeUnit(properties={"enabled": "disabled"}))
+    return machine
 
 
 def _unknown(ran: Ran) -> ChildResult:
-    """Answer as dpkg-query does for a package that is not there."""
+    """Fail as dpkg-query does for a package that is not installed."""
     raise ChildFailed("no packages found", command=ran.argv, exit_code=1)
 
 
-def activate(where: FakeMachine, resource: str) -> None:
-    """Let the resource be active on the node."""
-    where.files.put(f"/run/mailha/active/{resource}", b"format 1\n")
+def activate(machine: FakeMachine, resource: str) -> None:
+    """Mark a resource as active on the node."""
+    machine.files.put(f"/run/mailha/active/{resource}", b"format 1\n")
 
 
-def guarded(where: FakeMachine) -> Dict[str, str]:
+def guarded(machine: FakeMachine) -> Dict[str, str]:
     """Return the first line of each guard on the node, by unit."""
     return {path.split("/")[4][:-len(".d")]: text.decode().partition("\n")[0]
-            for path, text in where.files.content.items() if path.endswith("/zz-mailha.conf")}
+            for path, text in machine.files.content.items() if path.endswith("/zz-mailha.conf")}
 
 
 def widest(text: str) -> int:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node of the pair that runs no command, and answers as the test says."""
+"""A node of the pair that runs no command, and returns the output that the test has set."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
 
 
 class ScriptedNode(SiteNode):
-    """says: what a command prints or raises, by a part of it. ran: all commands with their input.
+    """A node with fixed outputs. A remote function counts as a command with the function's name.
 
-    A remote function counts as a command with the function's name.
+    outputs: the output or exception of a command, by a substring of it. ran: all commands with
+    their input.
     """
 
-    def __init__(self, name, says=()):
+    def __init__(self, name, outputs=()):
         super().__init__(None, name)
-        self.says = dict(says)
+        self.outputs = dict(outputs)
         self.ran = []
         self.before_command = lambda: None
 
@@ -28,17 +29,17 @@ class ScriptedNode(SiteNode):
     def run(self, script, *, stdin="", timeout=0):
         self.before_command()
         self.ran.append(f"{script}\n{stdin}")
-        said = next((said for part, said in self.says.items() if part in script), "")
-        if isinstance(said, Exception):
-            raise said if isinstance(said, NodeUnreachable) else CommandFailed(str(said))
-        return said.strip() if isinstance(said, str) else said
+        output = next((output for part, output in self.outputs.items() if part in script), "")
+        if isinstance(output, Exception):
+            raise output if isinstance(output, NodeUnreachable) else CommandFailed(str(output))
+        return output.strip() if isinstance(output, str) else output
 
     def call(self, function, *, timeout=0, **arguments):
         return self.run(function.__name__)
 
 
 def interrupted_at_each_command(make, act):
-    """Call act(pair) once for each of its commands, with signals from that command on.
+    """Call act(pair) repeatedly, and start to send signals one command later each time.
 
     make: returns a new pair of scripted nodes. Yields each pair after its KeyboardInterrupt.
     """

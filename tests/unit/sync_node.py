@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node of the replication in a directory, whose files a real rsync brings to another one."""
+"""A config-sync node in a directory. The real rsync copies its files to another such node."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ RESOURCE = "config"
 
 
 class SyncNode:
-    """A node whose root is a directory; who runs the test is its root.
+    """A node whose root is a directory. The user who runs the test acts as its root user.
 
-    root: made if it is not there; what is there already stays.
+    root: created if it does not exist; existing files stay.
     """
 
     def __init__(self, root: Path) -> None:
@@ -46,48 +46,48 @@ class SyncNode:
         self.places = SyncPlaces(RESOURCE)
 
     def path(self, path: str) -> Path:
-        """Return where a path of the node is on this machine."""
+        """Return the real location of a path of the node."""
         return self.root / path.lstrip("/")
 
     def write(self, path: str, text: str) -> None:
         """Write a file, and the directories above it."""
-        place = self.path(path)
-        place.parent.mkdir(parents=True, exist_ok=True)
-        place.write_text(text)
+        file = self.path(path)
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
 
     def read(self, path: str) -> str:
         """Return the content of a file."""
         return self.path(path).read_text()
 
     def kept(self) -> list[str]:
-        """Return the kept copies: the path each is of, and why it was kept, sorted."""
+        """Return the path and the reason of each kept copy, sorted."""
         return sorted(f"{copy.path} {copy.why}"
                       for copy in KeptCopies(self.machine, self.places).listing())
 
 
-def bring(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYTHING,), *,
-          generation: int = 1, session: int = 0, files: bool = True,
-          between: Callable[[], object] = lambda: None, **more: Any) -> dict[str, Any]:
-    """Have what is at some paths of a node put on another, as the receiver does; return its answer.
+def replicate(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYTHING,), *,
+              generation: int = 1, session: int = 0, files: bool = True,
+              between: Callable[[], object] = lambda: None, **more: Any) -> dict[str, Any]:
+    """Replicate some paths from one node to another, and return the receiver's reply.
 
-    files: whether they are sent, too. between: done when the order is written, and before they are.
-    more: of the order.
+    files: False to send only the request. between: called after the scan, before rsync.
+    more: further fields of the request.
     """
     selection = more.pop("selection", Selection(["/etc"]))
-    order = SyncRequest(RESOURCE, source.root.name, selection, generation, session,
-                        whole=frozenset(paths), **more)
-    order.set_entries(Scanner(source.machine, selection).scan(order.whole))
+    request = SyncRequest(RESOURCE, source.root.name, selection, generation, session,
+                          whole=frozenset(paths), **more)
+    request.set_entries(Scanner(source.machine, selection).scan(request.whole))
     between()
     if not files:
-        return receiving.apply(target.machine, order)
+        return receiving.apply(target.machine, request)
     with tempfile.TemporaryDirectory(dir=target.root) as staging:
-        names = b"".join(b"." + os.fsencode(path) + b"\0" for path in order.entries)
+        names = b"".join(b"." + os.fsencode(path) + b"\0" for path in request.entries)
         subprocess.run(["rsync", *link.OPTIONS, *link.LISTED, f"{source.root}/", staging],
                        input=names, check=True)
-        return receiving.apply(target.machine, order, staging)
+        return receiving.apply(target.machine, request, staging)
 
 
-def call(where: SyncNode, *argv: str) -> Said:
-    """Call `mailha sync` on a node; what it prints comes without its line breaks."""
-    said = cli_machine.call(where.machine, "sync", *argv)
-    return said._replace(out=" ".join(said.out.split()))
+def call(node: SyncNode, *argv: str) -> Said:
+    """Run `mailha sync` on a node. Line breaks in its stdout become spaces."""
+    result = cli_machine.call(node.machine, "sync", *argv)
+    return result._replace(out=" ".join(result.out.split()))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Alerts reach real servers on loopback, and `mailha alert test` reports that."""
+"""Alerts reach real servers on loopback, and `mailha alert test` reports the result."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from mailha.site import watch_settings
 from mailha.site.watch_settings import WatchSettings
 from mailha.sync import peers, ssh
 
-ALERT = Alert("bob is off: no failover is possible", "Switch bob on.\n", "warning", "alice")
+ALERT = Alert("bob is off: no failover is possible", "Power bob on.\n", "warning", "alice")
 LOGIN = {"alert_user": "robot@example.net", "alert_password": "s3cret-pässwörd"}
 
 
@@ -104,7 +104,7 @@ def test_node_without_a_domain_has_a_valid_sender(machine, serve, more, sender):
     assert relay.messages[0]["From"].addresses[0].addr_spec == sender
 
 
-def test_text_from_the_cluster_adds_no_header_and_does_not_end_the_message(machine, serve):
+def test_cluster_text_cannot_add_headers_or_end_the_message(machine, serve):
     relay = serve(Relay, tls="")
     text = "Grüße\r\nBcc: x@example.com =?utf-8?q?=0ABcc:_y@example.com?= \x1b\udcff"
     delivery.send(machine, by_email(relay), Alert(text, f"{text}\n.\nRSET\n", "ok", text))
@@ -116,7 +116,7 @@ def test_text_from_the_cluster_adds_no_header_and_does_not_end_the_message(machi
 
 @pytest.mark.parametrize("tls, auth", [("starttls", "PLAIN"), ("starttls", "LOGIN"),
                                        ("implicit", "PLAIN")])
-def test_password_beyond_ascii_is_sent_over_tls(machine, serve, monkeypatch, tls, auth):
+def test_non_ascii_password_is_sent_over_tls(machine, serve, monkeypatch, tls, auth):
     relay = serve(Relay, tls=tls, auth=auth)
     if tls == "implicit":
         monkeypatch.setattr(delivery, "TLS_PORT", relay.port)
@@ -136,8 +136,7 @@ def test_password_is_not_sent_without_verified_tls(machine, serve, options, word
     assert not relay.logins and not relay.messages
 
 
-def test_private_ca_gets_no_secret_and_the_error_says_how_to_add_it(machine, serve, distrust,
-                                                                    monkeypatch):
+def test_untrusted_ca_gets_no_secret_and_error_has_a_remedy(machine, serve, distrust, monkeypatch):
     starttls, implicit, hook = serve(Relay), serve(Relay, tls="implicit"), serve(Webhook)
     monkeypatch.setattr(delivery, "TLS_PORT", implicit.port)
     for settings in (by_email(starttls, **LOGIN), by_email(implicit, **LOGIN),
@@ -192,10 +191,10 @@ def test_hanging_dns_query_ends_at_the_deadline(machine, monkeypatch):
     assert "within 0.05 s" in failure(machine, WatchSettings(alert_webhook="https://hooks.example"))
 
 
-def test_silent_relay_is_reported(machine, monkeypatch):
+def test_unresponsive_relay_is_reported(machine, monkeypatch):
     monkeypatch.setattr(delivery, "REPLY_TIMEOUT", 0.05)
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        relay = SimpleNamespace(address=f"127.0.0.1:{silent.getsockname()[1]}")
+    with socket.create_server(("127.0.0.1", 0)) as unresponsive:
+        relay = SimpleNamespace(address=f"127.0.0.1:{unresponsive.getsockname()[1]}")
         assert "did not respond within 0.05 s" in failure(machine, by_email(relay))
 
 
@@ -248,7 +247,7 @@ GOOD = WatchSettings(alert_to="a@example.com", alert_relay="relay.example")
     *(("alert_webhook", value) for value in ("http://hooks.example/s3cret", "s3cret", "https:///x",
                                              "https://hooks.example:s3cret/", "https://[s3cret/",
                                              "https://hooks.example/s3cret x"))])
-def test_setting_that_cannot_work_is_named(name, value):
+def test_invalid_setting_is_reported(name, value):
     [problem] = delivery.problems(replace(GOOD, **{name: value}))
     assert name.replace("_", "-") in problem.reason and "s3cret" not in str(problem)
 
@@ -312,14 +311,14 @@ def test_command_prints_a_line_for_each_node_and_path(pair):
     assert [document["node"] for *_, document in pair.hook.requests] == ["alice", "bob"]
 
 
-def test_here_fails_if_one_path_fails_and_asks_no_other_node(pair, closed_port):
+def test_here_fails_if_one_path_fails_and_skips_the_peer(pair, closed_port):
     configure(pair.alice, replace(pair.settings, alert_relay=closed_port))
     code, output = mailha(pair.alice, "--here")
     assert code == 1 and not pair.answers
     assert output.startswith("alice: sent by webhook to 127.0.0.1\nalice: FAILED: the connection")
 
 
-def test_different_settings_are_named_without_value_or_digest(pair):
+def test_different_settings_are_reported_without_values(pair):
     configure(pair.bob, replace(pair.settings, alert_password="s3cret-too"))
     code, output = mailha(pair.alice)
     assert code == 1 and "bob: DIFFERENT from alice: alert-password; copy" in output
@@ -328,7 +327,7 @@ def test_different_settings_are_named_without_value_or_digest(pair):
         "has_timer": True, "different": ["alert-password"]}
 
 
-def test_node_without_settings_says_what_to_set(pair):
+def test_node_without_settings_reports_the_remedy(pair):
     pair.bob.files.write_atomic(watch_settings.FILE, b"alert-too: a@example.com\n")
     code, output = mailha(pair.alice)
     assert code == 1 and "bob: FAILED: no path for alerts is configured; run 'mailha" in output
@@ -342,7 +341,7 @@ def test_disabled_timer_is_a_warning(pair):
 
 
 @pytest.mark.parametrize("paired, reason", [(True, "bob: ssh: No route;"), (False, "not paired")])
-def test_node_that_cannot_be_asked_is_not_tested(pair, paired, reason):
+def test_unreachable_node_is_reported_as_not_tested(pair, paired, reason):
     def run(argv, **_):
         raise ChildFailed("`ssh -F none` failed", command=argv, stderr=b"ssh: No route\r\n")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The messages about events of the cluster, with environments as Pacemaker sets them."""
+"""Alerts for cluster events, with the environment that Pacemaker sets."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CRM_MON = """<pacemaker-result><resources>
 <resource id="cyrus_imapd" role="Started" pending="{pending}"><node name="{node}"/></resource>
 <resource id="cyrus_config" role="Stopped"/></resources>
 <failures><failure op_key="cyrus_imapd_monitor_30000" node="alice" exitcode="190"
-  exitreason="nobody can log in: saslauthd does not start"/></failures></pacemaker-result>"""
+  exitreason="no user can log in: saslauthd does not start"/></failures></pacemaker-result>"""
 
 
 @pytest.fixture
@@ -38,13 +38,13 @@ def alice(monkeypatch):
 
 
 def serve(machine, node, pending="Monitoring"):
-    """Let the mail server run on a node."""
+    """Make crm_mon show the mail server on a node."""
     machine.children.answer(MONITOR, stdout=CRM_MON.format(node=node, pending=pending).encode())
 
 
 @pytest.fixture
 def report(monkeypatch, alice):
-    """Return a function that lets Pacemaker report an event; it returns the messages."""
+    """Return a function that reports an event as Pacemaker does, and returns the sent messages."""
     def report(event, recipient="admin@example.com", after=1.0, fails=False):
         alice.clock.sleep(after)
         alice.children.answer([events.SENDMAIL], code=75 if fails else 0)
@@ -54,8 +54,8 @@ def report(monkeypatch, alice):
                 "timestamp": "2026-12-24 08:30:00.123456 +01:00", **event}.items()}})
         before = len(alice.children.ran)
         assert events.main() == int(fails)
-        return [each.stdin.decode() for each in alice.children.ran[before:]
-                if each.argv[0] == events.SENDMAIL and not fails]
+        return [ran.stdin.decode() for ran in alice.children.ran[before:]
+                if ran.argv[0] == events.SENDMAIL and not fails]
 
     return report
 
@@ -91,27 +91,27 @@ def test_ordinary_events_send_nothing(report, event):
     assert report(event) == []
 
 
-def test_a_monitor_that_flaps_sends_one_message_an_hour(report):
+def test_flapping_monitor_sends_one_alert_an_hour(report):
     degraded = {**MONITORED, "rc": "190"}
     assert len(report(degraded)) == 1
-    assert [report(each, after=20.0) for each in (MONITORED, degraded) * 50] == [[]] * 100
+    assert [report(event, after=20.0) for event in (MONITORED, degraded) * 50] == [[]] * 100
     assert len(report(degraded, recipient="other@example.com")) == 1
     assert len(report({**degraded, "rsc": "cyrus_guard"})) == 1
     assert len(report(degraded, after=events.QUIET)) == 1
 
 
-def test_a_message_that_could_not_be_sent_is_sent_the_next_time(report):
+def test_failed_alert_is_sent_the_next_time(report):
     assert report(FENCED, fails=True) == []
     assert len(report(FENCED)) == 1
 
 
-def test_a_node_that_cannot_remember_messages_sends_them(report, alice):
+def test_alert_is_sent_if_it_cannot_be_recorded(report, alice):
     alice.files.failing["/run"] = errno.ENOSPC
     assert len(report(FENCED)) == 1
 
 
 def test_one_message_reports_a_failover(report, alice):
-    """It waits for the mail server, whose start is an event of its own."""
+    """The fencing alert waits for the start of the mail server, which is a separate event."""
     started = []
     serve(alice, "alice", pending="Starting")
     alice.clock.after(6.0, lambda: (serve(alice, "alice"), started.extend(report(STARTED))))
@@ -121,14 +121,14 @@ def test_one_message_reports_a_failover(report, alice):
     assert started == []
 
 
-def test_a_failover_that_takes_long_is_reported_before_it_is_over(report, alice):
+def test_slow_failover_is_reported_before_it_ends(report, alice):
     serve(alice, "bob")
     assert "cyrus_imapd does not run yet" in " ".join(report(FENCED)[0].split())
     assert "cyrus_imapd runs on alice now" in report(STARTED)[0]
 
 
-def test_the_message_has_the_reason(report):
-    assert "nobody can log in: saslauthd does not start" in report({**MONITORED, "rc": "190"})[0]
+def test_alert_contains_the_exit_reason(report):
+    assert "no user can log in: saslauthd does not start" in report({**MONITORED, "rc": "190"})[0]
 
 
 def test_an_encoded_word_in_an_event_adds_no_header(report):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha backup`: what it covers, stops and refuses in each kind of cluster."""
+"""The disks, services and refusals of `mailha backup` in each kind of cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from cli_machine import call
 from configurations import NODES, configuration
 from fake_machine import FakeMachine
 from lxml import etree
-from test_check import CYRUS, GUARD, IP, MAIL, disk, found, group, primitive, situation, status
+from test_check import (CYRUS, GUARD, IP, MAIL, disk, findings_of, group, primitive, situation,
+                        status)
 
 import sample_sites
 from mailha.cluster import cib
@@ -47,17 +48,18 @@ def test_stop_leaves_disks_address_and_jobs_of_a_pair_running():
     assert pair.jobs == ["dovecot_site_jobs"]
 
 
-def test_a_database_in_a_group_of_its_own_is_covered_while_it_is_on_the_same_node():
+def test_database_group_is_covered_while_on_the_same_node():
     both = resources(DATABASE + MAIL, ORDER)
     assert (names(both.disks), both.services) == (["db", "lib"], ["sql", "imapd"])
     together, apart = (status(others=f'<resource id="db"><node name="{node}"/></resource>')
                        for node in ("bob", "alice"))
     assert backup.node_with_disks(together, both.disks) == "bob"
-    with pytest.raises(errors.Failed, match="no node has all mail disks.*'db' on alice, 'lib' on bob"):
+    with pytest.raises(errors.Failed,
+                       match="no node has all mail disks.*'db' on alice, 'lib' on bob"):
         backup.node_with_disks(apart, both.disks)
 
 
-def test_what_a_disk_needs_is_not_stopped():
+def test_dependency_of_a_disk_is_not_stopped():
     volumes = primitive("vg", "ocf:heartbeat:LVM-activate")
     assert resources(group(GUARD, volumes, disk("lib"), IP, CYRUS)).services == ["imapd"]
 
@@ -65,12 +67,12 @@ def test_what_a_disk_needs_is_not_stopped():
 @pytest.mark.parametrize("members, words", [
     (group(IP, CYRUS), "mounts no disk"),
     (MAIL + primitive("second", "ocf:mailha:cyrus"), "several mail servers")])
-def test_a_cluster_that_a_backup_cannot_cover_is_refused(members, words):
+def test_unsupported_cluster_is_refused(members, words):
     with pytest.raises(errors.Failed, match=words):
         resources(members)
 
 
-def test_each_file_of_the_disks_is_named_once_and_at_its_usual_place(tmp_path):
+def test_each_path_is_listed_once_at_its_usual_location(tmp_path):
     for path in ("disk/var/vmail", "disk/var/lib/retired", "disk/queue", "disk/lost+found", "whole",
                  "etc/postfix", "opt/filter", "var/vmail/plugin"):
         (tmp_path / path).mkdir(parents=True)
@@ -98,26 +100,26 @@ def test_the_databases_of_the_site_are_dumped(running, site, members, files):
 
 @pytest.mark.parametrize("seconds, check, words", [
     (60, "stopped", "is stopped for a backup"), (-60, "not-running", "runs on no node")])
-def test_check_names_a_backup_as_the_cause_until_its_ban_has_ended(seconds, check, words):
+def test_check_reports_a_backup_as_the_cause_until_its_ban_ends(seconds, check, words):
     ban = backup.ban(["imapd"], time.time() + seconds)
-    assert words in found(situation(constraints=ban, seen=status(active="")))[check].found
+    assert words in findings_of(situation(constraints=ban, seen=status(active="")))[check].found
 
 
 @pytest.fixture
 def on_bob(monkeypatch):
     def run(seen, *arguments, members=MAIL):
-        where = situation(members, seen=seen)
+        state = situation(members, seen=seen)
         monkeypatch.setattr(os, "geteuid", lambda: 0)
-        monkeypatch.setattr(roles, "read_view", lambda machine: View(where, where.service))
+        monkeypatch.setattr(roles, "read_view", lambda machine: View(state, state.service))
         machine = FakeMachine()
-        said = call(machine, "backup", *arguments)
+        result = call(machine, "backup", *arguments)
         assert machine.children.ran == []
-        return said
+        return result
 
     return run
 
 
-def test_the_standby_ends_with_0(on_bob):
+def test_standby_exits_with_0(on_bob):
     assert on_bob(status(active="alice"), "--stop", "--", "false") == (
         0, "The active node is alice, so bob makes no backup.\n", "")
 
@@ -130,19 +132,19 @@ def test_the_standby_ends_with_0(on_bob):
      "'imapd' is unmanaged"),
     (status(), [], 2, "COMMAND' is missing"), (status(), ["--"], 2, "COMMAND' is missing"),
     (status(), ["--stop", "true", "--dry-run"], 2, "COMMAND' is missing")])
-def test_a_backup_that_cannot_be_made_fails_before_any_change(on_bob, seen, arguments, code, words):
-    said = on_bob(seen, *arguments)
-    assert said.code == code and words in said.err
+def test_impossible_backup_fails_before_any_change(on_bob, seen, arguments, code, words):
+    result = on_bob(seen, *arguments)
+    assert result.code == code and words in result.err
 
 
-def test_stop_is_refused_where_a_disk_starts_after_the_mail_server(on_bob):
-    said = on_bob(status(), "--stop", "--", "true", members=group(CYRUS, disk("lib")))
-    assert said.code == 125 and "would also unmount a disk" in said.err
+def test_stop_is_refused_if_a_disk_starts_after_the_server(on_bob):
+    result = on_bob(status(), "--stop", "--", "true", members=group(CYRUS, disk("lib")))
+    assert result.code == 125 and "would also unmount a disk" in result.err
 
 
 @pytest.mark.parametrize("pause, words", [
     (operation.RENEW, ""), (operation.LEASE, "did not stay stopped")])
-def test_the_ban_is_renewed_and_one_that_has_run_out_fails_the_backup(monkeypatch, pause, words):
+def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, words):
     machine = FakeMachine()
     for program in ("systemctl", operation.CIBADMIN):
         machine.children.answer([program])
@@ -166,8 +168,8 @@ def test_the_ban_is_renewed_and_one_that_has_run_out_fails_the_backup(monkeypatc
         assert last[-1] > backup.ban_end(machine.clock.wall() + operation.LEASE - operation.RENEW)
 
 
-def test_a_program_that_succeeds_while_the_disk_leaves_is_no_backup(tmp_path, monkeypatch):
-    """The program is real; a script stands for systemd-run, and only executes it."""
+def test_backup_fails_if_the_disk_moves_during_the_program(tmp_path, monkeypatch):
+    """The program is real. A script replaces systemd-run, and only executes the program."""
     (tmp_path / "systemd-run").write_text(
         '#!/bin/sh\nuntil [ "$1" = -- ]; do shift; done; shift; exec "$@"\n')
     (tmp_path / "systemd-run").chmod(0o755)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rules of `mailha check`: what endangers mail is named, ordinary clusters are left alone."""
+"""The rules of `mailha check` report dangers to the mail, and accept ordinary clusters."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ MAIL = group(GUARD, disk("lib"), CYRUS, IP)
 
 def status(*, active="bob", online=("alice", "bob"), more="", standby="", maintenance="",
            fenced=("alice", "bob"), others=""):
-    """Return what crm_mon shows of a cluster with the group MAIL on a node."""
+    """Return the status that crm_mon shows for a cluster with the group MAIL on one node."""
     members = "".join(
         f'<node name="{name}" online="{str(name in online).lower()}" unclean="false" '
         f'standby="{str(name == standby).lower()}" '
@@ -93,9 +93,9 @@ def status(*, active="bob", online=("alice", "bob"), more="", standby="", mainte
 
 
 def recorded(name):
-    """Return what crm_mon 2.1.5 printed of the group MAIL on bob, read from a file (CIB_file).
+    """Return a recorded output of crm_mon 2.1.5 (with CIB_file) for the group MAIL on bob.
 
-    "away": Pacemaker was stopped on bob. crm_mon then leaves out what it has left running there.
+    "away": Pacemaker was stopped on bob. crm_mon then omits the resources that still run on bob.
     """
     return Status(ElementTree.parse(Path(__file__).parent / f"data/crm_mon/{name}.xml").getroot())
 
@@ -107,39 +107,39 @@ def meta(name, value):
 
 def facts(name, **more):
     """Return a healthy node; only bob has the disk mounted."""
-    given = {"disks": {"lib": Disk("/dev/san", mounted=["/var/lib/cyrus"] * (name == "bob"))},
-             "units": {"imapd": [UnitFacts("cyrus-imapd.service", "loaded",
-                                           "active" if name == "bob" else "inactive", "disabled",
-                                           True)]},
-             "versions": {"Cyrus": "3.6.1"}, "users": {"cyrus": "107:8"},
-             "files": {"/etc/imapd.conf": "a"}, "certificates": {"/etc/ssl/mail.pem": 30 * DAY},
-             "addresses": ["192.0.2.11", *["192.0.2.50"] * (name == "bob")]}
-    return Facts(name, 1000.0, "0.2.0", **{**given, **more})
+    defaults = {"disks": {"lib": Disk("/dev/san", mounted=["/var/lib/cyrus"] * (name == "bob"))},
+                "units": {"imapd": [UnitFacts("cyrus-imapd.service", "loaded",
+                                              "active" if name == "bob" else "inactive", "disabled",
+                                              True)]},
+                "versions": {"Cyrus": "3.6.1"}, "users": {"cyrus": "107:8"},
+                "files": {"/etc/imapd.conf": "a"}, "certificates": {"/etc/ssl/mail.pem": 30 * DAY},
+                "addresses": ["192.0.2.11", *["192.0.2.50"] * (name == "bob")]}
+    return Facts(name, 1000.0, "0.2.0", **{**defaults, **more})
 
 
 def situation(resources=MAIL, *, devices=DEVICES, constraints="", options="", seen=None,
-              corosync=COROSYNC, links="", alice=None, bob=None, finding=None, strangers=None,
-              tried=""):
-    """Return all that the rules look at; without arguments, a healthy cluster."""
+              corosync=COROSYNC, links="", alice=None, bob=None, verdict=None, foreign_owners=None,
+              tested_devices=""):
+    """Return the input of the rules; without arguments, that of a healthy cluster."""
     parsed = cib.parse(configuration(resources=devices + resources, constraints=constraints,
                                      options=options))
     return Situation("bob", parsed, seen or status(),
                      {"bob": bob or facts("bob"), "alice": alice or facts("alice")},
-                     links=links, corosync=corosync, fencing=finding or stonith.FencingVerdict([]),
-                     foreign_owners=strangers or {}, tested_devices=tried)
+                     links=links, corosync=corosync, fencing=verdict or stonith.FencingVerdict([]),
+                     foreign_owners=foreign_owners or {}, tested_devices=tested_devices)
 
 
-def found(where):
-    """Return the findings by name, and see that each can be understood and acted on."""
-    all_of_them = [*fencing.find_problems(where), *disks.find_problems(where),
-                   *services.find_problems(where),
-                   *nodes.find_problems(where, {}), *addresses.find_problems(where)]
-    for each in all_of_them:
-        assert each.found and each.why.endswith(".") and each.remedy, each
-    return {each.check: each for each in all_of_them}
+def findings_of(state):
+    """Return the findings by name, and assert that each has a text, a reason and a remedy."""
+    findings = [*fencing.find_problems(state), *disks.find_problems(state),
+                *services.find_problems(state),
+                *nodes.find_problems(state, {}), *addresses.find_problems(state)]
+    for finding in findings:
+        assert finding.found and finding.why.endswith(".") and finding.remedy, finding
+    return {finding.check: finding for finding in findings}
 
 
-def test_a_user_who_may_not_open_a_socket_on_one_node_is_named():
+def test_missing_group_membership_on_one_node_is_reported():
     facts = {name: Facts(name, 0.0, groups={"postfix": groups, "cyrus": "sasl"})
              for name, groups in (("alice", "mail sasl"), ("bob", "sasl"))}
     [finding] = nodes.differences(facts)
@@ -147,46 +147,47 @@ def test_a_user_who_may_not_open_a_socket_on_one_node_is_named():
     assert (finding.remedy, finding.node) == ("usermod -aG mail postfix", "bob")
 
 
-def test_who_was_switched_off_by_setup_need_not_be_for_a_test():
-    tried = "alice 192.0.2.1\nbob 192.0.2.2\n"
+def test_fencing_test_by_setup_counts_as_fenced():
+    tested_devices = "alice 192.0.2.1\nbob 192.0.2.2\n"
     fresh = status(fenced=())
-    assert found(situation(seen=fresh, tried=tried)) == {}
+    assert findings_of(situation(seen=fresh, tested_devices=tested_devices)) == {}
     # The BMC of bob has been replaced since.
-    replaced = found(situation(seen=fresh, tried=tried.replace(".2\n", ".3\n")))
+    replaced = findings_of(situation(seen=fresh,
+                                     tested_devices=tested_devices.replace(".2\n", ".3\n")))
     assert "bob was never fenced" in replaced["never-fired"].found
 
 
 def test_a_healthy_cluster_has_no_findings():
-    assert found(situation()) == {}
+    assert findings_of(situation()) == {}
 
 
 @pytest.mark.parametrize("resources, more", [
-    # A second disk, and a file system that is no mail's.
+    # A second disk.
     (group(GUARD, disk("lib"), disk("spool", "/var/spool/cyrus", "/dev/san2"), CYRUS, IP), {}),
     # Several services of one group may share a disk.
     (group(GUARD, disk("lib"), disk("bound", "/srv/x"), CYRUS), {}),
-    # DRBD makes its device when it is promoted.
+    # DRBD creates its device when it is promoted.
     (f'<clone id="drbd-clone">{primitive("drbd", "ocf:linbit:drbd")}</clone>'
      + group(GUARD, disk("lib", at="/dev/drbd0"), CYRUS), {
          "constraints": '<rsc_order id="o" first="drbd-clone" first-action="promote" '
                         'then="mail" then-action="start"/>',
          "alice": facts("alice", disks={"lib": Disk("/dev/drbd0", present=False)})}),
-    # A disk of a web server needs no guard of ours.
+    # The disk of a web server needs no guard.
     (MAIL + group(disk("www", "/srv/www", "/dev/www"), primitive("apache", "systemd:apache2"),
                   name="web"), {}),
-    # Somebody moves it just now.
+    # A switchover is in progress.
     (MAIL, {"seen": status(active="", others='<resource id="lib" role="Stopping"/>'
                            '<resource id="imapd" role="Starting"/>')}),
     # A move with a lifetime ends by itself.
     (MAIL, {"constraints": '<rsc_location id="cli-prefer-mail" rsc="mail" role="Started"><rule '
             'id="r"><date_expression id="d" operation="lt" end="2026-12-31"/></rule>'
             "</rsc_location>"}),
-    # One power switch has all nodes at one address.
+    # One PDU serves all nodes at one address.
     (MAIL, {"devices": device("a", targets="alice", agent="fence_apc", parameters=BMC.format(
         "a", "ip", "192.0.2.9") + BMC.format("a", "delay", "5"))
         + device("b", targets="bob", agent="fence_apc", parameters=BMC.format(
             "b", "ip", "192.0.2.9"))}),
-    # The controller of a chassis has several machines behind one address.
+    # The BMC of a chassis has several machines behind one address.
     *[(MAIL, {"devices": "".join(device(f"st-{node}", targets=node, agent=agent, parameters=DELAY
                                         + BMC.format(node, "ip", "192.0.2.9")
                                         + BMC.format(f"{node}-1", parameter, f"of-{node}"))
@@ -196,11 +197,11 @@ def test_a_healthy_cluster_has_no_findings():
           ("fence_drac5", "pcmk_host_map"), ("fence_redfish", "systems_uri"),
           ("fence_ipmilan", "target"))],
 ])
-def test_ordinary_clusters_are_left_alone(resources, more):
-    assert found(situation(resources, **more)) == {}
+def test_ordinary_clusters_have_no_findings(resources, more):
+    assert findings_of(situation(resources, **more)) == {}
 
 
-@pytest.mark.parametrize("name, words, where", [
+@pytest.mark.parametrize("name, words, state", [
     # disks
     ("disk-mounted", "/dev/san is mounted on alice at /mnt, and in use on bob (lib)", {
         "alice": facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt"])})}),
@@ -219,7 +220,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     ("no-guard", "starts before lib", {"resources": group(disk("lib"), GUARD, CYRUS, IP)}),
     # fencing
     ("fencing", "STONITH is off", {
-        "finding": stonith.FencingVerdict([], "STONITH is off", "on with it")}),
+        "verdict": stonith.FencingVerdict([], "STONITH is off", "on with it")}),
     ("fence-device-failed", "'st-bob' has failed: wrong password", {"seen": status(
         more='<failures><failure op_key="st-bob_start_0" node="alice" exitcode="1" '
              'exitreason="wrong password"/></failures>',
@@ -237,7 +238,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
                                   '<nvpair id="m-r" name="requires" value="nothing"/>'
                                   "</meta_attributes>")}),
     ("never-fired", "alice was never fenced", {"seen": status(fenced=["bob"])}),
-    # what runs
+    # services
     ("runs-outside", "cyrus-imapd.service runs on alice, but 'imapd' does not", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "loaded", "active", "disabled", True)]})}),
@@ -321,22 +322,23 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     ("address-old", "/etc/mailha/exim.conf on alice contains 192.0.2.49, which is not a floating", {
         "alice": facts("alice", old_addresses={"/etc/mailha/exim.conf": "192.0.2.49"})}),
     ("address-foreign", "MAC address 52:54:00:12:34:56 also answers for 192.0.2.50", {
-        "strangers": {"192.0.2.50": "52:54:00:12:34:56"}}),
+        "foreign_owners": {"192.0.2.50": "52:54:00:12:34:56"}}),
     ("block-list", "zen.example.org reports every sender as listed to alice", {
         "alice": facts("alice", block_lists=["zen.example.org"])}),
 ])
-def test_what_endangers_mail_is_named(name, words, where):
-    answer = found(situation(**where))
-    assert name in answer, answer
-    assert words in answer[name].found
+def test_danger_is_reported(name, words, state):
+    findings = findings_of(situation(**state))
+    assert name in findings, findings
+    assert words in findings[name].found
 
 
-def test_maintenance_does_not_end_before_the_node_with_the_mail_is_back():
-    """Else Pacemaker takes that node for dead, and switches it off with all its mail."""
-    answer = found(situation(seen=status(active="", online=["alice"]),
-                             options=properties(maintenance_mode="true")))
-    assert answer["maintenance-mode"].remedy.startswith("start corosync and pacemaker on bob first")
-    assert "not-running" not in answer
+def test_remedy_starts_the_active_node_before_ending_maintenance():
+    """Otherwise Pacemaker treats the active node as dead, and powers it off."""
+    findings = findings_of(situation(seen=status(active="", online=["alice"]),
+                                     options=properties(maintenance_mode="true")))
+    assert findings["maintenance-mode"].remedy.startswith(
+        "start corosync and pacemaker on bob first")
+    assert "not-running" not in findings
 
 
 MODE = {"options": properties(maintenance_mode="true")}
@@ -346,38 +348,39 @@ LEFT_RUNNING = [("maintenance-mode-away", MODE), ("node-maintenance-away", {}),
                 ("group-unmanaged-away", IN_MAINTENANCE), ("group-unmanaged-away", UNMANAGED)]
 
 
-@pytest.mark.parametrize("shown, how", LEFT_RUNNING)
-def test_healthy_mail_was_to_be_stopped_while_pacemaker_was_updated_on_its_node(shown, how):
-    """bob's own answers say that the unit runs, the disk is mounted and the address is there."""
-    answer = found(situation(seen=recorded(shown), **how))
-    assert [each.found for each in answer.values() if each.level == "critical"] == []
-    assert "'imapd' may run on bob" in answer["not-seen"].found
-    assert all(each.remedy.startswith("start corosync and pacemaker on bob first")
-               for each in answer.values() if "--delete" in each.remedy)
+@pytest.mark.parametrize("recording, changes", LEFT_RUNNING)
+def test_stopped_pacemaker_in_maintenance_is_not_critical(recording, changes):
+    """The facts of bob show that the unit runs, the disk is mounted and the address is up."""
+    findings = findings_of(situation(seen=recorded(recording), **changes))
+    assert [finding.found for finding in findings.values() if finding.level == "critical"] == []
+    assert "'imapd' may run on bob" in findings["not-seen"].found
+    assert all(finding.remedy.startswith("start corosync and pacemaker on bob first")
+               for finding in findings.values() if "--delete" in finding.remedy)
 
 
-@pytest.mark.parametrize("shown, how", LEFT_RUNNING)
-def test_maintenance_is_no_excuse_for_a_disk_on_the_other_node(shown, how):
+@pytest.mark.parametrize("recording, changes", LEFT_RUNNING)
+def test_second_mount_is_reported_during_maintenance(recording, changes):
     alice = facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt"])})
-    answer = found(situation(seen=recorded(shown), alice=alice, **how))
-    assert answer["disk-mounted"].node == "alice"
+    findings = findings_of(situation(seen=recorded(recording), alice=alice, **changes))
+    assert findings["disk-mounted"].node == "alice"
 
 
-def test_a_node_on_which_only_pacemaker_was_stopped_is_not_in_standby():
-    """crm_mon 2.1.5 shows it so. The remedy for standby did nothing."""
-    answer = ElementTree.parse(Path(__file__).parent / "data/crm_mon/maintenance-mode.xml")
-    answer.find("nodes/node[@name='bob']").attrib.update(standby="true", pending="true")
-    said = found(situation(seen=Status(answer.getroot()), **MODE))
-    assert "node-standby" not in said and "'imapd' may run on bob" in said["not-seen"].found
-    assert said["maintenance-mode"].remedy.startswith("start corosync and pacemaker on bob first")
+def test_node_with_stopped_pacemaker_is_not_in_standby():
+    """crm_mon 2.1.5 shows the node as in standby, but the remedy for standby has no effect."""
+    document = ElementTree.parse(Path(__file__).parent / "data/crm_mon/maintenance-mode.xml")
+    document.find("nodes/node[@name='bob']").attrib.update(standby="true", pending="true")
+    findings = findings_of(situation(seen=Status(document.getroot()), **MODE))
+    assert "node-standby" not in findings and "'imapd' may run on bob" in findings["not-seen"].found
+    assert findings["maintenance-mode"].remedy.startswith(
+        "start corosync and pacemaker on bob first")
 
 
-def test_an_unmanaged_group_does_not_run_on_a_node_that_was_fenced():
-    answer = found(situation(seen=recorded("group-unmanaged-fenced"), **UNMANAGED))
-    assert "not-running" in answer and "not-seen" not in answer
+def test_unmanaged_group_on_a_fenced_node_is_not_running():
+    findings = findings_of(situation(seen=recorded("group-unmanaged-fenced"), **UNMANAGED))
+    assert "not-running" in findings and "not-seen" not in findings
 
 
-@pytest.mark.parametrize("shown, how, remedy", [
+@pytest.mark.parametrize("recording, changes, remedy", [
     ("maintenance-mode", MODE, "crm_attribute --name maintenance-mode --delete"),
     ("node-maintenance", {}, "crm_attribute --node bob --name maintenance --delete"),
     ("group-unmanaged", IN_MAINTENANCE,
@@ -386,43 +389,43 @@ def test_an_unmanaged_group_does_not_run_on_a_node_that_was_fenced():
     ("group-unmanaged", {"resources": group(GUARD, disk("lib"), primitive(
         "imapd", "systemd:cyrus-imapd", meta=meta("is-managed", "no")), IP)},
      "crm_resource -r imapd --meta --delete-parameter is-managed"),
-    # Pacemaker has given it up, as after a stop that failed with on-fail=block.
+    # Pacemaker has blocked the resource, as after a failed stop with on-fail=block.
     ("group-unmanaged", {}, "when the cause is removed: crm_resource --cleanup -r imapd")])
-def test_the_remedy_for_maintenance_changed_nothing(shown, how, remedy):
-    answer = found(situation(seen=recorded(shown), **how))
-    assert [each.remedy for each in answer.values() if each.level != "note"] == [remedy]
+def test_remedy_matches_the_kind_of_maintenance(recording, changes, remedy):
+    findings = findings_of(situation(seen=recorded(recording), **changes))
+    assert [finding.remedy for finding in findings.values() if finding.level != "note"] == [remedy]
 
 
 @pytest.mark.parametrize("well_at, degraded", [
     ("Thu Dec 24 18:11:54 2026", False), ("Thu Dec 24 17:00:00 2026", True)])
-def test_it_is_degraded_no_more_when_the_monitor_says_so(well_at, degraded):
-    """Pacemaker shows it until somebody cleans up."""
+def test_degraded_ends_when_the_monitor_succeeds(well_at, degraded):
+    """Pacemaker shows the failure until the administrator cleans it up."""
     monitor = 'operation_history call="54" task="monitor" interval="30000ms"'
-    answer = found(situation(seen=status(more=f"""
+    findings = findings_of(situation(seen=status(more=f"""
         <node_history><node name="bob"><resource_history id="imapd">
         <{monitor} rc="190" last-rc-change="Thu Dec 24 18:11:23 2026"/>
         <{monitor} rc="0" last-rc-change="{well_at}"/></resource_history></node></node_history>
         <failures><failure op_key="imapd_monitor_30000" node="bob" exitcode="190" call="54"
         exitreason="no logins"/></failures>""")))
-    assert ("degraded" in answer) == degraded
+    assert ("degraded" in findings) == degraded
 
 
 @pytest.mark.parametrize("start, degraded", [(107, False), (50, True)])
-def test_a_resource_that_was_started_again_is_no_longer_degraded(start, degraded):
-    answer = found(situation(seen=status(more=f"""
+def test_degraded_ends_when_the_resource_is_restarted(start, degraded):
+    findings = findings_of(situation(seen=status(more=f"""
         <node_history><node name="bob"><resource_history id="imapd">
         <operation_history call="{start}" task="start" rc="0"/>
         <operation_history call="54" task="monitor" rc="190"/></resource_history></node>
         </node_history><failures><failure op_key="imapd_monitor_30000" node="bob" exitcode="190"
         call="54" exitreason="no logins"/></failures>""")))
-    assert ("degraded" in answer) == degraded
+    assert ("degraded" in findings) == degraded
 
 
-def about_resources(shown, **how):
-    """Return what is said about the mail server, by the name of the rule."""
-    return {each.check: each
-            for each in services.find_problems(situation(seen=recorded(shown), **how))
-            if each.found.startswith("'imapd'")}
+def about_resources(recording, **changes):
+    """Return the findings about the mail server, by name."""
+    return {finding.check: finding
+            for finding in services.find_problems(situation(seen=recorded(recording), **changes))
+            if finding.found.startswith("'imapd'")}
 
 
 def test_a_repaired_warning_does_not_come_back():
@@ -430,13 +433,13 @@ def test_a_repaired_warning_does_not_come_back():
     assert "degraded" not in about_resources("repaired-in-maintenance", **MODE)
 
 
-def test_a_monitor_that_maintenance_has_ended_for_good_is_reported():
+def test_monitor_not_resumed_after_maintenance_is_reported():
     finding = about_resources("repaired-after-maintenance")["degraded"]
     assert "has no monitor result since" in finding.found
     assert finding.remedy == "crm_resource --cleanup -r imapd"
 
 
-def test_a_node_does_not_get_the_old_reason_of_the_other_one():
+def test_degraded_reason_comes_from_the_active_node():
     assert about_resources("degraded-on-both")["degraded"].found == \
         "'imapd' on alice is degraded: reason of alice"
 
@@ -444,7 +447,7 @@ def test_a_node_does_not_get_the_old_reason_of_the_other_one():
 STOPPED = meta("target-role", "Stopped")
 
 
-@pytest.mark.parametrize("shown, how, level, words, remedy", [
+@pytest.mark.parametrize("recording, changes, level, words, remedy", [
     ("all-in-standby", {}, "critical", "no node: alice and bob are in standby",
      "mailha maintenance off alice"),
     ("all-in-standby", {"options": properties(stop_all_resources="true")}, "critical",
@@ -458,14 +461,14 @@ STOPPED = meta("target-role", "Stopped")
     ("disk-fails-everywhere", {}, "critical", "'lib' has failed on alice: no disk on alice; 'lib' "
      "has failed on bob: no disk on bob",
      "when the cause is removed: crm_resource --cleanup -r lib")])
-def test_cleanup_was_advised_for_all_that_does_not_run(shown, how, level, words, remedy):
-    """Each of these has old failures of the mail server, which are not the cause."""
-    [finding] = about_resources(shown, **how).values()
+def test_remedy_matches_the_reason_for_not_running(recording, changes, level, words, remedy):
+    """Each case has old failures of the mail server. They are not the cause."""
+    [finding] = about_resources(recording, **changes).values()
     assert finding.found.endswith(words) and (finding.level, finding.remedy) == (level, remedy)
 
 
 def without_alice(*, lost=False, quorate=True, third=False, active="bob"):
-    """Return what crm_mon shows while alice is away."""
+    """Return the status that crm_mon shows while alice is offline."""
     seen = status(online=["bob"], active=active)
     seen.lost, seen.quorate = ["alice"] * lost, quorate
     seen.nodes += ["carol"] * third
@@ -486,70 +489,71 @@ SYNCED = MAIL + primitive("config", "ocf:mailha:config-sync")
      "has no power, then: stonith_admin --confirm alice"),
     ("quorum", MAIL, {"quorate": False, "active": ""}, "if it is dead: mailha takeover"),
     ("quorum", IP, {"quorate": False, "active": ""}, "quorum.cancel_wait_for_all u8 1")])
-def test_remedy_for_an_absent_node_is_a_command_that_works_in_this_cluster(check, resources, state,
-                                                                           ending):
-    assert found(situation(resources, seen=without_alice(**state)))[check].remedy.endswith(ending)
+def test_remedy_for_an_offline_node_fits_the_cluster(check, resources, state, ending):
+    assert findings_of(situation(resources,
+                                 seen=without_alice(**state)))[check].remedy.endswith(ending)
 
 
 @pytest.mark.parametrize("resources, remedy", [
     (MAIL, "mailha update;"), (IP, "install the same release"),
     (primitive("imapd", "ocf:mailha:bluemind"), "follow 'Updating BlueMind'")])
-def test_update_is_the_remedy_for_different_versions_where_it_works(resources, remedy):
-    where = situation(resources, alice=facts("alice", versions={"Cyrus": "3.6.0"}))
-    assert found(where)["version-differs"].remedy.startswith(remedy)
+def test_remedy_for_different_versions_fits_the_cluster(resources, remedy):
+    state = situation(resources, alice=facts("alice", versions={"Cyrus": "3.6.0"}))
+    assert findings_of(state)["version-differs"].remedy.startswith(remedy)
 
 
-def test_constraint_of_a_move_by_hand_points_to_switchover():
-    where = situation(constraints='<rsc_location id="cli-prefer-mail" rsc="mail" node="bob" '
+def test_remedy_for_a_manual_move_points_to_switchover():
+    state = situation(constraints='<rsc_location id="cli-prefer-mail" rsc="mail" node="bob" '
                                   'score="INFINITY"/>')
-    remedy = found(where)["move-left-behind"].remedy
+    remedy = findings_of(state)["move-left-behind"].remedy
     assert remedy.startswith("crm_resource --clear -r mail ") and "# 'mailha switchover'" in remedy
 
 
-def test_postfix_that_follows_a_stopped_group_is_stopped_on_purpose():
-    where = situation(MAIL.replace(GUARD, STOPPED + GUARD) + primitive("mta", "ocf:mailha:postfix"),
+def test_postfix_that_follows_a_stopped_group_counts_as_stopped():
+    state = situation(MAIL.replace(GUARD, STOPPED + GUARD) + primitive("mta", "ocf:mailha:postfix"),
                       constraints='<rsc_colocation id="c" rsc="mta" with-rsc="ip" '
                                   'score="INFINITY"/>', seen=status(active=""))
-    [finding] = [each for each in services.find_problems(where) if each.found.startswith("'mta'")]
+    [finding] = [finding
+                 for finding in services.find_problems(state) if finding.found.startswith("'mta'")]
     assert (finding.check, finding.remedy) == (
         "stopped", "crm_resource -r mail --meta --delete-parameter target-role")
 
 
 @pytest.mark.parametrize("name, may_be_off", [("imapd", True), ("guard", False)])
-def test_a_mail_server_that_served_nobody_was_said_to_serve(name, may_be_off):
-    why = found(situation(seen=status(
+def test_degraded_mail_server_is_not_reported_as_serving(name, may_be_off):
+    why = findings_of(situation(seen=status(
         more=f'<failures><failure op_key="{name}_monitor_30000" node="bob" exitcode="190" '
              'exitreason="Cyrus still prepares its start"/></failures>')))["degraded"].why
     assert "It serves" not in why and ("may get no mail" in why) is may_be_off
 
 
-def test_a_start_that_had_lasted_for_minutes_was_no_danger():
+def test_start_that_takes_minutes_is_reported():
     seen = recorded("starting")
-    where = situation(seen=seen, bob=facts("bob", addresses=[]))
-    assert found(where)["starting"].found == "'imapd' has been starting on bob for 300 s"
+    state = situation(seen=seen, bob=facts("bob", addresses=[]))
+    assert findings_of(state)["starting"].found == "'imapd' has been starting on bob for 300 s"
     seen.starting["imapd"] = 5.0
-    assert "starting" not in found(where)
+    assert "starting" not in findings_of(state)
 
 
-def test_a_node_that_the_mail_has_left_is_degraded_no_more():
+def test_old_failure_on_the_standby_is_not_reported():
     failure = ('<failures><failure op_key="imapd_monitor_30000" node="alice" exitcode="190" '
                'exitreason="its disk is full"/></failures>')
-    assert found(situation(seen=status(more=failure))) == {}
+    assert findings_of(situation(seen=status(more=failure))) == {}
 
 
-def test_a_resource_that_is_just_monitored_is_looked_at():
-    watched = '<resource id="lib" pending="Monitoring"><node name="bob"/></resource>'
-    where = situation(seen=status(others=watched),
+def test_resource_with_a_pending_monitor_is_checked():
+    monitored = '<resource id="lib" pending="Monitoring"><node name="bob"/></resource>'
+    state = situation(seen=status(others=monitored),
                       alice=facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt"])}))
-    assert list(found(where)) == ["disk-mounted"]
+    assert list(findings_of(state)) == ["disk-mounted"]
 
 
-def test_an_address_that_moves_while_the_nodes_are_asked():
+def test_address_that_moves_during_the_check_is_not_reported():
     moved = facts("bob", addresses=[])
-    assert found(situation(bob=moved, alice=facts("alice", addresses=["192.0.2.50"]))) == {}
+    assert findings_of(situation(bob=moved, alice=facts("alice", addresses=["192.0.2.50"]))) == {}
 
 
-def test_who_else_answers_for_a_floating_address_is_asked_on_the_node_that_has_it():
+def test_address_conflict_is_probed_on_the_active_node():
     node = FakeMachine()
     assert addresses.find_foreign_owners(node, situation()) == {}, "without arping"
     node.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.50/24 scope global eth0\n")
@@ -564,48 +568,48 @@ def test_who_else_answers_for_a_floating_address_is_asked_on_the_node_that_has_i
 
 
 def test_one_mistake_is_one_finding():
-    """Whoever reads ten lines for one cause does not find the cause."""
-    where = situation(alice=facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt"])}))
-    assert list(found(where)) == ["disk-mounted"]
+    """Ten findings for one cause would hide the cause."""
+    state = situation(alice=facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt"])}))
+    assert list(findings_of(state)) == ["disk-mounted"]
 
 
-def test_same_passwords_on_both_nodes_are_somebodys_care():
-    kept = Passwords("/etc/sasldb2", 3, 0, "x")
-    assert found(situation(alice=facts("alice", passwords=kept),
-                           bob=facts("bob", passwords=kept))) == {}
+def test_equal_passwords_on_both_nodes_are_accepted():
+    passwords = Passwords("/etc/sasldb2", 3, 0, "x")
+    assert findings_of(situation(alice=facts("alice", passwords=passwords),
+                                 bob=facts("bob", passwords=passwords))) == {}
 
 
-def test_clocks_that_are_apart():
-    names = [each.check for each in nodes.find_problems(situation(), {"alice": 1060.0})]
+def test_clock_difference_is_reported():
+    names = [finding.check for finding in nodes.find_problems(situation(), {"alice": 1060.0})]
     assert names == ["clock"]
     assert list(nodes.find_problems(situation(), {"alice": 1002.0})) == []
 
 
-def test_another_node_is_understood_though_it_says_more():
+def test_facts_with_unknown_keys_are_parsed():
     sent = facts("alice", passwords=Passwords("/etc/sasldb2", 3, 0, "x"), dangers=[["a", "b", "c"]])
     text = sent.to_json()
     assert parse(text) == sent
     assert parse(text.replace('"errors"', '"later": 1, "errors"')) == sent
 
 
-def test_a_busy_node_is_not_said_to_lack_its_mail_server(monkeypatch):
-    def late(product, machine, timeout):
-        raise errors.Failed("`master -V` did not end within 5 s")
+def test_version_timeout_is_not_reported_as_a_missing_server(monkeypatch):
+    def time_out(product, machine, timeout):
+        raise errors.Failed("`master -V` timed out after 5 s")
 
-    monkeypatch.setattr(CyrusProduct, "installed_version", late)
+    monkeypatch.setattr(CyrusProduct, "installed_version", time_out)
     bob = collect(FakeMachine(), None, "bob", "0.2.0")
-    assert "`master -V` did not end within 5 s" in bob.unknown
-    assert not [each.found for each in nodes.differences(
+    assert "`master -V` timed out after 5 s" in bob.unknown
+    assert not [finding.found for finding in nodes.differences(
         {"alice": facts("alice"), "bob": facts("bob", versions=bob.versions)})]
 
 
-def test_a_name_stays_one_word_in_a_command_for_pasting():
+def test_names_in_remedies_are_shell_quoted():
     unit = r"cyrus@a\x2db.service"
-    where = situation(alice=facts("alice", units={"imapd": [
+    state = situation(alice=facts("alice", units={"imapd": [
         UnitFacts(unit, "masked", "inactive", "masked", True)]}))
-    where.status.nodes.append("a;touch x")
-    where.status.online.append("a;touch x")
-    where.status.standby.append("a;touch x")
-    answer = found(where)
-    assert shlex.split(answer["masked"].remedy) == ["systemctl", "unmask", unit]
-    assert shlex.split(answer["node-standby"].remedy)[2:] == ["off", "a;touch x"]
+    state.status.nodes.append("a;touch x")
+    state.status.online.append("a;touch x")
+    state.status.standby.append("a;touch x")
+    findings = findings_of(state)
+    assert shlex.split(findings["masked"].remedy) == ["systemctl", "unmask", unit]
+    assert shlex.split(findings["node-standby"].remedy)[2:] == ["off", "a;touch x"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node says of its certificates, its logins and the block lists that it asks."""
+"""The facts of a node about its certificates, its logins and its DNS block lists."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ postscreen_dnsbl_action = {}
 
 
 @pytest.fixture
-def asked(monkeypatch):
-    """Return the answers of the node's resolver, by name; what is not there does not exist."""
-    known = {}
-    monkeypatch.setattr(block_lists, "addresses", lambda name: known.get(name, []))
-    return known
+def dns(monkeypatch):
+    """Return the DNS records of the node's resolver, by name. Other names do not exist."""
+    records = {}
+    monkeypatch.setattr(block_lists, "addresses", lambda name: records.get(name, []))
+    return records
 
 
-def listed(client="", sites="", action="enforce"):
+def rejecting_lists(client="", sites="", action="enforce"):
     node = FakeMachine()
     node.files.put(settings.MAIN_CF, b"")
     node.children.answer(block_lists.SETTINGS,
@@ -41,38 +41,39 @@ def listed(client="", sites="", action="enforce"):
     return block_lists.rejecting_all(node)
 
 
-def test_a_list_that_knows_the_resolver_says_listed_of_everybody(asked):
-    assert listed("zen.example.org") == []
-    asked["1.0.0.127.zen.example.org."] = ["127.255.255.254"]
-    assert listed("zen.example.org") == ["zen.example.org"]
-    # What the lists advise: then such an answer rejects nothing.
-    assert listed("zen.example.org=127.0.0.[2..11]") == []
-    assert listed("zen.example.org=127.255.[1;255].[250..255]") == ["zen.example.org"]
+def test_block_list_that_lists_every_sender_is_reported(dns):
+    assert rejecting_lists("zen.example.org") == []
+    dns["1.0.0.127.zen.example.org."] = ["127.255.255.254"]
+    assert rejecting_lists("zen.example.org") == ["zen.example.org"]
+    # The lists recommend this filter. With it, the error address rejects nothing.
+    assert rejecting_lists("zen.example.org=127.0.0.[2..11]") == []
+    assert rejecting_lists("zen.example.org=127.255.[1;255].[250..255]") == ["zen.example.org"]
 
 
-def test_a_list_of_domains_is_asked_for_a_domain(asked):
-    """Such a list answers each question for an address, and that means nothing."""
-    asked["1.0.0.127.dbl.example.org."] = ["127.0.1.255"]
+def test_domain_list_is_queried_with_a_domain(dns):
+    """A domain list returns an error address for every IP query, which means nothing."""
+    dns["1.0.0.127.dbl.example.org."] = ["127.0.1.255"]
     sender = "x.example.org, reject_rhsbl_sender dbl.example.org"
-    assert listed(sender) == []
-    asked["invalid.dbl.example.org."] = ["127.255.255.254"]
-    assert listed(sender) == ["dbl.example.org"]
+    assert rejecting_lists(sender) == []
+    dns["invalid.dbl.example.org."] = ["127.255.255.254"]
+    assert rejecting_lists(sender) == ["dbl.example.org"]
 
 
-def test_postscreen_rejects_by_the_sum_of_its_lists(asked):
-    asked["1.0.0.127.a.example.org."] = asked["1.0.0.127.b.example.org."] = ["127.255.255.254"]
-    assert listed(sites="a.example.org*2, c.example.org*9") == []
-    assert listed(sites="a.example.org*2 b.example.org") == ["a.example.org", "b.example.org"]
-    assert listed(sites="a.example.org*3 b.example.org*-1") == []
-    assert listed(sites="a.example.org*3", action="ignore") == []
+def test_postscreen_rejects_by_the_sum_of_its_lists(dns):
+    dns["1.0.0.127.a.example.org."] = dns["1.0.0.127.b.example.org."] = ["127.255.255.254"]
+    assert rejecting_lists(sites="a.example.org*2, c.example.org*9") == []
+    assert rejecting_lists(sites="a.example.org*2 b.example.org") == ["a.example.org",
+                                                                      "b.example.org"]
+    assert rejecting_lists(sites="a.example.org*3 b.example.org*-1") == []
+    assert rejecting_lists(sites="a.example.org*3", action="ignore") == []
 
 
-def test_a_customers_key_is_in_no_message(asked):
-    asked["1.0.0.127.abcdefghijklmnopqrstuvwxyz.zen.example.org."] = ["127.255.255.254"]
-    assert listed("abcdefghijklmnopqrstuvwxyz.zen.example.org") == ["zen.example.org"]
+def test_customer_key_is_not_reported(dns):
+    dns["1.0.0.127.abcdefghijklmnopqrstuvwxyz.zen.example.org."] = ["127.255.255.254"]
+    assert rejecting_lists("abcdefghijklmnopqrstuvwxyz.zen.example.org") == ["zen.example.org"]
 
 
-def test_a_node_without_postfix_asks_nobody():
+def test_node_without_postfix_queries_no_list():
     assert block_lists.rejecting_all(FakeMachine()) == []
 
 
@@ -84,7 +85,7 @@ def test_a_node_without_postfix_asks_nobody():
     ("/etc/dovecot/conf.d/10-ssl.conf", "ssl_server_cert_file = {}"),
     ("/etc/postfix/main.cf", "smtpd_tls_cert_file = {}"),
     ("/etc/postfix/main.cf", "smtpd_tls_chain_files = /etc/key.pem, {}")])
-def test_the_end_of_a_certificate_is_read_from_its_file(tmp_path, file, line):
+def test_certificate_expiry_is_read_from_its_file(tmp_path, file, line):
     node = FakeMachine()
     certificate = str(tmp_path / "mail.pem")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
@@ -96,8 +97,8 @@ def test_the_end_of_a_certificate_is_read_from_its_file(tmp_path, file, line):
     node.files.put("/etc/key.pem", b"")
     node.children = Machine().children
     [(path, end)] = certificates.collect(node, [file]).items()
-    made = (tmp_path / "mail.pem").stat().st_mtime
-    assert path == certificate and abs(end - made - 9 * 24 * 3600) < 5
+    created = (tmp_path / "mail.pem").stat().st_mtime
+    assert path == certificate and abs(end - created - 9 * 24 * 3600) < 5
 
 
 def test_a_configuration_without_a_certificate_has_none():
@@ -126,15 +127,15 @@ def node_with(method, more=""):
     return node
 
 
-def said_by(node):
+def logins_of(node):
     return logins.collect(node, [CYRUS.accounts(node, 1.0)])
 
 
-def named(**nodes):
-    return [each.found for each in logins.find_problems(nodes)]
+def findings(**nodes):
+    return [finding.found for finding in logins.find_problems(nodes)]
 
 
-def test_saslauthd_that_does_not_run_and_users_who_are_on_one_node_alone():
+def test_stopped_saslauthd_and_different_users_are_reported():
     alice = node_with("saslauthd")
     alice.systemd.add(UNIT, FakeUnit(program=Program("/usr/sbin/saslauthd",
                                                      listens={SASLAUTHD: Script()})))
@@ -142,33 +143,35 @@ def test_saslauthd_that_does_not_run_and_users_who_are_on_one_node_alone():
     bob = node_with("saslauthd")
     bob.files.put("/etc/shadow", SHADOW.replace(b"T$a:19000", b"T$x:19001")
                   .replace(b"bert:", b"bert:!"))
-    assert sorted(said_by(alice).users) == ["anna", "bert"]
-    assert named(alice=said_by(alice), bob=said_by(alice)) == []
-    assert named(alice=said_by(alice), bob=said_by(bob)) == [
+    assert sorted(logins_of(alice).users) == ["anna", "bert"]
+    assert findings(alice=logins_of(alice), bob=logins_of(alice)) == []
+    assert findings(alice=logins_of(alice), bob=logins_of(bob)) == [
         "saslauthd does not listen at /var/run/saslauthd/mux on bob",
         "bert can log in on the other node, but not on bob",
         "the password of anna was changed on one node only"]
-    asked = said_by(bob)
-    asked.on_demand = True
-    assert not [each for each in named(bob=asked) if "saslauthd" in each], "the agent starts it"
-    assert "T$a" not in str(said_by(alice)), "no hash leaves the node"
+    on_demand = logins_of(bob)
+    on_demand.on_demand = True
+    assert not [text
+                for text in findings(bob=on_demand) if "saslauthd" in text], "the agent starts it"
+    assert "T$a" not in str(logins_of(alice)), "no hash leaves the node"
 
 
-def test_a_password_that_was_typed_on_both_nodes():
+def test_password_set_on_both_nodes_is_not_reported():
     bob = node_with("saslauthd")
     bob.files.put("/etc/shadow", SHADOW.replace(b"T$a", b"T$x"))
-    assert not [each for each in named(alice=said_by(node_with("saslauthd")), bob=said_by(bob))
-                if "password of" in each]
+    assert not [text
+                for text in findings(alice=logins_of(node_with("saslauthd")), bob=logins_of(bob))
+                if "password of" in text]
 
 
-def test_the_user_by_which_mailboxes_are_made_is_missed_on_the_other_node():
+def test_cyrus_admin_missing_on_one_node_is_reported():
     alice = node_with("saslauthd")
     alice.files.put("/etc/shadow", SHADOW.replace(b"cyrus:!", b"cyrus:$y$j9T$c"))
-    assert "cyrus can log in on the other node, but not on bob" in named(
-        alice=said_by(alice), bob=said_by(node_with("saslauthd")))
+    assert "cyrus can log in on the other node, but not on bob" in findings(
+        alice=logins_of(alice), bob=logins_of(node_with("saslauthd")))
 
 
-def test_kopano_may_take_its_users_from_the_system():
+def test_kopano_uses_system_users_only_with_the_unix_plugin():
     node = node_with("auxprop")
     users = []
     for plugin in ("unix", "db"):
@@ -177,34 +180,34 @@ def test_kopano_may_take_its_users_from_the_system():
     assert sorted(users[0]) == ["anna", "bert"] and users[1] is None
 
 
-def test_who_asks_a_directory_needs_no_users_of_the_system():
+def test_ldap_and_auxprop_need_no_system_users():
     node = node_with("saslauthd")
     node.files.put("/etc/default/saslauthd", b"MECHANISMS=ldap\n")
-    assert said_by(node).users is None and said_by(node_with("auxprop")).users is None
+    assert logins_of(node).users is None and logins_of(node_with("auxprop")).users is None
 
 
-def test_passwords_that_are_made_in_a_file_that_nobody_reads():
+def test_passwords_in_an_unused_sasldb_are_reported():
     node = node_with("auxprop", "sasl_sasldb_path: /var/lib/cyrus/sasldb2\nservername: alice\n")
     node.files.put("/etc/sasldb2", b"")
     node.files.put("/var/lib/cyrus/sasldb2", b"")
-    assert named(bob=said_by(node)) == [], "it is as old as its copy"
+    assert findings(bob=logins_of(node)) == [], "both files have the same age"
     node.clock.sleep(1)
     node.files.put("/etc/sasldb2", b"")
-    assert named(bob=said_by(node)) == [
+    assert findings(bob=logins_of(node)) == [
         "passwords were changed in /etc/sasldb2 on bob, but Cyrus reads /var/lib/cyrus/sasldb2"]
     node.files.put("/etc/postfix/sasl/smtpd.conf", b"pwcheck_method: auxprop\n")
-    assert named(bob=said_by(node)) == [], "Postfix reads it"
+    assert findings(bob=logins_of(node)) == [], "Postfix reads it"
     node.files.remove("/etc/postfix/sasl/smtpd.conf")
     node.files.links["/etc/sasldb2"] = "/var/lib/cyrus/sasldb2"
-    assert named(bob=said_by(node)) == []
+    assert findings(bob=logins_of(node)) == []
 
 
-def test_a_password_under_the_name_of_the_node_that_has_taken_over(monkeypatch):
+def test_password_in_the_wrong_realm_is_reported(monkeypatch):
     monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(nodename="bob"))
     node = node_with("auxprop", "servername: alice\n")
     node.files.put("/etc/sasldb2", b"")
     node.children.answer(["sasldblistusers2"], stdout=b"anna@alice: userPassword\n"
                          b"anna@bob: userPassword\nfrida@bob: userPassword\n"
                          b"gert@example.com: userPassword\n")
-    assert named(bob=said_by(node)) == [
+    assert findings(bob=logins_of(node)) == [
         "the passwords of frida are for the realm bob, but Cyrus uses alice"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A fenced node comes back: the delay at boot, and virtual machines that were only suspended."""
+"""A fenced node returns: the boot delay, and virtual machines that were only suspended."""
 
 from __future__ import annotations
 
@@ -42,17 +42,17 @@ def test_boot_delay_includes_the_wait_for_the_watchdog(is_enabled, disks, timeou
     assert machine.clock.slept == pytest.approx(16.6 + more)
 
 
-@pytest.mark.parametrize("delay, is_named", [(False, True), (True, False), (None, False)])
-def test_check_names_a_node_without_the_delay(delay, is_named):
+@pytest.mark.parametrize("delay, is_reported", [(False, True), (True, False), (None, False)])
+def test_check_reports_a_node_without_the_delay(delay, is_reported):
     findings = reboot.find_problems(situation(alice=facts("alice", boot_delay=delay)))
     assert [(finding.node, finding.remedy) for finding in findings] \
-        == [("alice", f"systemctl enable {boot.UNIT}")] * is_named
+        == [("alice", f"systemctl enable {boot.UNIT}")] * is_reported
 
 
 @pytest.mark.parametrize("agent, parameters, remedy", [
     ("fence_virsh", {}, "use fence_libvirt"), ("fence_vmware_rest", {}, "pcmk_reboot_action"),
     ("fence_vmware_rest", {"pcmk_reboot_action": "off"}, ""), ("fence_libvirt", {}, "")])
-def test_check_warns_of_a_device_that_resumes_a_suspended_machine(agent, parameters, remedy):
+def test_check_warns_of_a_device_that_resumes_a_suspended_vm(agent, parameters, remedy):
     device = primitive("fence_bob", f"stonith:{agent}", **parameters)
     assert [remedy in finding.remedy
             for finding in reboot.find_problems(situation(devices=device))] \

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair with a watchdog and a witness: what check and status find, and what commands refuse."""
+"""A pair with a watchdog and a witness: findings of check and status, and refused commands."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cli_machine import call
 from configurations import configuration, device, properties
 from fake_machine import FakeUnit
 from test_check import COROSYNC, DEVICES, MAIL, facts, primitive, recorded, situation
-from test_cli_check import answer_for_bob, node, played  # noqa: F401
+from test_cli_check import answer_for_bob, node, proof_result  # noqa: F401
 from test_cli_status import ALL_CLEAR, Pair
 from test_cli_tasks import alone  # noqa: F401
 
@@ -31,31 +31,31 @@ WEB = primitive("web", "ocf:heartbeat:apache")
 
 
 def votes(name):
-    """Return what corosync-quorumtool 3.1.7 has printed; for alice alone, without bob's line."""
+    """Return a recorded output of corosync-quorumtool 3.1.7. The "alone" cases omit bob's line."""
     file = {"alone": "away", "alone-with-witness": "all"}.get(name, name)
     lines = (Path(__file__).parent / f"data/quorumtool/{file}.txt").read_text().splitlines(True)
     return "".join(line for line in lines if file == name or "bob" not in line)
 
 
 def options(**changed):
-    given = {"have-watchdog": "true", **watchdog.PROPERTIES,
-             **{name.replace("_", "-"): value for name, value in changed.items()}}
-    return properties(**{name: value for name, value in given.items() if value})
+    values = {"have-watchdog": "true", **watchdog.PROPERTIES,
+              **{name.replace("_", "-"): value for name, value in changed.items()}}
+    return properties(**{name: value for name, value in values.items() if value})
 
 
 def findings(resources=MAIL, *, ballot="all", on_alice={}, everywhere={}, boot_delay=True, **more):
-    """Return the findings by name; without arguments, of a sound pair with BMCs and a witness."""
-    sound = {"is_enabled": True, "is_running": True, "timeout": 10, **everywhere}
-    where = situation(resources, **{
-        "options": options(), "corosync": WITNESSED, "bob": facts("bob", sbd=SbdFacts(**sound)),
-        "alice": facts("alice", sbd=SbdFacts(**{**sound, **on_alice}), boot_delay=boot_delay),
+    """Return the findings by name; by default, of a healthy pair with BMCs and a witness."""
+    healthy = {"is_enabled": True, "is_running": True, "timeout": 10, **everywhere}
+    state = situation(resources, **{
+        "options": options(), "corosync": WITNESSED, "bob": facts("bob", sbd=SbdFacts(**healthy)),
+        "alice": facts("alice", sbd=SbdFacts(**{**healthy, **on_alice}), boot_delay=boot_delay),
         **more})
-    where.ballot = witness.parse(votes(ballot)) if ballot else None
-    found = [*rules.cluster_findings(where), *rules.node_findings(where),
-             *reboot.find_problems(where)]
-    assert all(finding.why.endswith(".") and finding.remedy for finding in found)
-    assert len({finding.found for finding in found}) == len(found)
-    return {finding.check: finding for finding in found}
+    state.ballot = witness.parse(votes(ballot)) if ballot else None
+    problems = [*rules.cluster_findings(state), *rules.node_findings(state),
+                *reboot.find_problems(state)]
+    assert all(finding.why.endswith(".") and finding.remedy for finding in problems)
+    assert len({finding.found for finding in problems}) == len(problems)
+    return {finding.check: finding for finding in problems}
 
 
 NO_SBD = {"is_enabled": False, "is_running": False}
@@ -72,7 +72,7 @@ WITH_DISK = {**PLAIN, "devices": SBD, "everywhere": DISK}
     {**WITH_DISK, "resources": WEB, "everywhere": {**DISK, "delays_start": True}},
     {"resources": MAIL + primitive("drbd", "ocf:linbit:drbd"), "devices": "",
      "everywhere": {"is_virtual": True}}])
-def test_sound_and_ordinary_clusters_are_left_alone(case):
+def test_healthy_and_ordinary_clusters_have_no_findings(case):
     assert findings(**case) == {}
 
 
@@ -116,19 +116,19 @@ def test_sound_and_ordinary_clusters_are_left_alone(case):
      {"options": options(maintenance_mode="true"), "seen": recorded("maintenance-mode-away")}),
     ("watchdog-disarmed", "critical", "stopped on bob",
      {**WITH_DISK, "ballot": "alone", "seen": recorded("node-maintenance-away")})])
-def test_each_danger_is_named_and_no_other(name, level, words, case):
+def test_each_danger_causes_exactly_one_finding(name, level, words, case):
     [finding] = findings(**case).values()
     assert (finding.check, finding.level) == (name, level) and words in finding.found
 
 
 @pytest.mark.parametrize("case", [PLAIN, {**WITH_DISK, "ballot": "all"}])
-def test_a_stopped_pacemaker_is_not_critical_while_the_node_can_be_fenced(case):
+def test_stopped_pacemaker_is_not_critical_on_a_fenceable_node(case):
     assert findings(**case, seen=recorded("node-maintenance-away")) == {}
 
 
 @pytest.fixture
 def witnessed(node):  # noqa: F811
-    """Return alice with the mail, in a sound pair with BMCs, watchdogs and a witness."""
+    """Return alice as the active node of a healthy pair with BMCs, watchdogs and a witness."""
     cib = configuration(resources=DEVICES + MAIL, options=options())
     node.children.answer(QUERY, stdout=cib)
     node.files.put(boot.STORED_CIB, cib)
@@ -162,11 +162,11 @@ def test_the_facts_of_earlier_and_later_releases_are_read(witnessed):
     assert parse(json.dumps(document)).sbd is None
 
 
-def test_a_witness_that_is_away_sends_one_alert_and_one_all_clear(witnessed, monkeypatch):
+def test_lost_witness_sends_one_alert_and_one_all_clear(witnessed, monkeypatch):
     pair = Pair(witnessed, monkeypatch)
-    said = pair.status()
-    assert said.code == 0 and "fence_ipmilan, watchdog; the witness 203.0.113.9 votes" in " ".join(
-        said.out.split())
+    result = pair.status()
+    assert result.code == 0
+    assert "fence_ipmilan, watchdog; the witness 203.0.113.9 votes" in " ".join(result.out.split())
     vote(witnessed, "away")
     reason = watchdog.no_vote_finding(WITNESSED).reason
     shown = pacemaker.run_tool(witnessed, pacemaker.MONITOR, 1).replace(b"</resources>", (
@@ -192,7 +192,7 @@ def test_mail_without_pacemaker_is_critical_on_its_node(witnessed, command):
     assert "watchdog-disarmed" not in call(witnessed, command).out
 
 
-def test_a_package_that_has_enabled_sbd_is_named_when_pacemaker_does_not_start(node):  # noqa: F811
+def test_enabled_sbd_is_reported_if_pacemaker_does_not_start(node):  # noqa: F811
     node.children.answer(QUERY, code=102)
     node.systemd.add("pacemaker.service", FakeUnit())
     node.files.put(watchdog.LINK, b"")
@@ -200,27 +200,28 @@ def test_a_package_that_has_enabled_sbd_is_named_when_pacemaker_does_not_start(n
 
 
 @pytest.mark.parametrize("ballot", ["away", "away-for-bob"])
-def test_without_the_witness_only_what_costs_no_vote_is_allowed(witnessed, ballot):
+def test_lost_witness_blocks_commands_that_cost_a_vote(witnessed, ballot):
     assert "Do not restart the witness" in " ".join(
         call(witnessed, "maintenance", "on", "bob", "--dry-run").out.split())
     vote(witnessed, ballot)
-    said = call(witnessed, "maintenance", "on", "bob", "--yes")
-    assert said.code == 1 and "the witness does not vote" in said.err and "203.0.113.9" in said.err
+    result = call(witnessed, "maintenance", "on", "bob", "--yes")
+    assert result.code == 1 and "the witness does not vote" in result.err \
+        and "203.0.113.9" in result.err
     assert call(witnessed, "switchover", "--dry-run").code == 0
     witnessed.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
     assert "so a drill could cost the quorum" in call(witnessed, "drill").err
 
 
-def test_with_a_node_off_the_last_two_votes_are_left_alone(witnessed):
+def test_last_two_votes_are_protected_while_a_node_is_off(witnessed):
     vote(witnessed, "alone-with-witness")
     with pytest.raises(errors.Failed, match="do not restart the witness or corosync-qdevice"):
         witness.require_spare_vote(witnessed, "setup")
 
 
-def test_a_takeover_without_the_witness_fences_nothing_and_says_what_to_do(
+def test_takeover_without_the_witness_is_refused(
         witnessed, alone):  # noqa: F811
     vote(witnessed, "alone")
-    said = call(alone, "takeover", "--yes")
-    assert said.code == 1 and "start bob or the witness 203.0.113.9" in said.err
+    result = call(alone, "takeover", "--yes")
+    assert result.code == 1 and "start bob or the witness 203.0.113.9" in result.err
     assert not [ran for ran in alone.children.ran if ran.argv[0] in ("sh", "systemd-run")]
     assert "alice can reach neither bob nor the witness" in call(alone, "check").out

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha check` as people, programs and Nagios call it, on a node in memory."""
+"""`mailha check` with text, JSON and Nagios output, on a fake node."""
 
 from __future__ import annotations
 
@@ -33,71 +33,71 @@ CRM_MON = """<r><summary><current_dc with_quorum="true"/></summary>
 
 
 @pytest.fixture
-def played():
-    """What playing every single fault finds: nothing, as long as a test puts nothing in."""
+def proof_result():
+    """The result of simulating every single fault. It has no findings unless a test adds some."""
     return Proof(single=40)
 
 
 @pytest.fixture
-def node(monkeypatch, played):
-    """Return alice, on which the mail runs; bob lets root in by SSH."""
+def node(monkeypatch, proof_result):
+    """Return alice, the active node. bob accepts SSH logins of root."""
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    monkeypatch.setattr(proof, "prove", lambda cib, votes, limit: played)
+    monkeypatch.setattr(proof, "prove", lambda cib, votes, limit: proof_result)
     fill(monkeypatch, 400 << 20)
-    made = FakeMachine()
-    made.children.answer(["cibadmin", "--query"], stdout=b"<cib><configuration/></cib>")
-    made.children.answer(["cibadmin", "--empty"], stdout=b"<cib crm_feature_set='3.16.2'/>")
-    cluster = Pacemaker(made)
+    machine = FakeMachine()
+    machine.children.answer(["cibadmin", "--query"], stdout=b"<cib><configuration/></cib>")
+    machine.children.answer(["cibadmin", "--empty"], stdout=b"<cib crm_feature_set='3.16.2'/>")
+    cluster = Pacemaker(machine)
     cluster.configuration = configuration(resources=DEVICES + MAIL)
     cluster.fencer = {"alice": "st-alice", "bob": "st-bob"}
     running = "".join(f'<resource id="{name}"><node name="alice"/></resource>'
                       for name in ("guard", "lib", "imapd", "ip", "st-alice", "st-bob"))
-    made.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format(running).encode())
-    made.children.answer(["/usr/sbin/corosync-cfgtool"], stdout=b"LINK ID 0 udp\n")
-    made.children.answer(["/usr/sbin/fence_ipmilan"])
-    made.children.answer(["dpkg-query"], stdout=b"installed 3.6.1-4\n")
-    made.children.answer(["systemctl"], stdout=b"")
-    made.files.put("/usr/lib/cyrus/bin/master", b"")
-    made.files.put("/etc/passwd", b"root:x:0:0::/root:/bin/sh\ncyrus:x:107:8::/:/bin/false\n")
-    made.files.put("/etc/imapd.conf", b"configdirectory: /var/lib/cyrus\n")
-    made.files.put(stonith.COROSYNC, COROSYNC.encode())
-    made.files.put(boot.LINK, b"")
-    made.files.put("/sys/class/block/san/dev", b"8:21\n")
-    made.mount("/var/lib/cyrus", source="/dev/san")
-    made.systemd.add("pacemaker.service", FakeUnit(active="active"))
-    made.files.put("/etc/systemd/system/cyrus-imapd.service.d/needs-mount.conf",
-                   b"[Unit]\nAssertPathIsMountPoint=/var/lib/cyrus\n")
-    made.systemd.add("cyrus-imapd.service", FakeUnit(active="active"))
-    made.files.put(watch_settings.LINK, b"")
-    probed(made, Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives"))
-    answer_for_bob(made)
-    return made
+    machine.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format(running).encode())
+    machine.children.answer(["/usr/sbin/corosync-cfgtool"], stdout=b"LINK ID 0 udp\n")
+    machine.children.answer(["/usr/sbin/fence_ipmilan"])
+    machine.children.answer(["dpkg-query"], stdout=b"installed 3.6.1-4\n")
+    machine.children.answer(["systemctl"], stdout=b"")
+    machine.files.put("/usr/lib/cyrus/bin/master", b"")
+    machine.files.put("/etc/passwd", b"root:x:0:0::/root:/bin/sh\ncyrus:x:107:8::/:/bin/false\n")
+    machine.files.put("/etc/imapd.conf", b"configdirectory: /var/lib/cyrus\n")
+    machine.files.put(stonith.COROSYNC, COROSYNC.encode())
+    machine.files.put(boot.LINK, b"")
+    machine.files.put("/sys/class/block/san/dev", b"8:21\n")
+    machine.mount("/var/lib/cyrus", source="/dev/san")
+    machine.systemd.add("pacemaker.service", FakeUnit(active="active"))
+    machine.files.put("/etc/systemd/system/cyrus-imapd.service.d/needs-mount.conf",
+                      b"[Unit]\nAssertPathIsMountPoint=/var/lib/cyrus\n")
+    machine.systemd.add("cyrus-imapd.service", FakeUnit(active="active"))
+    machine.files.put(watch_settings.LINK, b"")
+    probed(machine, Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives"))
+    answer_for_bob(machine)
+    return machine
 
 
 def probed(node, *tests):
-    """Let the timer have probed the mail just now."""
-    done = ProbeResult(node.clock.wall(), list(tests))
-    done.count_failures(result.read(node) or ProbeResult(0.0))
-    documents.write(node, result.FILE, done)
+    """Store a probe result, as if the timer had just run."""
+    probe_result = ProbeResult(node.clock.wall(), list(tests))
+    probe_result.count_failures(result.read(node) or ProbeResult(0.0))
+    documents.write(node, result.FILE, probe_result)
 
 
 def answer_for_bob(node, **different):
-    """Let bob say by SSH that it has what alice has, without the mail, and return that."""
-    told = json.loads(call(node, "check", "--facts").out)
-    told.update({"node": "bob", "units": {}, "disks": {}, **different})
-    node.children.answer(["ssh"], stdout=json.dumps(told).encode())
-    return json.dumps(told)
+    """Make bob return alice's facts over SSH, without units and disks. Return them as JSON."""
+    facts = json.loads(call(node, "check", "--facts").out)
+    facts.update({"node": "bob", "units": {}, "disks": {}, **different})
+    node.children.answer(["ssh"], stdout=json.dumps(facts).encode())
+    return json.dumps(facts)
 
 
 def mount_twice(node):
-    """Let bob have the disk, too."""
+    """Make bob report that it has mounted the disk, too."""
     answer_for_bob(node, disks={"lib": {"device": "/dev/san", "mounted": ["/mnt"]}})
 
 
-def test_a_healthy_cluster_for_people(node):
-    said = call(node, "check")
-    assert (said.code, said.err) == (0, "")
-    assert said.out.startswith("No danger to the mail was found on alice and bob: a test message")
+def test_healthy_cluster_as_text(node):
+    output = call(node, "check")
+    assert (output.code, output.err) == (0, "")
+    assert output.out.startswith("No danger to the mail was found on alice and bob: a test message")
 
 
 REFUSED = Outcome(SMTP, "192.0.2.50:25", "critical", "192.0.2.50:25 answers '451 4.7.1 Service "
@@ -105,11 +105,11 @@ REFUSED = Outcome(SMTP, "192.0.2.50:25", "critical", "192.0.2.50:25 answers '451
 
 
 @pytest.mark.parametrize("option", [[], ["--nagios"], ["--json"]])
-def test_refused_mail_was_no_danger(node, option):
+def test_refused_mail_is_critical(node, option):
     probed(node, REFUSED)
     probed(node, REFUSED)
-    said = call(node, "check", *option)
-    assert said.code and "critical" in said.out.lower() and "451 4.7.1" in said.out
+    output = call(node, "check", *option)
+    assert output.code and "critical" in output.out.lower() and "451 4.7.1" in output.out
 
 
 def test_the_standby_reports_the_probe_of_the_active_node(node):
@@ -122,26 +122,26 @@ def test_the_standby_reports_the_probe_of_the_active_node(node):
     assert "CRITICAL  mail is refused" in call(node, "check").out
 
 
-def test_one_failed_probe_is_no_outage_and_no_all_clear(node):
+def test_one_failed_probe_is_neither_outage_nor_all_clear(node):
     probed(node, REFUSED)
-    said = call(node, "check")
-    assert said.code == 0 and "No danger" not in said.out and "one probe has failed" in " ".join(
-        said.out.split())
+    output = call(node, "check")
+    assert output.code == 0 and "No danger" not in output.out
+    assert "one probe has failed" in " ".join(output.out.split())
 
 
-def test_a_pair_without_the_timer_keeps_its_exit_code_and_is_not_called_safe(node):
+def test_missing_timer_exits_with_0_but_is_not_called_safe(node):
     node.files.remove(watch_settings.LINK)
     node.files.remove(result.FILE)
-    said = call(node, "check")
-    assert said.code == 0 and "No danger" not in said.out
-    assert "systemctl enable --now mailha-watch.timer" in said.out
+    output = call(node, "check")
+    assert output.code == 0 and "No danger" not in output.out
+    assert "systemctl enable --now mailha-watch.timer" in output.out
 
 
 def test_a_timer_that_has_stopped_is_a_warning(node):
     node.clock.sleep(400)
     answer_for_bob(node)
-    said = call(node, "check")
-    assert said.code == 1 and "[probe-old]" in said.out
+    output = call(node, "check")
+    assert output.code == 1 and "[probe-old]" in output.out
 
 
 @pytest.mark.parametrize("free, inodes, words", [
@@ -149,31 +149,31 @@ def test_a_timer_that_has_stopped_is_a_warning(node):
     (1 << 20, 900, "CRITICAL  the mail disk /var/lib/cyrus is 100 % full"),
     (400 << 20, 0, "CRITICAL  the mail disk /var/lib/cyrus has used 100 % of its inodes"),
     (60 << 20, 900, "No danger")])
-def test_a_nearly_full_disk_was_ok(node, monkeypatch, free, inodes, words):
+def test_nearly_full_disk_is_reported(node, monkeypatch, free, inodes, words):
     fill(monkeypatch, free, inodes)
     assert words in call(node, "check").out
 
 
 def fill(monkeypatch, free, inodes=900):
-    """Let the mail disk of 500 MiB and 1000 inodes have so much left."""
-    numbers = os.statvfs_result((1, 1, 500 << 20, free, free, 1000, inodes, inodes, 0, 255))
+    """Set the free bytes and inodes of the mail disk, which has 500 MiB and 1000 inodes."""
+    statistics = os.statvfs_result((1, 1, 500 << 20, free, free, 1000, inodes, inodes, 0, 255))
     monkeypatch.setattr(space, "measure",
-                        lambda *_: [space._from_statvfs("/var/lib/cyrus", numbers)])
+                        lambda *_: [space._from_statvfs("/var/lib/cyrus", statistics)])
 
 
 @pytest.mark.parametrize("option, words", [
     ([], "CRITICAL  'st-bob' reports bob as off, but the node is running"),
     (["--nagios"], "MAILHA CRITICAL")])
-def test_a_device_that_says_off_of_a_node_that_runs_is_for_another_machine(node, option, words):
+def test_device_that_reports_a_running_node_as_off_is_critical(node, option, words):
     def power(ran):
         return ChildResult(2 if b"ip=192.0.2.2\n" in ran.stdin else 0)
 
     node.children.answer(["/usr/sbin/fence_ipmilan"], function=power)
-    said = call(node, "check", *option)
-    assert words in said.out and "st-alice" not in said.out
+    output = call(node, "check", *option)
+    assert words in output.out and "st-alice" not in output.out
 
 
-def test_a_node_that_dies_while_it_is_looked_at_is_no_wrong_device(node):
+def test_node_that_dies_during_the_check_is_not_a_device_error(node):
     def power(ran):
         node.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format("").replace(
             '"bob" online="true"', '"bob" online="false"').encode())
@@ -183,19 +183,20 @@ def test_a_node_that_dies_while_it_is_looked_at_is_no_wrong_device(node):
     assert "[fence-power]" not in call(node, "check").out
 
 
-@pytest.mark.parametrize("silent, named", [("192.0.2.2", True), ("192.0.2.1", False)])
-def test_only_a_device_that_this_node_uses_has_to_answer_it(node, silent, named):
+@pytest.mark.parametrize("unresponsive, is_reported", [("192.0.2.2", True), ("192.0.2.1", False)])
+def test_only_devices_used_by_this_node_must_respond(node, unresponsive, is_reported):
     def power(ran):
-        return ChildResult(1 if f"ip={silent}\n".encode() in ran.stdin else 0, b"", b"no answer")
+        return ChildResult(1 if f"ip={unresponsive}\n".encode() in ran.stdin else 0, b"",
+                           b"no answer")
 
     node.children.answer(["/usr/sbin/fence_ipmilan"], function=power)
     running = '<resource id="st-alice"><node name="bob"/></resource>' \
               '<resource id="st-bob"><node name="alice"/></resource>'
     node.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format(running).encode())
-    assert ("'st-bob' cannot read the power state of bob" in call(node, "check").out) is named
+    assert ("'st-bob' cannot read the power state of bob" in call(node, "check").out) is is_reported
 
 
-def test_a_device_that_answers_again_has_no_finding(node):
+def test_device_that_responds_again_has_no_finding(node):
     failed = CRM_MON.format('<resource id="st-bob" failed="true"/>').replace(
         "</r>", '<failures><failure op_key="st-bob_start_0" node="alice" exitcode="1" '
         'exitreason="no answer"/></failures></r>')
@@ -205,77 +206,78 @@ def test_a_device_that_answers_again_has_no_finding(node):
     assert "'st-bob' has failed: no answer" in call(node, "check").out
 
 
-def test_a_finding_comes_with_its_reason_and_its_remedy(node):
+def test_finding_has_a_reason_and_a_remedy(node):
     mount_twice(node)
-    said = call(node, "check")
-    assert said.code == 1 and widest(said.out) <= 80
-    assert "CRITICAL" in said.out and "[disk-mounted]" in said.out
-    assert "          on bob: umount /mnt\n" in said.out
-    assert "1 critical finding on alice and bob." in said.out
+    output = call(node, "check")
+    assert output.code == 1 and widest(output.out) <= 80
+    assert "CRITICAL" in output.out and "[disk-mounted]" in output.out
+    assert "          on bob: umount /mnt\n" in output.out
+    assert "1 critical finding on alice and bob." in output.out
 
 
-def test_json_for_programs(node):
+def test_json_output(node):
     mount_twice(node)
-    answer = json.loads(call(node, "check", "--json").out)
-    assert (answer["format"], answer["safe"], answer["node"]) == (1, False, "alice")
-    assert [(each["check"], each["level"], each["node"], each["remedy"])
-            for each in answer["findings"]] == [("disk-mounted", "critical", "bob", "umount /mnt")]
+    document = json.loads(call(node, "check", "--json").out)
+    assert (document["format"], document["safe"], document["node"]) == (1, False, "alice")
+    assert [(finding["check"], finding["level"], finding["node"], finding["remedy"])
+            for finding in document["findings"]] == [("disk-mounted", "critical", "bob",
+                                                      "umount /mnt")]
 
 
-def test_a_finding_that_is_known_can_be_left_out(node):
+def test_finding_can_be_ignored(node):
     mount_twice(node)
     assert call(node, "check", "--ignore", "disk-mounted").code == 0
 
 
-def test_nagios_is_answered_in_its_own_way_and_logs_in_nowhere(node):
-    said = call(node, "check", "--nagios")
-    assert (said.code, said.err) == (0, "")
-    assert said.out == "MAILHA OK - nothing endangers the mail | critical=0 warning=0\n"
+def test_nagios_output_needs_no_ssh(node):
+    output = call(node, "check", "--nagios")
+    assert (output.code, output.err) == (0, "")
+    assert output.out == "MAILHA OK - nothing endangers the mail | critical=0 warning=0\n"
     assert not [ran for ran in node.children.ran if ran.argv[0] == "ssh"]
     node.files.put("/etc/fstab", b"/dev/san /var/lib/cyrus ext4 defaults 0 2\n")
-    said = call(node, "check", "--nagios")
-    assert said.code == 2
-    first, second = said.out.splitlines()
+    output = call(node, "check", "--nagios")
+    assert output.code == 2
+    first, second = output.out.splitlines()
     assert first.startswith("MAILHA CRITICAL - /dev/san is in /etc/fstab of alice")
     assert first.endswith(" | critical=1 warning=0") and second.startswith("critical: /dev/san")
 
 
 BMC = ProofFinding(
     "service", "unfenced", ["power+bmc:alice"], "Alice loses power, and its BMC. Alice cannot be "
-    "fenced, so mail stays down", "a second way to switch it off",
-    "the BMCs have no power of their own")
+    "fenced, so mail stays down", "a second fence device",
+    "the BMCs share the node's power")
 CUT = ProofFinding("data", "doubled", ["cut:alice"], "Alice is cut off. Two nodes write to one "
-                   "disk", "fencing that works")
+                   "disk", "working fencing")
 
 
 @pytest.mark.parametrize("finding, code, level", [(BMC, 0, "note"), (CUT, 1, "CRITICAL")],
-                         ids=["it may be", "it is"])
-def test_what_the_next_fault_would_do_is_named(node, played, finding, code, level):
-    played.findings.append(finding)
-    said = call(node, "check")
-    assert said.code == code and widest(said.out) <= 80
-    assert said.out.startswith(level) and "[fault]" in said.out
-    assert f"{finding.remedy}; 'mailha prove' shows more" in said.out
+                         ids=["conditional", "certain"])
+def test_effect_of_the_next_fault_is_reported(node, proof_result, finding, code, level):
+    proof_result.findings.append(finding)
+    output = call(node, "check")
+    assert output.code == code and widest(output.out) <= 80
+    assert output.out.startswith(level) and "[fault]" in output.out
+    assert f"{finding.remedy}; 'mailha prove' shows more" in output.out
 
 
-def test_what_could_not_be_played_is_said_and_is_no_danger(node, played, monkeypatch):
-    played.missed = "after 1 s not all faults had been played"
-    said = call(node, "check")
-    assert said.code == 0 and "only 40 failures were simulated" in said.out
+def test_incomplete_simulation_is_reported_and_exits_with_0(node, proof_result, monkeypatch):
+    proof_result.missed = "after 1 s not all faults had been simulated"
+    output = call(node, "check")
+    assert output.code == 0 and "only 40 failures were simulated" in output.out
     node.children.answer(["cibadmin", "--empty"], code=127, stderr=b"cannot be loaded")
-    said = call(node, "check")
-    assert said.code == 0 and "no failure was simulated" in said.out
+    output = call(node, "check")
+    assert output.code == 0 and "no failure was simulated" in output.out
 
 
 @pytest.mark.parametrize("argv", [[], ["--json"], ["--nagios"]])
-def test_without_an_answer_of_pacemaker_nothing_is_called_safe(node, argv):
+def test_unreadable_cib_exits_with_3(node, argv):
     node.children.answer(QUERY, code=102, stderr=b"Could not connect")
-    said = call(node, "check", *argv)
-    assert said.code == 3 and "cannot read the local CIB" in said.out + said.err
+    output = call(node, "check", *argv)
+    assert output.code == 3 and "cannot read the local CIB" in output.out + output.err
 
 
 @pytest.mark.parametrize("argv", [[], ["--nagios"]])
-def test_a_busy_node_never_got_an_answer(node, argv):
+def test_check_waits_for_slow_pacemaker_tools(node, argv):
     shown = node.children.run(pacemaker.MONITOR, timeout=1).stdout
     node.children.answer(pacemaker.MONITOR, stdout=shown, takes=3.0)
     node.children.answer(pacemaker.OWN_NAME, stdout=b"alice\n", takes=3.0)
@@ -283,41 +285,40 @@ def test_a_busy_node_never_got_an_answer(node, argv):
 
 
 @pytest.mark.parametrize("tool", [QUERY, pacemaker.MONITOR], ids=["cibadmin", "crm_mon"])
-def test_nagios_hears_of_a_hanging_pacemaker_before_it_gives_up(node, tool):
+def test_hanging_pacemaker_is_reported_before_nagios_times_out(node, tool):
     node.children.answer(tool, takes=1000)
-    said = call(node, "check", "--nagios")
-    assert said.out.startswith("MAILHA UNKNOWN") and node.clock.slept < 10
+    output = call(node, "check", "--nagios")
+    assert output.out.startswith("MAILHA UNKNOWN") and node.clock.slept < 10
 
 
-def test_who_has_begun_a_setup_is_sent_back_to_it(node):
+def test_unfinished_setup_is_reported(node):
     node.files.put(KEY, b"key")
     assert "has not finished" in call(node, "check").out
 
 
-def test_a_node_that_is_paired_is_asked_by_its_key_and_nobody_has_to_let_root_in(node):
-    told = answer_for_bob(node)
+def test_paired_node_is_queried_without_a_root_login(node):
+    facts_json = answer_for_bob(node)
     node.children.answer(["ssh"], code=255, stderr=b"Permission denied (publickey).")
     peers.write(node, Peer("bob", "192.0.2.12"))
-    node.children.answer(["/usr/bin/ssh"], stdout=told.encode())
+    node.children.answer(["/usr/bin/ssh"], stdout=facts_json.encode())
     assert "alice and bob" in call(node, "check").out
 
 
-def test_a_node_that_is_slow_is_not_taken_for_one_that_is_not_paired(node):
-    def late(ran):
-        raise ChildTimedOut("ssh did not end within 15 s", command=["ssh"])
+def test_slow_node_is_not_reported_as_unpaired(node):
+    def time_out(ran):
+        raise ChildTimedOut("ssh timed out after 15 s", command=["ssh"])
 
-    node.children.answer(["ssh"], function=late)
-    said = call(node, "check")
-    assert said.code == 3
-    assert "the facts of bob: it did not answer within 15 s" in said.err
-    assert "Some checks could not be done" in said.out and "paired" not in said.out
+    node.children.answer(["ssh"], function=time_out)
+    output = call(node, "check")
+    assert output.code == 3
+    assert "the facts of bob: it did not answer within 15 s" in output.err
+    assert "Some checks could not be done" in output.out and "paired" not in output.out
 
 
 @pytest.mark.parametrize("listens, reason", [(True, "timed out"), (False, "Connection refused")],
                          ids=["frozen", "stopped"])
-def test_a_paired_node_without_a_working_sshd_was_not_paired_and_no_danger(
-        node, monkeypatch, listens, reason):
-    """The real ssh gives up by itself, long before it would be killed."""
+def test_paired_node_without_a_working_sshd_is_unknown(node, monkeypatch, listens, reason):
+    """The real ssh times out by itself, long before mailha would kill it."""
     monkeypatch.setattr(ssh, "CONNECT_TIMEOUT", 1)
     node.children.answer([ssh.PROGRAM], function=lambda ran: Children().run(
         ran.argv, timeout=60, accept=range(256)))
@@ -327,27 +328,27 @@ def test_a_paired_node_without_a_working_sshd_was_not_paired_and_no_danger(
         if listens:
             sshd.listen()
         peers.write(node, Peer("bob", *sshd.getsockname()))
-        said = call(node, "check")
-    assert said.code == 3
-    assert "cannot check: the facts of bob" in said.err and reason in " ".join(said.err.split())
-    assert "paired" not in said.out and "No danger" not in said.out
+        output = call(node, "check")
+    assert output.code == 3
+    assert "cannot check: the facts of bob" in output.err and reason in " ".join(output.err.split())
+    assert "paired" not in output.out and "No danger" not in output.out
 
 
-def test_a_paired_node_whose_answer_cannot_be_read_was_not_paired(node):
+def test_unreadable_reply_of_a_paired_node_is_unknown(node):
     peers.write(node, Peer("bob", "192.0.2.12"))
     node.children.answer([ssh.PROGRAM], stdout=b"Welcome\xff\n")
     node.children.answer(["ssh"], code=255, stderr=b"Permission denied (publickey).")
-    answer = json.loads(call(node, "check", "--json").out)
-    assert answer["unknown"][0].startswith("the facts of bob: this is not the output of")
+    document = json.loads(call(node, "check", "--json").out)
+    assert document["unknown"][0].startswith("the facts of bob: this is not the output of")
 
 
-def test_what_the_other_node_could_not_find_out_was_no_danger(node):
-    answer_for_bob(node, unknown=["`master -V` did not end within 5 s"])
-    said = call(node, "check")
-    assert said.code == 3 and "cannot check: on bob: `master -V` did not end" in said.err
+def test_failed_check_on_the_other_node_is_unknown(node):
+    answer_for_bob(node, unknown=["`master -V` timed out after 5 s"])
+    output = call(node, "check")
+    assert output.code == 3 and "cannot check: on bob: `master -V` timed out" in output.err
 
 
-def test_a_key_of_root_is_enough_where_that_of_the_pairing_fails(node):
+def test_root_key_is_used_if_the_pairing_key_fails(node):
     peers.write(node, Peer("bob", "192.0.2.12"))
     node.children.answer([ssh.PROGRAM], code=255, stderr=b"Permission denied (publickey).")
     assert call(node, "check").out.startswith("No danger to the mail was found on alice and bob")
@@ -356,48 +357,49 @@ def test_a_key_of_root_is_enough_where_that_of_the_pairing_fails(node):
 @pytest.mark.parametrize("words", [b"Connection refused", b"Connection timed out"])
 def test_a_cluster_that_was_never_paired_needs_no_ssh(node, words):
     node.children.answer(["ssh"], code=255, stderr=b"ssh: connect to host bob port 22: " + words)
-    said = call(node, "check")
-    assert (said.code, said.err) == (0, "") and "[not-compared]" in said.out
+    output = call(node, "check")
+    assert (output.code, output.err) == (0, "") and "[not-compared]" in output.out
 
 
-def test_a_node_that_lets_nobody_in_is_a_note_and_can_be_asked_by_hand(node, tmp_path):
-    told = answer_for_bob(node)
+def test_refused_login_is_a_note_and_facts_can_come_from_a_file(node, tmp_path):
+    facts_json = answer_for_bob(node)
     node.children.answer(["ssh"], code=255, stderr=b"Permission denied (publickey).")
-    said = call(node, "check")
-    assert said.code == 0
-    assert "ssh bob sudo mailha check --facts | mailha check --with -" in said.out
-    carried = tmp_path / "bob"
-    carried.write_text(told)
-    assert "alice and bob" in call(node, "check", "--with", str(carried)).out
-    carried.write_text("Permission denied")
-    said = call(node, "check", "--with", str(carried))
-    assert said.code == 3 and "this is not the output of 'mailha check --facts'" in said.err
+    output = call(node, "check")
+    assert output.code == 0
+    assert "ssh bob sudo mailha check --facts | mailha check --with -" in output.out
+    facts_file = tmp_path / "bob"
+    facts_file.write_text(facts_json)
+    assert "alice and bob" in call(node, "check", "--with", str(facts_file)).out
+    facts_file.write_text("Permission denied")
+    output = call(node, "check", "--with", str(facts_file))
+    assert output.code == 3 and "this is not the output of 'mailha check --facts'" in output.err
 
 
-def test_before_there_is_a_cluster_two_nodes_can_be_compared(node, tmp_path):
+def test_nodes_can_be_compared_without_a_cluster(node, tmp_path):
     node.children.answer(QUERY, code=102, stderr=b"Could not connect")
     node.systemd.add("pacemaker.service", FakeUnit())
-    carried = tmp_path / "bob"
-    carried.write_text(answer_for_bob(node, versions={"Cyrus": "3.4.0"}))
-    said = call(node, "check", "--with", str(carried))
-    assert said.code == 1
-    assert "[no-cluster]" in said.out and "[version-differs]" in said.out
+    facts_file = tmp_path / "bob"
+    facts_file.write_text(answer_for_bob(node, versions={"Cyrus": "3.4.0"}))
+    output = call(node, "check", "--with", str(facts_file))
+    assert output.code == 1
+    assert "[no-cluster]" in output.out and "[version-differs]" in output.out
 
 
-def test_a_service_that_sees_the_same_mounts_is_not_named(node):
-    for process, where in ((77, "/var/lib/cyrus"), (88, "/old")):
+def test_same_mount_in_another_namespace_is_not_reported(node):
+    for process, mount_point in ((77, "/var/lib/cyrus"), (88, "/old")):
         node.files.links[f"/proc/{process}/ns/mnt"] = f"mnt:[{process}]"
         node.files.put(f"/proc/{process}/mountinfo", (
-            f"50 1 8:20 / / rw - ext4 /dev/vda1 rw\n51 50 8:21 / {where} rw - ext4 /dev/san rw\n"
+            f"50 1 8:20 / / rw - ext4 /dev/vda1 rw\n"
+            f"51 50 8:21 / {mount_point} rw - ext4 /dev/san rw\n"
             ).encode())
     disk = json.loads(call(node, "check", "--facts").out)["disks"]["lib"]
     assert disk["mounted"] == ["/var/lib/cyrus", "/old (process 88)"]
 
 
-def test_what_a_node_tells_the_others_has_no_secret_in_it(node):
+def test_facts_contain_no_secret(node):
     node.files.put("/etc/imapd.conf", b"configdirectory: /var/lib/cyrus\nsql_passwd: hunter2\n")
-    said = call(node, "check", "--facts")
-    assert said.code == 0 and "hunter2" not in said.out
-    told = json.loads(said.out)
-    assert told["disks"]["lib"]["mounted"] == ["/var/lib/cyrus"]
-    assert told["users"] == {"cyrus": "107:8"} and told["versions"] == {"Cyrus": "3.6.1-4"}
+    output = call(node, "check", "--facts")
+    assert output.code == 0 and "hunter2" not in output.out
+    facts = json.loads(output.out)
+    assert facts["disks"]["lib"]["mounted"] == ["/var/lib/cyrus"]
+    assert facts["users"] == {"cyrus": "107:8"} and facts["versions"] == {"Cyrus": "3.6.1-4"}

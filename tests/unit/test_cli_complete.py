@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The Tab key: what `mailha complete` lists, and what bash makes of it."""
+"""Tab completion: the words that `mailha complete` lists, and their use in bash."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ COROSYNC = b"nodelist {\n node {\n name: alice\n }\n node {\n ring0_addr: bob\n 
     ("maintenance on ", ["alice", "bob"]), ("sync diff --peer a", ["alice"]),
     ("why --bmc = b", ["bob"]), ("guards on --product kop", ["kopano"]),
     ("removal ", ["--help", "--force"]), ("prove ", []), ("prove -- -", []), ("nothing ", [])])
-def test_the_words_that_may_follow_are_listed(line, words):
+def test_possible_next_words_are_listed(line, words):
     machine = node()
     machine.files.put("/etc/corosync/corosync.conf", COROSYNC)
-    said = call(machine, "complete", "--", *line.split(" "))
-    assert (said.code, said.out.split(), said.err) == (0, words, "")
+    result = call(machine, "complete", "--", *line.split(" "))
+    assert (result.code, result.out.split(), result.err) == (0, words, "")
 
 
 def test_a_machine_without_a_cluster_has_no_nodes():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha status` and the timer on a node in memory: the screen, exit codes, and days of alerts."""
+"""`mailha status` and the timer on a fake node: output, exit codes, and alerts over days."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 import pytest
 from cli_machine import call, widest
 from fake_machine import FakeUnit
-from test_cli_check import REFUSED, answer_for_bob, fill, node, played, probed  # noqa: F401
+from test_cli_check import REFUSED, answer_for_bob, fill, node, proof_result, probed  # noqa: F401
 
 from mailha.alerts import delivery, records
 from mailha.cluster import pacemaker
@@ -26,7 +26,7 @@ SETTINGS = b"alert-to: admin@example.net\nalert-relay: relay.example.net\n"
 
 
 class Pair:
-    """alice with the mail, and the alerts that she has sent. tests: what each probe finds."""
+    """A pair whose active node is alice. sent: its alerts. tests: the outcomes of each probe."""
 
     def __init__(self, machine, monkeypatch):
         self.machine, self.sent, self.tests, self.refusal = machine, [], [ARRIVES], ""
@@ -47,7 +47,7 @@ class Pair:
         return []
 
     def show(self, bob='online="true"', active="alice", fenced=None, quorum="true", degraded=False):
-        """Let crm_mon show this."""
+        """Set the output of crm_mon."""
         places = "".join(f'<resource id="{name}"><node name="{active}"/></resource>'
                          for name in ("guard", "lib", "imapd", "ip") if active)
         fencing = "" if fenced is None else '<fence_event target="bob" action="reboot" ' \
@@ -63,7 +63,7 @@ class Pair:
 </r>""".encode())
 
     def minutes(self, count):
-        """Let the timer run; return the subjects of the new alerts."""
+        """Run the timer once a minute; return the subjects of the new alerts."""
         before = len(self.sent)
         for _ in range(count):
             self.machine.clock.sleep(60)
@@ -86,20 +86,20 @@ OFF = "bob is off: no failover is possible"
 
 
 def test_a_healthy_pair_fits_on_one_screen_and_sends_nothing(pair):
-    said = call(pair.machine)
-    assert (said.code, said.err) == (0, "") and said.out == pair.status().out
-    assert said.out.startswith("Mail flows, and bob can take over.\n")
-    assert widest(said.out) < 80 and said.out.count("\n") < 24 and not pair.minutes(12)
+    result = call(pair.machine)
+    assert (result.code, result.err) == (0, "") and result.out == pair.status().out
+    assert result.out.startswith("Mail flows, and bob can take over.\n")
+    assert widest(result.out) < 80 and result.out.count("\n") < 24 and not pair.minutes(12)
 
 
-def test_without_a_test_mailbox_it_does_not_say_that_mail_flows(pair):
+def test_mail_flow_is_not_claimed_without_a_test_mailbox(pair):
     pair.tests = [Outcome(SMTP, "192.0.2.50:25", "ok", "accepts mail")]
     pair.minutes(1)
-    said = pair.status()
-    assert said.out.startswith("Mail is accepted, and") and "not probed: filtering" in said.out
+    result = pair.status()
+    assert result.out.startswith("Mail is accepted, and") and "not probed: filtering" in result.out
 
 
-def test_the_keys_of_the_json_document_stay(pair):
+def test_json_keys_are_stable(pair):
     document = json.loads(pair.status("--json").out)
     assert set(document) >= {
         "format", "node", "time", "state", "summary", "is_mail_down", "mail", "flow", "takeover",
@@ -113,11 +113,11 @@ def test_the_keys_of_the_json_document_stay(pair):
 
 def test_an_old_probe_is_unknown(pair):
     pair.machine.clock.sleep(200)
-    said = pair.status()
-    assert said.code != 0 and "Mail flows" not in said.out and "no recent probe" in said.out
+    result = pair.status()
+    assert result.code != 0 and "Mail flows" not in result.out and "no recent probe" in result.out
 
 
-def test_a_probe_from_before_the_mail_came_back_does_not_count(pair):
+def test_probe_from_before_the_last_start_is_ignored(pair):
     pair.since = pair.machine.clock.wall() + 5
     pair.machine.clock.sleep(10)
     pair.show()
@@ -131,15 +131,15 @@ def test_the_standby_shows_the_report_of_the_active_node(pair):
         '"format": 1', '"format": 1, "of_a_later_release": []').encode())
     assert pair.status("--json").out == active
     pair.machine.children.answer(["ssh"], code=255)
-    said = pair.status()
-    assert said.code == 3 and "only alice has the result" in said.out
+    result = pair.status()
+    assert result.code == 3 and "only alice has the result" in result.out
 
 
-def test_a_node_without_pacemaker_says_what_to_do(pair):
+def test_node_without_pacemaker_shows_the_remedy(pair):
     pair.machine.children.answer(QUERY, code=102)
     pair.machine.systemd.add("pacemaker.service", FakeUnit())
-    said = pair.status()
-    assert said.code == 1 and "systemctl start corosync pacemaker" in said.out
+    result = pair.status()
+    assert result.code == 1 and "systemctl start corosync pacemaker" in result.out
     assert not pair.minutes(15) and pair.minutes(2) == ["Pacemaker does not run on " + json.loads(
         pair.status("--json").out)["node"]]
 
@@ -150,7 +150,7 @@ def test_text_from_a_server_cannot_control_the_terminal(pair):
     assert "\x1b" not in pair.status("--all").out
 
 
-def test_refused_mail_sends_one_alert_a_daily_reminder_and_one_all_clear(pair):
+def test_refused_mail_sends_alert_daily_reminder_and_all_clear(pair):
     pair.tests = [REFUSED]
     assert not pair.minutes(1) and pair.status().code == 3
     [subject] = pair.minutes(1)
@@ -172,14 +172,14 @@ def test_single_failures_send_nothing(pair):
     assert not pair.sent
 
 
-def test_a_clean_shutdown_has_15_minutes(pair):
+def test_clean_shutdown_is_reported_after_15_minutes(pair):
     pair.show(bob='online="false"')
     pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"],
                                  stdout=b"LINK ID 0 udp\n nodeid: 2: disconnected\n")
     assert not pair.minutes(14) and "cable" not in pair.status().out
     pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"])
-    said = pair.status()
-    assert said.code == 1 and said.out.startswith(OFF) and "on bob: power it on" in said.out
+    result = pair.status()
+    assert result.code == 1 and result.out.startswith(OFF) and "on bob: power it on" in result.out
     assert pair.minutes(5) == [OFF]
     pair.show()
     assert pair.minutes(3) == [ALL_CLEAR]
@@ -190,7 +190,7 @@ def test_a_forgotten_standby_mode_is_reported(pair):
     assert pair.minutes(17) == ["bob is in standby: no failover is possible"]
 
 
-def test_a_power_cut_has_no_grace(pair):
+def test_power_cut_is_reported_without_a_grace_period(pair):
     cut = pair.machine.clock.wall()
     pair.show(bob='online="false"', fenced=cut)
     assert pair.minutes(2) == [OFF]
@@ -198,13 +198,13 @@ def test_a_power_cut_has_no_grace(pair):
     assert pair.minutes(5) == [ALL_CLEAR]
 
 
-def test_a_fenced_node_that_is_back_at_once_is_still_reported(pair):
+def test_fenced_node_is_reported_even_if_back_at_once(pair):
     pair.show(fenced=pair.machine.clock.wall())
     [subject] = pair.minutes(5)
     assert subject.startswith("bob was fenced at ")
 
 
-def test_a_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypatch):
+def test_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypatch):
     fill(monkeypatch, 30 << 20)
     assert "94 % full" in pair.minutes(3)[0]
     pair.show(bob='online="false" unclean="true"')
@@ -214,7 +214,7 @@ def test_a_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypat
     assert subject.startswith(f"resolved: {OFF}; still open: the mail disk")
 
 
-def test_a_monitor_that_notices_the_repair_late_causes_no_third_alert(pair, monkeypatch):
+def test_late_monitor_recovery_causes_no_third_alert(pair, monkeypatch):
     fill(monkeypatch, 0)
     pair.tests = [REFUSED]
     pair.minutes(2)
@@ -227,7 +227,7 @@ def test_a_monitor_that_notices_the_repair_late_causes_no_third_alert(pair, monk
     assert pair.minutes(3) == [ALL_CLEAR] and len(pair.sent) == 2
 
 
-def test_a_slow_restart_after_a_failure_was_treated_as_planned_work(pair):
+def test_slow_restart_after_a_failure_is_an_outage(pair):
     pair.show(degraded=True)
     pair.minutes(1)
     pair.machine.children.answer(pacemaker.MONITOR, stdout=f"""<r><nodes>
@@ -240,7 +240,7 @@ def test_a_slow_restart_after_a_failure_was_treated_as_planned_work(pair):
     assert pair.status().code == 4 and not pair.minutes(3)
 
 
-def test_a_disk_that_stays_at_about_90_percent_sends_one_alert(pair, monkeypatch):
+def test_disk_that_stays_near_90_percent_sends_one_alert(pair, monkeypatch):
     for free in (49, 56, 49, 56):
         fill(monkeypatch, free << 20)
         pair.minutes(3)
@@ -249,16 +249,16 @@ def test_a_disk_that_stays_at_about_90_percent_sends_one_alert(pair, monkeypatch
     assert pair.minutes(3) == [ALL_CLEAR]
 
 
-def test_what_only_the_comparison_finds_is_in_the_status_until_it_is_repaired(pair):
+def test_node_difference_stays_in_the_status_until_repaired(pair):
     pair.bob_has = {"versions": {"Cyrus": "3.8"}}
     [subject] = pair.minutes(12)
-    said = pair.status()
-    assert "Cyrus is" in subject and said.code == 1 and "in doubt: Cyrus is" in said.out
+    result = pair.status()
+    assert "Cyrus is" in subject and result.code == 1 and "in doubt: Cyrus is" in result.out
     pair.bob_has = {}
     assert pair.minutes(2) == [ALL_CLEAR]
 
 
-def test_a_finding_about_the_standby_does_not_end_because_the_standby_reboots(pair):
+def test_finding_about_the_standby_survives_its_reboot(pair):
     pair.bob_has = {"versions": {"Cyrus": "3.8"}}
     pair.minutes(12)
     pair.show(bob='online="false"')
@@ -274,13 +274,13 @@ def test_an_ignored_finding_sends_nothing(pair):
     assert not pair.minutes(13) and pair.status().code == 0
 
 
-def test_alerts_wait_for_the_relay_in_order(pair):
+def test_alerts_are_queued_in_order_while_the_relay_is_down(pair):
     pair.refusal, pair.tests = "the relay does not answer", [REFUSED]
     pair.minutes(3)
     pair.tests = [ARRIVES]
     pair.minutes(3)
-    said = pair.status()
-    assert said.code == 1 and "the relay does not answer" in said.out
+    result = pair.status()
+    assert result.code == 1 and "the relay does not answer" in result.out
     pair.refusal = ""
     first, second = pair.minutes(2)
     assert first.startswith("mail is refused") and second == ALL_CLEAR and not pair.status().code
@@ -299,13 +299,13 @@ def test_only_one_node_reports_mail_that_runs_nowhere(pair, name, count):
     assert len(pair.minutes(3)) == count and pair.status().code == 4
 
 
-def test_a_node_that_has_booted_alone_says_so(pair):
+def test_node_that_booted_alone_sends_an_alert(pair):
     pair.show(bob='online="false"', active="", quorum="false")
     assert pair.minutes(3) == ["mail is down: alice has started alone, and waits for bob"]
     assert "mailha takeover" in pair.status().out
 
 
-def test_a_standby_that_is_just_joining_reported_that_mail_was_down(pair):
+def test_joining_standby_does_not_report_an_outage(pair):
     pair.machine.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
     pair.machine.children.answer(pacemaker.MONITOR, stdout=b"""<r><summary>
 <current_dc present="false"/></summary><nodes><node name="alice" online="false" unclean="true"/>
@@ -313,7 +313,7 @@ def test_a_standby_that_is_just_joining_reported_that_mail_was_down(pair):
     assert not pair.minutes(3) and pair.status().out.startswith("bob has not joined the cluster")
 
 
-def test_a_boot_does_not_repeat_an_alert_nor_forget_the_all_clear(pair):
+def test_reboot_repeats_no_alert_and_keeps_the_all_clear(pair):
     pair.tests = [REFUSED]
     pair.minutes(2)
     pair.machine.files.remove(records.FILE)
@@ -328,7 +328,7 @@ def test_a_misspelt_setting_is_reported_and_stops_no_alert(pair):
     assert "'test-mailbx'" in subject and "did you mean 'test-mailbox'?" in pair.status().out
 
 
-def test_one_line_without_a_colon_switched_all_alerts_off(pair):
+def test_line_without_a_colon_does_not_disable_alerts(pair):
     pair.machine.files.put(watch_settings.FILE, b"ignore never-fired\n" + SETTINGS)
     [subject] = pair.minutes(3)
     assert subject == f"line 1 of {watch_settings.FILE} is not 'name: value', and is ignored"
@@ -342,11 +342,11 @@ def test_a_relay_on_the_floating_address_is_reported(pair):
     assert "alert-relay is this cluster" in pair.status().out
 
 
-def test_findings_with_one_remedy_show_it_once(pair):
+def test_shared_remedy_is_shown_once(pair):
     pair.tests = [REFUSED, Outcome("filter", "a:1", "critical", "a filter is dead", REFUSED.remedy)]
     pair.minutes(2)
-    said = pair.status().out
-    assert said.count(REFUSED.remedy) == 1 and "a filter is dead" in said
+    text = pair.status().out
+    assert text.count(REFUSED.remedy) == 1 and "a filter is dead" in text
 
 
 def test_the_timer_writes_the_metrics(pair):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha sync` on a node that is not paired; tests/contract has it beside a sender."""
+"""`mailha sync` on a node that is not paired. tests/contract tests it with a sender."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SyncNode:
     return SyncNode(tmp_path)
 
 
-def test_a_node_that_knows_nothing_says_so(node: SyncNode) -> None:
-    said = call(node, "status")
-    assert said.code == 0 and "not paired with any node" in said.out
+def test_unconfigured_node_is_reported(node: SyncNode) -> None:
+    result = call(node, "status")
+    assert result.code == 0 and "not paired with any node" in result.out
     for verb in (["push"], ["pause"], ["kept"], ["diff"], ["accept-generation"],
                  ["restore", "/etc/x"]):
         failed = call(node, *verb)
@@ -29,35 +29,34 @@ def test_a_node_that_knows_nothing_says_so(node: SyncNode) -> None:
     assert call(node, "push", "../x").code == 1
 
 
-def test_a_wrong_verb_is_told_with_those_that_people_call(node: SyncNode) -> None:
-    said = call(node, "statu")
-    assert said.code == 2 and " status," in said.err
-    assert "send" not in said.err and "receive" not in said.err
+def test_unknown_verb_error_lists_only_public_verbs(node: SyncNode) -> None:
+    result = call(node, "statu")
+    assert result.code == 2 and " status," in result.err
+    assert "send" not in result.err and "receive" not in result.err
 
 
-def test_a_look_before_the_first_start_needs_no_peer(node: SyncNode) -> None:
+def test_preview_needs_no_peer(node: SyncNode) -> None:
     node.write("/etc/app/x", "1")
-    said = call(node, "diff", "--profile", "none", "--include", "/etc/app/")
-    assert said.code == 0 and "2 paths would be replicated" in said.out
-    assert "not paired with any node" in said.err
+    result = call(node, "diff", "--profile", "none", "--include", "/etc/app/")
+    assert result.code == 0 and "2 paths would be replicated" in result.out
+    assert "not paired with any node" in result.err
 
 
-@pytest.mark.parametrize("argv, said", [
+@pytest.mark.parametrize("argv, words", [
     (["--include", "/etc/x"], "need --profile"), (["--profile", "typo"], "bluemind"),
     (["--profile", "none", "--include", "etc"], "does not begin with a slash"),
     (["--profile", "none", "--include", "/usr/"], "cannot be replicated as a whole")])
-def test_a_wrong_look_ahead_is_refused_in_one_line(
-        node: SyncNode, argv: List[str], said: str) -> None:
-    answer = call(node, "diff", *argv)
-    assert answer.code in (1, 2) and said in answer.err
+def test_invalid_preview_options_are_refused(node: SyncNode, argv: List[str], words: str) -> None:
+    result = call(node, "diff", *argv)
+    assert result.code in (1, 2) and words in result.err
 
 
-def test_only_root_may_ask(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_status_needs_root(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     assert "needs root" in call(SyncNode(tmp_path), "status").err
 
 
-@pytest.mark.parametrize("path, text, told", [
+@pytest.mark.parametrize("path, text, is_reported", [
     ("/etc/lsyncd.conf", 'sync { default.rsync, source = "/etc/postfix" }', True),
     ("/etc/lsyncd.conf", '-- source = "/etc"', False),
     ("/etc/incron.d/mail", "# x\n/etc/aliases IN_CLOSE_WRITE /usr/local/bin/copy $@\n", True),
@@ -66,8 +65,9 @@ def test_only_root_may_ask(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> N
     ("/etc/cron.d/copy", "* * * * * root rsync -a /etc/ bob:/etc/\n", True),
     ("/etc/cron.d/copy", "* * * * * root rsync -a /home/ bob:/home/\n", False),
     ("/etc/cron.daily/backup", "tar czf /srv/etc.tar.gz /etc\n", False)])
-def test_another_tool_that_replicates_the_same_is_named(
-        node: SyncNode, path: str, text: str, told: bool) -> None:
+def test_other_tool_that_replicates_the_same_files_is_reported(
+        node: SyncNode, path: str, text: str, is_reported: bool) -> None:
     SyncSettings(RESOURCE, "alice", 1, include=("/etc/",)).write(node.machine)
     node.write(path, text)
-    assert (f"{path} also replicates /etc" in call(node, "status").err.replace("\n", " ")) == told
+    assert (f"{path} also replicates /etc" in call(node, "status").err.replace("\n",
+                                                                               " ")) == is_reported

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What switchover, maintenance and takeover refuse, on a node in memory."""
+"""The refusals of switchover, maintenance and takeover, on a fake node."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from cli_machine import call
 from configurations import configuration
 from test_check import DEVICES, MAIL, primitive
-from test_cli_check import answer_for_bob, node, played  # noqa: F401
+from test_cli_check import answer_for_bob, node, proof_result  # noqa: F401
 
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
@@ -43,30 +43,30 @@ def alone(node, monkeypatch):  # noqa: F811
     ("Outdated", newest("alice"), [], "is older than the copy on bob"),
     ("Outdated", "", ["--accept-data-loss"], ""),
     ("Inconsistent", newest("alice"), ["--accept-data-loss"], "file system is incomplete")])
-def test_a_copy_of_drbd_must_be_proven_to_be_the_newest(alone, state, constraint, option, words):
+def test_takeover_requires_the_newest_drbd_copy(alone, state, constraint, option, words):
     alone.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL + MIRROR,
                                                       constraints=constraint))
     alone.children.answer(["drbdadm", "dstate"], stdout=f"{state}/DUnknown\n".encode())
-    said = call(alone, "takeover", "--dry-run", *option)
-    assert said.code == bool(words) and words in said.err
+    result = call(alone, "takeover", "--dry-run", *option)
+    assert result.code == bool(words) and words in result.err
 
 
-def test_a_takeover_is_refused_while_any_address_of_the_other_node_answers(alone, monkeypatch):
+def test_takeover_is_refused_while_a_peer_address_responds(alone, monkeypatch):
     monkeypatch.setattr(takeover, "_responds", lambda _, address, port: (address, port) == (
         "192.0.2.50", 25))
-    said = call(alone, "takeover", "--yes")
-    assert said.code == 1 and "bob may still be running: 192.0.2.50 responds" in said.err
+    result = call(alone, "takeover", "--yes")
+    assert result.code == 1 and "bob may still be running: 192.0.2.50 responds" in result.err
 
 
-def test_a_switchover_names_the_option_that_overrides_a_doubt(node):  # noqa: F811
+def test_switchover_refusal_names_the_ignore_option(node):  # noqa: F811
     answer_for_bob(node, versions={"Cyrus": "3.8"})
-    said = call(node, "switchover", "--yes")
-    assert said.code == 1 and "--ignore version-differs" in said.err
-    said = call(node, "switchover", "--dry-run", "--ignore", "version-differs")
-    assert said.code == 0 and "switch over to bob" in said.out
+    result = call(node, "switchover", "--yes")
+    assert result.code == 1 and "--ignore version-differs" in result.err
+    result = call(node, "switchover", "--dry-run", "--ignore", "version-differs")
+    assert result.code == 0 and "switch over to bob" in result.out
     assert not [ran for ran in node.children.ran if ran.argv[0] == "systemd-run"]
 
 
 @pytest.mark.parametrize("command", [["switchover"], ["maintenance", "on"]])
-def test_an_unknown_node_is_answered_with_the_right_ones(node, command):  # noqa: F811
+def test_unknown_node_error_lists_the_nodes(node, command):  # noqa: F811
     assert "name one of alice and bob" in call(node, *command, "carl").err

@@ -35,24 +35,24 @@ def parameters(**values):
                    for name, value in values.items())
 
 
-@pytest.mark.parametrize("agent, given, expected", [
+@pytest.mark.parametrize("agent, configured, expected", [
     ("fence_ipmi", {"ip": "192.0.2.9", "node": "bob"}, {"ip": "192.0.2.9", "node": "bob"}),
     ("fence_pve", {"ip": "192.0.2.9", "pcmk_host_map": "alice:One;Bob:Two"},
      {"ip": "192.0.2.9", "plug": "Two"}),
     ("fence_virsh", {"pcmk_host_list": "alice bob"}, {"plug": "bob"}),
     ("fence_apc", {"port": "7", "action": "reboot"}, {"port": "7"})])
-def test_a_fence_agent_gets_what_pacemaker_gives_it(agent, given, expected):
+def test_fence_agent_gets_the_same_parameters_as_from_pacemaker(agent, configured, expected):
     machine = FakeMachine()
     machine.children.answer([f"/usr/sbin/{agent}"])
     machine.call(failover.cut_power, cib.parse(configuration(
-        resources=device("d", agent=agent, parameters=parameters(**given)))), "bob")
+        resources=device("d", agent=agent, parameters=parameters(**configured)))), "bob")
     ran, = machine.children.ran
     assert dict(line.split("=") for line in ran.stdin.decode().splitlines()) == {
         "action": "off", "nodename": "bob", **expected}
 
 
 def test_only_devices_that_cut_the_power_are_called():
-    """All of one way, as the two power strips of a node with two supplies."""
+    """The drill calls all devices of one level, such as the two PDUs of a node."""
     machine = FakeMachine()
     machine.children.answer(["/usr/sbin/fence_apc"])
     agents = {"a": "external/ipmi", "b": "fence_scsi", "c": "fence_heuristics_ping",
@@ -68,7 +68,7 @@ def test_only_devices_that_cut_the_power_are_called():
             resources=device("a", agent="external/ipmi"))), "bob")
 
 
-def test_the_timeline_tells_how_long_it_took_to_find_the_node_dead_and_how_long_to_fence_it():
+def test_timeline_has_detection_time_and_fencing_time():
     machine = FakeMachine()
     machine.children.answer(["journalctl"], stdout=b"""\
 1002.1 alice pacemaker-controld[7]: notice: Node bob state is now member
@@ -86,15 +86,15 @@ def test_the_timeline_tells_how_long_it_took_to_find_the_node_dead_and_how_long_
 NAME = 'cyrus "<script>alert(1)</script>" & \x01\udcff'
 
 
-def test_the_timeline_as_text_and_as_a_page_whatever_a_name_has_in_it():
-    found = report.DrillReport(f"the power of bob is cut, which has '{NAME}'", 1000.0,
-                               [TimelineEvent("bob fenced", 1000.0, 1003.4),
-                                TimelineEvent(NAME, 1004.0, 1006.0)],
-                               6.2, 40, 1)
-    assert report.text(found)[1:] == [
+def test_report_as_text_and_html_escapes_names():
+    drill_report = report.DrillReport(f"the power of bob is cut; it runs '{NAME}'", 1000.0,
+                                      [TimelineEvent("bob fenced", 1000.0, 1003.4),
+                                       TimelineEvent(NAME, 1004.0, 1006.0)],
+                                      6.2, 40, 1)
+    assert report.text(drill_report)[1:] == [
         "    3 s  bob fenced", f"    6 s  {NAME}", "no message was accepted for 6 s",
         "1 of 40 acknowledged messages lost"]
-    page = report.page(found)
+    page = report.page(drill_report)
     assert "No message was accepted for 6 s." in page
     assert "<script>" not in page and "1 of 40 acknowledged messages lost" in page
     table = ElementTree.fromstring(page[page.index("<table"):page.index("</table>") + 8])
@@ -103,7 +103,7 @@ def test_the_timeline_as_text_and_as_a_page_whatever_a_name_has_in_it():
 
 
 class Mailbox:
-    """The session of a user at a server in this process."""
+    """A user's session at the in-process IMAP server."""
 
     def __init__(self):
         self.messages = []
@@ -115,22 +115,22 @@ class Mailbox:
         self.messages.append(message)
 
     def items(self):
-        return [Item(number, len(each)) for number, each in enumerate(self.messages)]
+        return [Item(number, len(message)) for number, message in enumerate(self.messages)]
 
     def fetch(self, number):
         return self.messages[number]
 
 
-def wait_until(look):
+def wait_until(condition):
     deadline = time.monotonic() + 60
-    while not look():
+    while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.01)
 
 
 @contextlib.contextmanager
 def serving(talk):
-    """Serve each client on a port of this machine; give the port and the connections."""
+    """Serve clients on a loopback port; yield the port and the connections."""
     connections = []
     with socket.create_server(("127.0.0.1", 0)) as listener:
         def serve():
@@ -160,13 +160,14 @@ def server():
             raise ServerRefused("logon", 1)
         return mailbox
 
-    with serving(lambda each: imap.talk(each, log_on, lambda text: None)) as (port, connections):
+    with serving(lambda client: imap.talk(client, log_on, lambda text: None)) as (port,
+                                                                                  connections):
         yield port, mailbox, connections
 
 
 @pytest.fixture
 def postfix(server, monkeypatch):
-    """Return the answers to RCPT by address, of a server that delivers into the mailbox."""
+    """Start an SMTP server that delivers to the mailbox; yield its RCPT replies by address."""
     answers = {}
 
     def talk(connection):
@@ -175,8 +176,8 @@ def postfix(server, monkeypatch):
         while line := client.hear():
             command = line[:4].upper()
             if command == "RCPT":
-                said = answers.get(line[9:-1], ["250 ok"])
-                client.say(said.pop(0) if len(said) > 1 else said[0])
+                replies = answers.get(line[9:-1], ["250 ok"])
+                client.say(replies.pop(0) if len(replies) > 1 else replies[0])
             elif command == "DATA":
                 client.say("354 go on")
                 server[1].deliver("", client.hear_message())
@@ -193,12 +194,12 @@ def account(server, name="anna", password="secret", **more):
     return DrillAccount("127.0.0.1", server[0], name, password, "m4rk", **more)
 
 
-def missing(server, taken):
-    return probe_messages.missing(FakeMachine(), DrillMailbox(account(server)), taken,
+def missing(server, accepted):
+    return probe_messages.missing(FakeMachine(), DrillMailbox(account(server)), accepted,
                                   RefusalPrinter(FakeMachine().clock, print), 10)
 
 
-def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server, monkeypatch):
+def test_lost_messages_and_an_outage_are_detected(server, monkeypatch):
     monkeypatch.setattr(mail, "PAUSE", 0.01)
     _, mailbox, connections = server
     sender = DrillSender(Imap(account(server)))
@@ -206,10 +207,10 @@ def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server
     sender.start()
     wait_until(lambda: len(sender.accepted) > 1)
     connections[-1].shutdown(socket.SHUT_RDWR)
-    taken = len(sender.accepted)
-    wait_until(lambda: len(sender.accepted) > taken)
+    count = len(sender.accepted)
+    wait_until(lambda: len(sender.accepted) > count)
     sender.stop()
-    # A message that was tried on the broken connection is missing.
+    # The message that was sent on the broken connection was not accepted.
     before, after = sender.outage(sender.accepted[0][1])
     assert after - before > 1.5 * mail.PAUSE
     names = [word for word, _ in sender.accepted]
@@ -218,8 +219,8 @@ def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server
     assert missing(server, names) == 1
 
 
-def test_the_wait_for_a_first_letter_is_no_outage(server):
-    """It was called one of 11 minutes, and the failover had taken 27 seconds."""
+def test_wait_for_the_first_message_is_not_an_outage(server):
+    """Regression: a failover of 27 seconds was reported as an outage of 11 minutes."""
     sender = DrillSender(Imap(account(server)))
     sender.accepted = [("imap-0", 1.0), ("imap-1", 676.0), ("imap-2", 677.0), ("imap-3", 704.0)]
     assert sender.outage(675.5) == (677.0, 704.0)
@@ -231,25 +232,25 @@ def test_umlauts_in_account_and_password_are_utf_8(server):
         DrillSender(Imap(account(server, "dora", "grösse"))).deliver()
 
 
-def test_letters_go_to_the_first_address_that_leads_to_the_mailbox(server, postfix):
-    """One that is put off is tried again."""
-    machine, told = FakeMachine(), []
+def test_first_address_that_reaches_the_mailbox_is_used(server, postfix):
+    """A deferred address is tried again."""
+    machine, printed = FakeMachine(), []
     postfix["anna@old.example"] = ["550 5.1.1 unknown"]
     postfix["anna@town.example"] = ["451 4.7.1 Greylisted, come back later", "250 ok"]
     machine.children.answer(["postconf"], stdout=b"hash:/etc/domains\nold.example, town.example\n")
     candidates = machine.call(probe_messages.addresses, "anna")
     arrived = DrillMailbox(account(server))
-    found = machine.call(probe_messages.choose, arrived, candidates,
-                         lambda senders: told.extend(each.refusal for each in senders), 900)
-    assert found.path.account.letters_to == "anna@town.example"
-    assert told[:2] == ["550 5.1.1 unknown", "451 4.7.1 Greylisted, come back later"]
+    chosen = machine.call(probe_messages.choose, arrived, candidates,
+                          lambda senders: printed.extend(sender.refusal for sender in senders), 900)
+    assert chosen.path.account.letters_to == "anna@town.example"
+    assert printed[:2] == ["550 5.1.1 unknown", "451 4.7.1 Greylisted, come back later"]
     assert b"From: <anna@town.example>" in server[1].messages.pop()
-    # What has arrived is removed, and no loss.
+    # A message that arrived and was then deleted does not count as lost.
     reasons = RefusalPrinter(machine.clock, print)
-    assert machine.call(probe_messages.missing, arrived, [found.accepted[0][0]], reasons, 10) == 0
+    assert machine.call(probe_messages.missing, arrived, [chosen.accepted[0][0]], reasons, 10) == 0
 
 
-def test_without_a_way_into_the_mailbox_the_reason_is_told(server, postfix):
+def test_refusal_is_reported_if_no_address_works(server, postfix):
     postfix["anna@town.example"] = ["554 5.7.1 Relay access denied"]
     with pytest.raises(errors.Failed, match="anna@town.example: 554 5.7.1 Relay access denied"):
         FakeMachine().call(probe_messages.choose, DrillMailbox(account(server)),
@@ -257,39 +258,39 @@ def test_without_a_way_into_the_mailbox_the_reason_is_told(server, postfix):
                            print, 900)
 
 
-def test_a_letter_that_waits_in_the_queue_is_missed_and_its_reason_told(server):
-    machine, told = FakeMachine(), []
+def test_queued_message_counts_as_missing_with_its_reason(server):
+    machine, printed = FakeMachine(), []
     machine.children.answer(["postqueue"], stdout=b"""\
 {"sender": "x@y.example", "recipients": [{"address": "a", "delay_reason": "another"}]}
 {"sender": "MAILER-DAEMON", "recipients": [{"address": "a", "delay_reason": "Permission denied"}]}
 """)
     assert machine.call(probe_messages.missing, DrillMailbox(account(server)), ["smtp-1"],
-                        RefusalPrinter(machine.clock, told.append), 40) == 1
-    assert told == ["Accepted messages are not in the mailbox yet: Permission denied"]
+                        RefusalPrinter(machine.clock, printed.append), 40) == 1
+    assert printed == ["Accepted messages are not in the mailbox yet: Permission denied"]
 
 
-def test_a_reason_is_told_after_half_a_minute_and_when_it_changes():
-    machine, told = FakeMachine(), []
-    reasons = RefusalPrinter(machine.clock, told.append)
+def test_reason_is_printed_after_30_seconds_and_on_change():
+    machine, printed = FakeMachine(), []
+    reasons = RefusalPrinter(machine.clock, printed.append)
     for second in range(200):
-        reasons.report({"Letters": "refused" if second < 100 else "451 later"})
+        reasons.report({"Messages": "refused" if second < 100 else "451 later"})
         machine.clock.sleep(1)
-    reasons.report({"Letters": ""})
-    reasons.report({"Letters": "451 later"})
-    assert told == ["Letters: refused", "Letters: 451 later"]
+    reasons.report({"Messages": ""})
+    reasons.report({"Messages": "451 later"})
+    assert printed == ["Messages: refused", "Messages: 451 later"]
 
 
-def test_the_node_that_is_back_logs_in_and_sends_a_letter(server, postfix):
+def test_returned_node_logs_in_and_sends_a_message(server, postfix):
     postfix["anna@town.example"] = ["554 5.7.1 Relay access denied"]
-    given = account(server, letters_to="anna@town.example")
-    login, letter = [PathResult(**each) for each in json.loads(
-        final_check.answer(json.dumps(given._asdict())))]
+    credentials = account(server, letters_to="anna@town.example")
+    login, message = [PathResult(**fields) for fields in json.loads(
+        final_check.answer(json.dumps(credentials._asdict())))]
     assert login.taken and not login.failed
-    assert letter.failed and letter.refusal == "554 5.7.1 Relay access denied"
-    assert not letter._replace(refusal="451 4.7.1 Greylisted").failed
+    assert message.failed and message.refusal == "554 5.7.1 Relay access denied"
+    assert not message._replace(refusal="451 4.7.1 Greylisted").failed
 
 
-def test_who_cannot_log_in_is_told_before_anything_happens():
+def test_failed_login_is_reported_before_the_drill():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     with pytest.raises(errors.Failed, match="cannot store a message in the mailbox") as failure:

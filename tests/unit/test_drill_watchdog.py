@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha drill --watchdog`: which levels it leaves out, and that it always puts them back."""
+"""`mailha drill --watchdog` skips fencing levels, and always restores them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ BEHIND_BMCS = pair(DISKLESS, BOTH, "st-bob", "watchdog")
     (pair(DISKLESS, ""), True, {}), (pair("", SBD), False, {}),
     (BEHIND_BMCS, False, {1: ["st-bob"]}),
     (pair("", BOTH + SBD, "st-bob", "a,b", "sbd"), False, {1: ["st-bob"], 2: ["a", "b"]})])
-def test_the_levels_before_the_watchdog_are_left_out(cluster, is_default, skipped):
+def test_levels_before_the_watchdog_are_skipped(cluster, is_default, skipped):
     assert watchdog.is_only_fencing(cluster, "bob") == is_default
     assert watchdog.earlier_levels(cluster, "bob") == skipped
 
@@ -45,7 +45,7 @@ def test_a_drill_that_would_use_the_bmc_is_refused(cluster, words):
         watchdog.earlier_levels(cluster, "bob")
 
 
-def test_a_watchdog_that_does_not_reset_is_reported_and_the_bmc_is_put_back(monkeypatch):
+def test_failed_reset_is_reported_and_the_bmc_level_is_restored(monkeypatch):
     machine = FakeMachine()
     monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(
         SiteNode(machine, "bob")))
@@ -54,8 +54,9 @@ def test_a_watchdog_that_does_not_reset_is_reported_and_the_bmc_is_put_back(monk
                             stdout=b'<r><nodes><node name="bob" online="true"/></nodes></r>')
     with pytest.raises(errors.Failed, match="the watchdog has not reset bob"), \
             watchdog.resetting(machine, BEHIND_BMCS, "bob"):
-        pytest.fail("the drill goes on")
-    here, there, last = [ran.argv[-1] for ran in machine.children.ran if ran.argv[0] == "sh"]
-    assert "ExecStopPost=-/usr/sbin/stonith_admin --register-level bob --index 1" in here
-    assert there.index("SIGCONT") < there.index("SIGSTOP") and machine.clock.slept < watchdog.RESET
+        pytest.fail("the drill continued")
+    local, remote, last = [ran.argv[-1] for ran in machine.children.ran if ran.argv[0] == "sh"]
+    assert "ExecStopPost=-/usr/sbin/stonith_admin --register-level bob --index 1" in local
+    assert remote.index("SIGCONT") < remote.index("SIGSTOP") \
+        and machine.clock.slept < watchdog.RESET
     assert last == f"systemctl stop {watchdog.UNIT}"

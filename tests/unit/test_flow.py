@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rules of the probe: what Postfix depends on, which replies are an outage, what is stuck."""
+"""The rules of the mail probe: Postfix's dependencies, SMTP replies and stuck mail."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ def instance(main="", options=""):
     ("mailbox_transport = lmtp:inet:localhost", [Dependency("delivery", "localhost:24", True)]),
     ("virtual_mailbox_domains =\nvirtual_transport = lmtp:127.0.0.1:2003", []),
     ("sender_canonical_maps = socketmap:unix:srs:forward", [Dependency("table", "srs")])])
-def test_each_service_that_main_cf_names_is_probed(main, dependencies):
+def test_each_service_in_main_cf_is_probed(main, dependencies):
     assert postfix.services(instance(main)) == dependencies
 
 
-def test_a_milter_that_only_submission_needs_is_not_optional():
+def test_milter_required_only_by_submission_is_not_optional():
     assert postfix.services(instance(
         "smtpd_milters = inet:a:1\nmilter_default_action = accept",
         "submission/inet/milter_default_action = tempfail")) == [Dependency("filter", "a:1")]
@@ -84,7 +84,7 @@ def test_only_tables_that_postfix_reads_are_opened(main, tables):
     (b"", "ok"),
     (b"postmap: warning: database /a.db is older than source file /a\n", "ok"),
     (b"postmap: fatal: open database /a.db: No such file or directory\n", "critical")])
-def test_not_found_is_no_failed_lookup(stderr, state):
+def test_key_not_found_is_not_a_failed_lookup(stderr, state):
     machine = FakeMachine()
     machine.children.answer(["/usr/sbin/postmap"], function=lambda _: ChildResult(1, b"", stderr))
     [test] = dependency_tests(machine, instance("transport_maps = hash:/a"))
@@ -107,7 +107,7 @@ def test_the_socket_of_a_chrooted_service_is_found_in_the_queue(tmp_path):
 
 
 def serve(monkeypatch, replies):
-    """Answer one SMTP session on loopback; return the commands that it gets."""
+    """Serve one SMTP session on loopback; return the list of received commands."""
     listener, commands = socket.create_server(("127.0.0.1", 0)), []
     monkeypatch.setattr(smtp, "SMTP_PORT", listener.getsockname()[1])
 
@@ -163,7 +163,7 @@ def waiting(recipient, age=100, reason=REFUSED, place="deferred"):
     (waiting("b@example.com", place="hold"), "ok"),
     (waiting("b@example.com", reason="452 4.2.2 Quota exceeded (mailbox for user is full)"), "ok"),
     (waiting("b@elsewhere.example"), "ok")])
-def test_mail_is_stuck_if_two_local_mailboxes_have_waited_past_their_retry(other, state):
+def test_mail_is_stuck_if_two_mailboxes_missed_their_retry(other, state):
     machine, site = FakeMachine(), instance("virtual_mailbox_domains = example.com hash:/domains")
     machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: ChildResult(
         int("in-a-table.example" not in ran.argv)))

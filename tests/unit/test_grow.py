@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The plan of `mailha grow` for the sizes that the nodes report, and what it refuses."""
+"""The plan and the refusals of `mailha grow` for the sizes that the nodes report."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def mounted(place, size, kind="ext4"):
 
 def below_drbd(name, *, volume=100 * G, free=0, disk=0, drbd=100 * G - 4 * M, segment="linear",
                state=CONNECTED, plain=None):
-    """Return a node with DRBD on a logical volume. disk: what its disk has gained."""
+    """Return a node with DRBD on a logical volume. disk: the bytes by which its disk has grown."""
     backing = plain or row(VOLUME, "lvm", volume)
     return ScriptedNode(name, {
         "readlink -m /dev/drbd0": f"0\nmail\n{backing['name']}", "drbdadm status": state,
@@ -56,7 +56,7 @@ def with_shared(name, device, kind="ext4"):
 
 def multipath(size, *paths):
     return row("/dev/san", "mpath", size,
-               *(row(f"/dev/sd{letter}", "disk", path) for letter, path in zip("cd", paths)))
+               *(row(f"/dev/sd{suffix}", "disk", path) for suffix, path in zip("cd", paths)))
 
 
 def titles(alice, bob, size="", volumes=(MIRRORED,)):
@@ -64,7 +64,7 @@ def titles(alice, bob, size="", volumes=(MIRRORED,)):
     return [f"{step.node.name}: {step.title}" for step in plan.steps]
 
 
-def test_both_volumes_grow_by_what_the_smaller_group_has_and_the_file_system_is_last():
+def test_volumes_grow_equally_and_the_file_system_grows_last():
     assert titles(below_drbd("alice", free=80 * G), below_drbd("bob", disk=50 * G)) == [
         f"alice: extend {VOLUME} from 100 GiB to 150 GiB",
         "bob: extend the volume group data to all 150 GiB of /dev/sdb",
@@ -79,11 +79,11 @@ def test_a_second_call_does_not_add_the_size_again(size):
                   size)[0] == f"bob: extend {VOLUME} from 100 GiB to 120 GiB"
 
 
-def test_the_present_size_needs_no_step():
+def test_current_size_needs_no_step():
     assert not titles(below_drbd("alice", free=G), below_drbd("bob", free=G), "100G")
 
 
-def test_after_an_interruption_the_file_system_grows_while_the_new_part_is_copied():
+def test_resumed_grow_continues_during_the_drbd_sync():
     nodes = [below_drbd(name, volume=120 * G, drbd=120 * G - 4 * M, state=COPYING)
              for name in ("alice", "bob")]
     assert titles(*nodes) == ["alice: grow the file system at /mail from 100 GiB to 120 GiB"]
@@ -100,13 +100,13 @@ def test_after_an_interruption_the_file_system_grows_while_the_new_part_is_copie
     ({"segment": "thin"}, {}, "", "on alice, enlarge /dev/data/mailha .100 GiB: use lvextend"),
     ({}, {"plain": row("/dev/sdc1", "part", 100 * G, row("/dev/sdc", "disk", 200 * G))}, "",
      "on bob, enlarge /dev/sdc1 .100 GiB, a partition of /dev/sdc: use growpart")])
-def test_a_refusal_says_what_to_do(alice, bob, size, words):
+def test_refusal_has_a_remedy(alice, bob, size, words):
     with pytest.raises(errors.Failed, match=words):
         titles(below_drbd("alice", **{"free": 50 * G, **alice}),
                below_drbd("bob", **{"free": 50 * G, **bob}), size)
 
 
-def test_plain_disks_below_drbd_are_rescanned_and_the_smaller_one_counts():
+def test_plain_disks_are_rescanned_and_the_smaller_one_counts():
     alice, bob = (below_drbd(name, plain=row("/dev/sdc", "disk", size))
                   for name, size in (("alice", 300 * G), ("bob", 200 * G)))
     assert titles(alice, bob) == ["alice: resize /dev/drbd0 on both nodes",
@@ -114,7 +114,7 @@ def test_plain_disks_below_drbd_are_rescanned_and_the_smaller_one_counts():
     assert "device/rescan" in alice.log and "device/rescan" in bob.log
 
 
-def test_the_multipath_maps_of_both_nodes_grow_before_the_file_system():
+def test_multipath_maps_grow_before_the_file_system():
     device = multipath(100 * G, 200 * G, 200 * G)
     assert titles(with_shared("alice", device), with_shared("bob", device), volumes=[SHARED]) == [
         "alice: resize the multipath map /dev/san to 200 GiB",
@@ -122,19 +122,20 @@ def test_the_multipath_maps_of_both_nodes_grow_before_the_file_system():
         "alice: grow the file system at /san from 100 GiB to 200 GiB"]
 
 
-@pytest.mark.parametrize("here, there, kind, words", [
+@pytest.mark.parametrize("on_alice, on_bob, kind, words", [
     (multipath(100 * G, 200 * G, 200 * G), multipath(100 * G, 200 * G, 100 * G), "ext4",
      "grow; on bob, enlarge /dev/san .100 GiB, on each of its paths /dev/sdc and /dev/sdd"),
     (row("/dev/san", "disk", 300 * G), row("/dev/san", "disk", 200 * G), "xfs", "grow; on bob"),
     (row("/dev/san", "lvm", 200 * G), row("/dev/none", "lvm", 0), "ext4", "lvextend --resizefs"),
-    (row("/dev/san", "disk", 200 * G), row("/dev/none", "disk", 0), "ext4", "does not exist on bob"),
+    (row("/dev/san", "disk", 200 * G), row("/dev/none", "disk", 0), "ext4",
+     "does not exist on bob"),
     (row("/dev/san", "disk", 200 * G), row("/dev/san", "disk", 200 * G), "btrfs", "only ext4")])
-def test_a_shared_disk_is_refused_unless_both_nodes_see_all_of_it(here, there, kind, words):
+def test_shared_disk_is_refused_unless_both_nodes_see_all_of_it(on_alice, on_bob, kind, words):
     with pytest.raises(errors.Failed, match=words):
-        titles(with_shared("alice", here, kind), with_shared("bob", there), volumes=[SHARED])
+        titles(with_shared("alice", on_alice, kind), with_shared("bob", on_bob), volumes=[SHARED])
 
 
-def test_a_map_that_has_kept_its_size_stops_the_task():
+def test_multipath_map_that_did_not_grow_stops_the_task():
     alice = with_shared("alice", multipath(200 * G, 200 * G))
     bob = with_shared("bob", multipath(100 * G, 200 * G))
     resize_map, file_system = grow.plan([alice, bob], [SHARED], None).steps
@@ -145,10 +146,11 @@ def test_a_map_that_has_kept_its_size_stops_the_task():
     assert "resize2fs" not in alice.log
 
 
-def test_a_disk_without_room_does_not_hold_back_another_one():
+def test_disk_without_room_does_not_block_another_disk():
     nodes = [below_drbd(name, free=G) for name in ("alice", "bob")]
-    for each in nodes:
-        each.says = {**with_shared(each.name, row("/dev/san", "disk", 100 * G)).says, **each.says}
+    for host in nodes:
+        host.outputs = {**with_shared(host.name, row("/dev/san", "disk", 100 * G)).outputs,
+                        **host.outputs}
     plan = grow.plan(nodes, [SHARED, MIRRORED], None)
     assert "at /mail" in plan.steps[-1].title and "/san has 100 GiB, and no room" in plan.remarks[0]
 
@@ -158,7 +160,7 @@ def test_two_disks_in_one_volume_group_need_a_size():
         titles(below_drbd("alice", free=G), below_drbd("bob", free=G), volumes=[MIRRORED] * 2)
 
 
-def test_a_disk_is_named_by_any_directory_on_it():
+def test_disk_is_selected_by_any_directory_on_it():
     both, size = [SHARED, MIRRORED], grow.SizeRequest.parse("+1G")
     for directory in ("/mail", "/mail/", "/var/vmail/town.example"):
         assert grow.choose(both, directory, size) == [MIRRORED]
@@ -171,11 +173,11 @@ def test_a_disk_is_named_by_any_directory_on_it():
 @pytest.mark.parametrize("device, path", [
     ("-U 12-ab", "/dev/disk/by-uuid/12-ab"), ("LABEL=mail", "/dev/disk/by-label/mail"),
     ("/dev/sdb1", "/dev/sdb1")])
-def test_a_label_or_uuid_names_a_disk(device, path):
+def test_disk_can_be_given_by_label_or_uuid(device, path):
     assert disks.path_of(device) == path
 
 
 @pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize("words", [["50"], ["vmail"], ["+5G", "6G"], ["/a", "/b"], [""]])
-def test_what_is_no_size_is_a_wrong_command_line(words):
+def test_invalid_size_is_a_usage_error(words):
     assert call(node(), "grow", *words).code == 2

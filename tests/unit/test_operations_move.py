@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The move of a site into the cluster: its copy, its interruptions, and its way back."""
+"""The migration of a site into the cluster: its copy, interruptions and rollback."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from mailha.steps import cluster, data, watch_timer
 PLAN = move.MigrationPlan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
 
 
-def scripted(says=()):
-    return Pair(PLAN.site, ScriptedNode("bob", says), ScriptedNode("alice"))
+def scripted(outputs=()):
+    return Pair(PLAN.site, ScriptedNode("bob", outputs), ScriptedNode("alice"))
 
 
-def test_a_file_that_changes_during_the_first_copy_is_copied_again(tmp_path):
-    """rsync leaves out a file of the same size and time."""
+def test_file_changed_during_the_first_copy_is_copied_again(tmp_path):
+    """By default rsync skips a file with the same size and mtime."""
     index, copied = tmp_path / "old/cyrus.index", tmp_path / "new/cyrus.index"
     index.parent.mkdir()
     index.write_text("before")
-    begun = int(time.time())
+    start_time = int(time.time())
 
     def copy(**more):
         data.copy(SiteNode(Machine(), "bob"), {str(index.parent): str(copied.parent)}, [], **more)
@@ -42,10 +42,10 @@ def test_a_file_that_changes_during_the_first_copy_is_copied_again(tmp_path):
     index.write_text("behind")
     os.utime(index, ns=(times.st_atime_ns, times.st_mtime_ns))
     assert copy() == "before"
-    assert copy(since=begun) == "behind"
+    assert copy(since=start_time) == "behind"
 
 
-def test_what_belongs_to_the_machine_is_not_copied(tmp_path):
+def test_machine_directories_are_not_copied(tmp_path):
     for name in ("backup [1]/dump", "backup 1/dump"):
         (tmp_path / "srv" / name).parent.mkdir(parents=True)
         (tmp_path / "srv" / name).touch()
@@ -54,17 +54,17 @@ def test_what_belongs_to_the_machine_is_not_copied(tmp_path):
     assert [path.parent.name for path in tmp_path.glob("new/*/dump")] == ["backup 1"]
 
 
-def test_check_reports_that_the_mail_is_off_during_the_move():
+def test_check_reports_stopped_mail_during_the_migration():
     machine = FakeMachine()
     machine.files.put(move.PLAN, PLAN.to_json().encode())
     assert move.MigrationPlan.read(machine) == PLAN and not move.check_migration(machine)
     machine.files.put(move.STOPPED, b"")
-    [found] = move.check_migration(machine)
-    assert found.level == "critical" and "Cyrus is stopped" in found.found
+    [finding] = move.check_migration(machine)
+    assert finding.level == "critical" and "Cyrus is stopped" in finding.found
 
 
-def test_the_timer_starts_on_both_nodes_when_the_cluster_runs_the_site():
-    """In the rehearsal a probe would find no mail, and send an alert."""
+def test_timer_starts_on_both_nodes_after_the_site_runs():
+    """During the rehearsal, a probe would find no mail server and send an alert."""
     pair = scripted({"systemctl start": errors.Failed("the probe has failed")})
     steps = move.steps(pair, PLAN)
     kinds = [type(step) for step in steps]
@@ -76,14 +76,14 @@ def test_the_timer_starts_on_both_nodes_when_the_cluster_runs_the_site():
     assert ["start mailha-watch.service" in node.log for node in pair.nodes] == [True, False]
 
 
-def test_an_interruption_does_not_leave_a_plan_whose_unit_was_not_started():
+def test_interruption_leaves_no_plan_without_a_started_unit():
     for pair in interrupted_at_each_command(
             scripted, lambda pair: move.begin(pair.active, PLAN, debug=False)):
         assert f"systemctl start {move.UNIT}" in pair.active.log
 
 
 def test_a_lost_connection_leaves_no_plan_without_its_unit():
-    """Each later call would have tried to start a unit that is not there."""
+    """Otherwise each later call would try to start a unit that does not exist."""
     node = scripted({"systemctl enable": NodeUnreachable("connection lost")}).active
     with pytest.raises(errors.Failed):
         move.begin(node, PLAN, debug=False)
@@ -92,7 +92,7 @@ def test_a_lost_connection_leaves_no_plan_without_its_unit():
 
 @pytest.fixture
 def original(tmp_path, monkeypatch):
-    """Return a function that makes the original node with some marks and a systemctl script."""
+    """Return a function that creates the original node with marker files and a fake systemctl."""
     def make(marks, systemctl):
         for name in ("PLAN", "COMMITTED", "LOG", "CAUSE"):
             monkeypatch.setattr(move, name, str(tmp_path / name))
@@ -106,10 +106,10 @@ def original(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("marks, systemctl, words", [
-    ("PLAN COMMITTED", "[ $1 = start ]", "on bob"),       # systemd does not answer
+    ("PLAN COMMITTED", "[ $1 = start ]", "on bob"),       # systemd does not respond
     ("PLAN COMMITTED CAUSE", "echo failed", "no room; bob keeps trying"),
     ("CAUSE", "echo dead", "no room. The single server runs on bob as before")])
-def test_an_unfinished_move_is_not_reported_as_a_success(original, marks, systemctl, words):
+def test_unfinished_migration_is_not_reported_as_a_success(original, marks, systemctl, words):
     with pytest.raises(errors.Failed, match=words):
         move.follow(original(marks, systemctl), print)
 
@@ -117,15 +117,15 @@ def test_an_unfinished_move_is_not_reported_as_a_success(original, marks, system
 @pytest.mark.parametrize("marks, words", [
     ("PLAN", "The single server runs on bob as before"),
     ("PLAN COMMITTED", "The migration continues"), ("COMMITTED", "The site is in the cluster")])
-def test_ctrl_c_takes_the_move_back_only_before_the_commit(original, marks, words):
+def test_ctrl_c_rolls_back_only_before_the_commit(original, marks, words):
     assert move.cancel(original(marks, "[ $1 != stop ] || rm PLAN")).startswith(words)
 
 
 @pytest.mark.parametrize("is_committed", [False, True])
-def test_the_single_server_starts_again_only_before_the_commit(monkeypatch, is_committed):
-    """The standby is dead, and the way back does not need it."""
+def test_single_server_restarts_only_before_the_commit(monkeypatch, is_committed):
+    """The standby is dead. The rollback must not need it."""
     machine, pair = FakeMachine(), scripted({f"cat {move.STOPPED}": "redis.service"})
-    pair.standby.says[""] = NodeUnreachable("alice does not answer")
+    pair.standby.outputs[""] = NodeUnreachable("alice does not answer")
     monkeypatch.setattr(move.MigrationPlan, "pair", lambda plan, machine: pair)
     monkeypatch.setattr(move, "STANDBY_TIMEOUT", -1)
     for path in (move.PLAN, move.STOPPED, *[move.COMMITTED] * is_committed):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha replace` decides about disks before it erases one."""
+"""The checks of `mailha replace` before it erases a disk."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ RESOURCE = """resource mail {
 
 
 @pytest.mark.parametrize("node", ["alice", "bob"])
-def test_new_disks_are_written_for_the_replaced_node_alone(node):
+def test_new_disks_are_written_only_for_the_replaced_node(node):
     changed = drbd.with_disks(RESOURCE, node, ["/dev/new0", "/dev/new1"])
     assert backing_disks(changed) == {**backing_disks(RESOURCE), node: ["/dev/new0", "/dev/new1"]}
 

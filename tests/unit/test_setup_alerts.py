@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` gives a pair the timer, alerts and a test mailbox."""
+"""`mailha setup` configures the timer, alerts and a test mailbox for a pair."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ WITH_MAILBOX = WatchSettings(test_mailbox=PROBE, test_password="s3cret")
 
 
 class Node(ScriptedNode):
-    """A node that keeps its settings, and whose IMAP server knows one password."""
+    """A node that stores its settings, and whose IMAP server accepts one password."""
 
     def __init__(self, name, address):
         super().__init__(name, {"domain=town.example": "", "domain=": OSError(),
@@ -47,7 +47,7 @@ class Node(ScriptedNode):
 
     def write(self, path, text, mode=0o644):
         assert (path, mode) == (FILE, 0o600)
-        self.says[f"cat {FILE}"] = text
+        self.outputs[f"cat {FILE}"] = text
 
     def call(self, function, *, user, password, address):
         self.logins.append((user, password))
@@ -55,7 +55,7 @@ class Node(ScriptedNode):
 
 
 class Running:
-    """A running pair. recipient: of Pacemaker's alert."""
+    """A running pair. recipient: the recipient of Pacemaker's alert."""
 
     def __init__(self, monkeypatch):
         self._monkeypatch = monkeypatch
@@ -65,7 +65,7 @@ class Running:
         monkeypatch.setattr(model, "read", lambda node: replace(SITE, recipient=self.recipient))
         monkeypatch.setattr(cluster, "has_element", lambda node, name: bool(self.recipient))
 
-    def has(self, settings):
+    def put_settings(self, settings):
         for node in self.nodes:
             node.write(FILE, settings.to_text(), 0o600)
 
@@ -75,19 +75,19 @@ class Running:
         typed = io.StringIO("" if is_file else "".join(f"{line}\n" for line in answers))
         self._monkeypatch.setattr("sys.stdin", typed)
         self._monkeypatch.setattr("getpass.getpass", lambda prompt: typed.readline()[:-1])
-        said = io.StringIO()
-        result = function(Terminal(said, said), questions.Questions(
+        stream = io.StringIO()
+        result = function(Terminal(stream, stream), questions.Questions(
             self.machine, questions.parse(answers) if is_file else None), *arguments, **options)
         assert not typed.read(), "a question was not asked"
-        self.said = " ".join(said.getvalue().split())
+        self.output = " ".join(stream.getvalue().split())
         return result
 
     def set_up(self, answers, dry_run=False):
         self._call(alert_questions.update, answers, Pair(model.read(None), *self.nodes),
                    dry_run=dry_run)
-        return self.said
+        return self.output
 
-    def goes_on(self, answers, can_log_in=False):
+    def needs_update(self, answers, can_log_in=False):
         return self._call(alert_questions.needs_update, answers, self.active, lambda: can_log_in)
 
     def ran(self, words):
@@ -100,10 +100,10 @@ def pair(monkeypatch):
 
 
 @pytest.mark.parametrize("answers", [["", ""], "other: alice"])
-def test_the_defaults_start_the_timer_and_write_no_settings(pair, answers):
+def test_defaults_start_the_timer_and_write_no_settings(pair, answers):
     pair.set_up(answers)
     assert pair.ran("enable --quiet --now mailha-watch.timer") == [True, True]
-    assert not any(f"cat {FILE}" in node.says for node in pair.nodes)
+    assert not any(f"cat {FILE}" in node.outputs for node in pair.nodes)
 
 
 @pytest.mark.parametrize("answers, settings", [
@@ -114,16 +114,17 @@ def test_the_defaults_start_the_timer_and_write_no_settings(pair, answers):
     (f"{RELAY}alert-webhook: {URL}", replace(WITH_RELAY, alert_webhook=URL)),
     (["", PROBE, "", "s3cret"], WITH_MAILBOX),
     (f"{MAILBOX}test-user: probe", replace(WITH_MAILBOX, test_user="probe"))])
-def test_both_nodes_get_the_answers_and_no_secret_is_anywhere_else(pair, capsys, answers, settings):
-    said = pair.set_up(answers)
+def test_both_nodes_get_the_answers_and_no_secret_leaks(pair, capsys, answers, settings):
+    output = pair.set_up(answers)
     assert [node.settings for node in pair.nodes] == [settings] * 2
     assert pair.ran("mailha alert test --here") == [settings.has_alerts] * 2
-    assert "s3cret" not in said + capsys.readouterr().out + questions._read_remembered(pair.machine)
+    assert "s3cret" not in output + capsys.readouterr().out + questions._read_remembered(
+        pair.machine)
     assert pair.ran("s3cret") == [False, False]
 
 
-def test_a_later_call_asks_for_nothing_that_the_nodes_have(pair):
-    """This machine restarts in the test of its fencing, and no password is remembered."""
+def test_second_run_does_not_ask_for_stored_settings(pair):
+    """The fencing test reboots this machine, and setup does not remember passwords."""
     pair.set_up(RELAY + LOGIN + MAILBOX)
     assert f"The test mailbox is {PROBE}" in pair.set_up([])
     pair.set_up(RELAY + LOGIN + MAILBOX)
@@ -131,17 +132,17 @@ def test_a_later_call_asks_for_nothing_that_the_nodes_have(pair):
 
 
 def test_a_refused_password_is_tried_once_and_asked_again(pair):
-    said = pair.set_up(["", PROBE, "", "wrong", PROBE, "probe", "s3cret"])
-    assert "the login failed" in said
+    output = pair.set_up(["", PROBE, "", "wrong", PROBE, "probe", "s3cret"])
+    assert "the login failed" in output
     assert pair.active.logins == [(PROBE, "wrong"), ("probe", "s3cret")]
 
 
-def test_the_default_skips_the_test_mailbox_after_a_refused_password(pair):
+def test_default_skips_the_test_mailbox_after_a_refused_password(pair):
     pair.set_up(["", PROBE, "", "wrong", ""])
     assert pair.active.settings == WatchSettings()
 
 
-def test_a_password_that_the_file_would_change_is_asked_again(pair):
+def test_password_with_a_trailing_space_is_asked_again(pair):
     assert "begins or ends with a space" in pair.set_up(["", PROBE, "", "s3cret ", ""])
 
 
@@ -149,13 +150,13 @@ def test_a_password_that_the_file_would_change_is_asked_again(pair):
     ("[smtp.example.net]:submission", "smtp.example.net:587"), ("[192.0.2.25]", "192.0.2.25:25"),
     ("[2001:db8::25]:2525, [b.example]", "[2001:db8::25]:2525"), ("[127.0.0.1]:10026", "none"),
     ("", "none")])
-def test_an_outside_relayhost_is_proposed(pair, capsys, relayhost, proposed):
-    pair.active.says["relayhost"] = relayhost
+def test_external_relayhost_is_proposed(pair, capsys, relayhost, proposed):
+    pair.active.outputs["relayhost"] = relayhost
     pair.set_up([ADMIN, "smtp.example.org", "", "", ""])
     assert f"'none' [{proposed}]:" in " ".join(capsys.readouterr().out.split())
 
 
-@pytest.mark.parametrize("answers, trouble", [
+@pytest.mark.parametrize("answers, error", [
     *((f"alert-to: {ADMIN}\nalert-relay: {relay}", "is part of this cluster") for relay in (
         "alice", "192.0.2.11:587", SITE.ip, "localhost", "[::1]:25", "mx.town.example")),
     ("alert-relay: smtp.example.net", "'alert-relay' needs 'alert-to'"),
@@ -169,25 +170,25 @@ def test_an_outside_relayhost_is_proposed(pair, capsys, relayhost, proposed):
     ("alert-webhook: http://chat.example/s3cret", "not an https URL"),
     (f"alert-to: {URL}\nalert-webhook: {URL}2", "different URLs"),
     ("alert-to: admin", "not an email address")])
-def test_a_wrong_answer_is_refused_before_any_change(pair, answers, trouble):
-    pair.active.says["ahosts -- mx.town.example"] = f"{SITE.ip} STREAM mx.town.example"
-    with pytest.raises(errors.Failed, match=trouble) as raised:
+def test_a_wrong_answer_is_refused_before_any_change(pair, answers, error):
+    pair.active.outputs["ahosts -- mx.town.example"] = f"{SITE.ip} STREAM mx.town.example"
+    with pytest.raises(errors.Failed, match=error) as raised:
         pair.set_up(answers)
     assert "s3cret" not in str(raised.value)
     assert pair.standby.settings == WatchSettings() and pair.ran("enable") == [False, False]
 
 
-def test_settings_without_an_answer_stay(pair):
-    pair.has(replace(WITH_MAILBOX, ignore="boot-delay"))
-    pair.standby.says[f"cat {FILE}"] += "prometheus-file: /run/a.prom\n"
+def test_settings_without_an_answer_are_kept(pair):
+    pair.put_settings(replace(WITH_MAILBOX, ignore="boot-delay"))
+    pair.standby.outputs[f"cat {FILE}"] += "prometheus-file: /run/a.prom\n"
     pair.set_up(RELAY)
     assert pair.active.settings == replace(WITH_RELAY, ignore="boot-delay", test_mailbox=PROBE,
                                            test_password="s3cret")
     assert pair.standby.settings == replace(pair.active.settings, prometheus_file="/run/a.prom")
 
 
-def test_a_file_with_a_mistake_is_not_rewritten(pair):
-    pair.active.says[f"cat {FILE}"] = "ignor: boot-delay\n"
+def test_settings_file_with_an_error_is_not_rewritten(pair):
+    pair.active.outputs[f"cat {FILE}"] = "ignor: boot-delay\n"
     with pytest.raises(errors.Failed, match="on bob: .* unknown setting 'ignor'"):
         pair.set_up(RELAY)
     assert pair.standby.settings == WatchSettings()
@@ -204,9 +205,9 @@ def test_a_new_node_gets_the_settings_of_the_other_one(pair):
     ("alert-password: new", replace(WITH_LOGIN, alert_password="new")),
     ("alert-to: new@example.com", replace(WITH_LOGIN, alert_to="new@example.com")),
     ("alert-relay: none", WatchSettings())])
-def test_an_answer_changes_a_setting_and_another_relay_gets_no_password(pair, answers, settings):
-    pair.has(WITH_LOGIN)
-    assert pair.goes_on(answers)
+def test_answer_changes_a_setting_and_new_relay_gets_no_password(pair, answers, settings):
+    pair.put_settings(WITH_LOGIN)
+    assert pair.needs_update(answers)
     pair.set_up(answers)
     assert [node.settings for node in pair.nodes] == [settings] * 2
 
@@ -218,29 +219,31 @@ def test_a_dry_run_shows_the_steps_and_changes_nothing(pair, more, dry_run):
     assert pair.ran("enable") == pair.ran("alert test") == [False, False]
 
 
-def test_the_alert_of_pacemaker_stays_until_the_test_passes_on_both_nodes(pair):
+def test_pacemaker_alert_stays_until_both_nodes_pass_the_test(pair):
     pair.recipient = ADMIN
-    pair.standby.says["alert test"] = "alice: FAILED: the relay did not answer; check the firewall"
-    said = pair.set_up(RELAY)
-    assert "warning: the test alert of alice failed: the relay did not answer; check the" in said
-    assert "bob has sent a test alert" in said and pair.ran("--delete") == [False, False]
-    del pair.standby.says["alert test"]
+    pair.standby.outputs[
+        "alert test"] = "alice: FAILED: the relay did not answer; check the firewall"
+    output = pair.set_up(RELAY)
+    assert "warning: the test alert of alice failed: the relay did not answer; check the" in output
+    assert "bob has sent a test alert" in output and pair.ran("--delete") == [False, False]
+    del pair.standby.outputs["alert test"]
     pair.set_up(RELAY)
     assert '--delete --scope alerts --xml-text \'<alert id="mailha_alert"/>' in pair.active.log
 
 
-def test_old_answers_demand_no_login_and_setup_says_what_is_missing(pair):
+def test_old_answers_need_no_login_and_missing_settings_are_shown(pair):
     pair.recipient = ADMIN
-    assert not pair.goes_on(f"alert-to: {ADMIN}")
-    assert "Without 'alert-relay'" in pair.said and "enable --now mailha-watch.timer" in pair.said
-    assert pair.goes_on(f"alert-to: {ADMIN}", can_log_in=True) and pair.goes_on(MAILBOX)
+    assert not pair.needs_update(f"alert-to: {ADMIN}")
+    assert "Without 'alert-relay'" in pair.output \
+        and "enable --now mailha-watch.timer" in pair.output
+    assert pair.needs_update(f"alert-to: {ADMIN}", can_log_in=True) and pair.needs_update(MAILBOX)
 
 
-def test_a_running_pair_is_offered_what_it_lacks(pair):
-    assert pair.goes_on(["yes"]) and not pair.goes_on([""]) and not pair.goes_on([])
-    pair.has(replace(WITH_RELAY, test_mailbox=PROBE))
-    pair.active.says["is-active"] = ""
-    assert not pair.goes_on([]) and not pair.said
+def test_running_pair_is_offered_missing_settings(pair):
+    assert pair.needs_update(["yes"]) and not pair.needs_update([""]) and not pair.needs_update([])
+    pair.put_settings(replace(WITH_RELAY, test_mailbox=PROBE))
+    pair.active.outputs["is-active"] = ""
+    assert not pair.needs_update([]) and not pair.output
 
 
 def test_a_recipient_on_this_server_is_a_warning(pair):
@@ -250,8 +253,7 @@ def test_a_recipient_on_this_server_is_a_warning(pair):
 
 @pytest.mark.parametrize("domain, is_local", [
     ("Town.example", True), ("listed.example", True), ("table.example", True), ("example", False)])
-def test_the_local_domains_of_postfix_are_names_files_and_tables(
-        tmp_path, monkeypatch, domain, is_local):
+def test_local_domains_come_from_names_files_and_tables(tmp_path, monkeypatch, domain, is_local):
     (tmp_path / "domains").write_text("listed.example\n")
     for name, script in (("postconf", f"echo localhost, town.example {tmp_path}/domains hash:/a"),
                          ("postmap", '[ "$2" = table.example ]')):

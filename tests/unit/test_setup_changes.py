@@ -53,7 +53,7 @@ def correct(machine, *arguments):
     return texts
 
 
-def test_an_old_address_is_found_and_replaced_and_a_deliberate_one_stays(machine):
+def test_old_address_is_replaced_and_a_node_address_is_kept(machine):
     assert not addresses.leftovers(machine, [OLD], is_active=True)
     left = addresses.leftovers(machine, [NEW], is_active=True)
     assert left == dict.fromkeys([*FILES][1:], OLD)
@@ -76,8 +76,11 @@ UUIDS = {"bob": "0b0b0b0b-1111-2222-3333-444444444444",
          "alice": "a11ce000-1111-2222-3333-444444444444"}
 
 
-def is_bobs(reported="", **in_band):
-    """Return whether the BMC at 192.0.2.7 is proven to be bob's. reported: whose UUID it has."""
+def belongs_to_bob(reported="", **in_band):
+    """Return True if the BMC at 192.0.2.7 is proven to belong to bob.
+
+    reported: the node whose UUID the BMC reports. in_band: the BMC address that each node reads.
+    """
     pair = Pair(sample_sites.site(), *(ScriptedNode(name, {
         "product_uuid": UUIDS[name], "getent ahosts 192.0.2.7": "192.0.2.7",
         "query_guid": reported and UUID(UUIDS[reported]).bytes_le.hex(),
@@ -86,15 +89,15 @@ def is_bobs(reported="", **in_band):
         "fence_ipmi", "bob", {"ip": "192.0.2.7", **sample_sites.LOGIN}), None)
 
 
-def test_a_bmc_is_proven_by_the_uuid_or_by_the_address_that_its_machine_reads():
-    assert is_bobs("bob") and is_bobs(bob="192.0.2.7")
-    assert not is_bobs() and not is_bobs(bob="192.0.2.8")
+def test_bmc_is_identified_by_uuid_or_in_band_address():
+    assert belongs_to_bob("bob") and belongs_to_bob(bob="192.0.2.7")
+    assert not belongs_to_bob() and not belongs_to_bob(bob="192.0.2.8")
 
 
 @pytest.mark.parametrize("signs", [{"reported": "alice"}, {"alice": "192.0.2.7"}])
 def test_the_bmc_of_the_other_node_is_refused(signs):
     with pytest.raises(errors.Failed, match="belongs to alice, not to bob"):
-        is_bobs(**signs)
+        belongs_to_bob(**signs)
 
 
 def configuration(site):
@@ -110,7 +113,7 @@ def test_undo_accepts_a_shared_disk_and_drbd(server, mirror):
 
 
 @pytest.mark.parametrize("state", ["Diskless", "Inconsistent", "Outdated", ""])
-def test_a_resumed_undo_keeps_the_standby_if_the_active_copy_has_gone_bad(state):
+def test_resumed_undo_keeps_the_standby_if_the_active_copy_is_bad(state):
     alice = ScriptedNode("alice", {"drbdadm status": state and f"mail role:Primary disk:{state}"})
     bob = ScriptedNode("bob")
     planned = SingleMachine("alice", "Dovecot", "", OLD, mirrors=["mail"])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The disks that `mailha setup` proposes, and which of them it treats as empty."""
+"""`mailha setup` proposes disks, and decides which of them are empty."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mailha.steps import blocks, disk
 
 
 class Shell:
-    """A machine on which scripts really run."""
+    """A machine that runs scripts in a real shell."""
 
     name = "alice"
 
@@ -32,13 +32,13 @@ class Shell:
 
 
 def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path):
-    """20 MB of text from 4 MiB on were formatted when the name of the disk was typed."""
+    """Regression: a disk with 20 MB of text at offset 4 MiB was treated as empty and formatted."""
     shell, path = Shell(), tmp_path / "disk"
     with open(path, "wb") as file:
         file.truncate(64 << 20)
     assert disk.describe_contents(shell, str(path),
                                   "") == disk.describe_contents(shell, str(path), "", 60) == ""
-    # A disk that was not read as a whole is not called empty.
+    # A disk that was not read completely is not reported as empty.
     assert "the rest was not read" in disk.describe_contents(shell, str(path), "", 1e-9)
     with open(path, "r+b") as file:
         file.seek(4 << 20)
@@ -46,10 +46,10 @@ def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path):
     assert disk.describe_contents(shell, str(path), "") == "data of an unknown kind"
 
 
-def test_one_disk_that_both_machines_see_is_not_taken_for_two(tmp_path):
+def test_shared_disk_is_not_treated_as_two_disks(tmp_path):
     disks = [tmp_path / name for name in ("one", "other", "link")]
-    for each in disks[:2]:
-        each.write_bytes(bytes(8192))
+    for file in disks[:2]:
+        file.write_bytes(bytes(8192))
     disks[2].symlink_to(disks[0])
     one, other, link = map(str, disks)
     assert disk.is_same_disk([Shell(), Shell()], [one, link])
@@ -57,7 +57,7 @@ def test_one_disk_that_both_machines_see_is_not_taken_for_two(tmp_path):
 
 
 class Bare:
-    """Two machines without any disk: every question to them has no answer."""
+    """A machine without any disk: every query returns nothing."""
 
     def __init__(self, name):
         self.name = name
@@ -66,7 +66,7 @@ class Bare:
         return ""
 
 
-def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
+def test_setup_without_a_disk_fails_with_a_remedy(monkeypatch, capsys):
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     machine = FakeMachine()
     disks = disk_questions.DiskQuestions(terminal.standard(), questions.Questions(machine, None),
@@ -78,7 +78,7 @@ def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
 
 
 class WithSan(Bare):
-    """A machine with a disk that lsblk does not show, and on which nothing is known to be."""
+    """A machine with a disk that lsblk does not show, and that holds data of an unknown kind."""
 
     def query(self, script):
         return str(64 << 20) if "blockdev" in script else ""
@@ -90,12 +90,12 @@ class WithSan(Bare):
         return blocks.BlockScan(64 << 20, 0, True)
 
 
-@pytest.mark.parametrize("answers, typed, trouble", [
+@pytest.mark.parametrize("answers, typed, error", [
     ({"disk": "/dev/san"}, "", "/dev/san holds data of an unknown kind"),
     ({"disk": "/dev/san", "erase": "/dev/san"}, "", ""),
     (None, "/dev/san\n/dev/other\n", "/dev/san holds data of an unknown kind"),
     (None, "/dev/san\n/dev/san\n", "")])
-def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, trouble):
+def test_disk_with_data_needs_a_confirmation(monkeypatch, answers, typed, error):
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     hosts = [WithSan("alice"), WithSan("bob")]
     disks = disk_questions.DiskQuestions(terminal.standard(),
@@ -105,21 +105,22 @@ def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, tro
     def choose():
         return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], reuse=False)
 
-    if trouble:
-        with pytest.raises(errors.Failed, match=trouble):
+    if error:
+        with pytest.raises(errors.Failed, match=error):
             choose()
     else:
-        assert [each.device for each in choose()] == ["/dev/san"]
+        assert [volume.device for volume in choose()] == ["/dev/san"]
 
 
-def test_what_is_free_on_a_machine_is_listed():
+def test_free_disks_and_volume_groups_are_listed():
     class Machine(Bare):
         def query(self, script):
             if "lsblk" in script:
                 return json.dumps({"blockdevices": [
-                    {"name": name, "kname": name, "type": kind, "fstype": holds, "size": size << 30,
+                    {"name": name, "kname": name, "type": kind, "fstype": fstype,
+                     "size": size << 30,
                      "mountpoint": None, "ro": False}
-                    for name, kind, holds, size in (
+                    for name, kind, fstype, size in (
                         ("/dev/sda1", "part", "ext4", 9), ("/dev/sda2", "part", None, 20),
                         ("/dev/sda3", "part", None, 0), ("/dev/sdb", "disk", None, 900),
                         ("/dev/sdc", "disk", None, 800))]})
@@ -143,7 +144,7 @@ def test_what_is_free_on_a_machine_is_listed():
 
 
 class WithDisks:
-    """A machine that shows disks as lsblk does, and the links of udev to them."""
+    """A machine with a given output of lsblk, and given udev links to its disks."""
 
     def __init__(self, devices, links):
         self._devices, self._links = devices, links
@@ -157,7 +158,7 @@ def disk_of(name, wwn, *, mounted=None, children=()):
             "mountpoint": mounted, "size": "2T", "children": list(children)}
 
 
-def test_a_disk_of_the_san_is_proposed_by_the_name_that_both_machines_have_for_it():
+def test_san_disk_is_proposed_by_its_common_name():
     links = "/dev/disk/by-id/wwn-0x5 {}\n/dev/disk/by-id/scsi-35 {}\n/dev/disk/by-id/x /dev/sda"
     alice = WithDisks([disk_of("/dev/sda", "0x1", mounted="/"), disk_of("/dev/sdb", "0x5")],
                       links.format("/dev/sdb", "/dev/sdb"))
@@ -166,9 +167,11 @@ def test_a_disk_of_the_san_is_proposed_by_the_name_that_both_machines_have_for_i
     assert disk.shared_disks([alice, bob]) == {"/dev/disk/by-id/scsi-35": "2T"}
 
 
-def test_of_a_disk_with_two_ways_to_it_the_device_that_unites_them_is_proposed():
-    way = {"name": "/dev/mapper/mail", "kname": "/dev/dm-0", "type": "mpath", "mountpoint": None,
-           "size": "2T"}
-    host = WithDisks([disk_of(name, "0x5", children=[way]) for name in ("/dev/sdb", "/dev/sdc")],
+def test_multipath_device_is_proposed_instead_of_its_paths():
+    multipath = {"name": "/dev/mapper/mail", "kname": "/dev/dm-0", "type": "mpath",
+                 "mountpoint": None,
+                 "size": "2T"}
+    host = WithDisks([disk_of(name, "0x5", children=[multipath])
+                      for name in ("/dev/sdb", "/dev/sdc")],
                      "/dev/disk/by-id/wwn-0x5 /dev/dm-0")
     assert disk.shared_disks([host, host]) == {"/dev/mapper/mail": "2T"}

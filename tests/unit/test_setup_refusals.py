@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha setup` refuses while the single server runs, and the exceptions that it accepts."""
+"""The refusals of `mailha setup` while the single server runs, and the accepted exceptions."""
 
 from __future__ import annotations
 
@@ -48,20 +48,20 @@ def test_missing_packages_have_the_names_of_the_distribution(tool, packages):
         drbd.require([bob])
 
 
-@pytest.mark.parametrize("found, given, words", [
+@pytest.mark.parametrize("facts, given, words", [
     ({}, "", ""), ({"selinux": True}, "", "SELinux is enforcing on bob.*'selinux: yes'"),
     ({"containers": ["webmail"]}, "selinux: yes", "containers run on bob .webmail.*do not move"),
     ({"selinux": True, "containers": ["webmail"]}, "selinux: yes\ncontainers: yes", "")])
-def test_selinux_and_containers_are_refused_without_a_yes(found, given, words):
+def test_selinux_and_containers_are_refused_without_a_yes(facts, given, words):
     out = io.StringIO()
     with refused(words):
         inventory_screen.confirm_limits(Terminal(out, out), answers(given), ScriptedNode("bob"),
-                                        Inventory(**found))
-    assert bool(out.getvalue()) == bool(found)
+                                        Inventory(**facts))
+    assert bool(out.getvalue()) == bool(facts)
 
 
-def addressed(name, address, says=()):
-    return ScriptedNode(name, {**dict(says), "route": "[]", "ip -json": json.dumps([{
+def addressed(name, address, outputs=()):
+    return ScriptedNode(name, {**dict(outputs), "route": "[]", "ip -json": json.dumps([{
         "ifname": "eth0", "addr_info": [{"local": address, "prefixlen": 24}]}])})
 
 
@@ -72,7 +72,7 @@ def addressed(name, address, says=()):
      "slapd.service listens on 203.0.113.12:389, an address that only bob has"),
     ("0.0.0.0:389", {"/etc/sogo/sogo.conf": "203.0.113.12"},
      "/etc/sogo/sogo.conf contains 203.0.113.12.*add 203.0.113.11")])
-def test_a_service_that_is_bound_to_the_address_of_one_node_is_refused(socket, files, words):
+def test_service_bound_to_a_node_address_is_refused(socket, files, words):
     pair = Pair(sample_sites.site(), addressed("bob", "203.0.113.12", {"bound_files": files}),
                 addressed("alice", "203.0.113.11"))
     with refused(words):
@@ -85,7 +85,7 @@ def test_a_service_that_is_bound_to_the_address_of_one_node_is_refused(socket, f
     ("# listen = 203.0.113.12", False), ("listen = 203.0.113.120", False),
     ("listen = 203.0.113.100", False), ("mynetworks = 203.0.113.12/24", False),
     ("trusted = 203.0.113.12 203.0.113.11", False)])
-def test_a_setting_is_bound_to_a_node_if_it_has_only_that_nodes_address(tmp_path, text, is_bound):
+def test_setting_with_only_one_node_address_is_bound(tmp_path, text, is_bound):
     server = Server(tmp_path)
     machine = server.machine
     machine.sockets.addresses |= {"203.0.113.12", "203.0.113.100"}
@@ -104,10 +104,10 @@ def test_a_network_mount_that_the_standby_lacks_is_refused(of_standby, stays, wo
         preflight.require_network_mounts(pair, Inventory(network=["/mnt/nas"]), stays)
 
 
-# The exceptions from the rule
+# Exceptions to the rule that everything moves with the mail
 
 def exceptions(text):
-    """Return what stays, what runs on both nodes and what also moves, by a file of answers."""
+    """Return the lists of an answers file: stays, runs on both nodes, and also moves."""
     units = [InventoryUnit(f"{name}.service", package=name.lower())
              for name in ("rspamd", "Backup")]
     return tuple(inventory_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
@@ -118,14 +118,14 @@ def exceptions(text):
     ("", [], [], []),
     ("machine: Backup, /mnt/usb/\nmove: /usr/share/web", ["Backup", "/mnt/usb"], [],
      ["/usr/share/web"]),
-    # Of earlier releases
+    # Answers in the form of earlier releases
     ("service.Backup.service: stays\nservice.rspamd.service: both", ["Backup.service"],
      ["rspamd.service"], []),
     ("service./etc/cron.d/news: stays", ["/etc/cron.d/news"], [], []),
     ("service./etc/cron.d/Backup: stays", ["/etc/cron.d/Backup"], [], []),
     ("service.rspamd.service: mail /var/lib/web", [], [], ["/var/lib/web"]),
     ("service.rspamd.service: mail\nservice.removed.service: both", [], [], [])])
-def test_answers_of_this_and_of_earlier_releases_name_the_exceptions(text, stays, both, moves):
+def test_current_and_earlier_answers_define_exceptions(text, stays, both, moves):
     assert exceptions(text) == (stays, both, moves)
 
 
@@ -137,11 +137,11 @@ def test_a_typo_in_an_exception_is_refused(text, words):
         exceptions(text)
 
 
-@pytest.mark.parametrize("name, answer, right", [
+@pytest.mark.parametrize("name, answer, is_valid", [
     ("apache2.service", "mail /var/lib/dbconfig-common/sqlite3/roundcube", True),
     ("apache2.service", "mail /", False), ("apache2.service", "mail /var/lib", False),
     ("apache2.service", "mail /srv/web", True), ("apache2.service", "mail /etc/web", False),
     ("apache2.service", "mail /var/lib/a b", False), ("apache2.service", "mail ../x/y", False),
     ("apache2.service", "both /var/lib/web", False), ("backup.timer", "mail /var/lib/x", False)])
-def test_an_earlier_answer_may_name_the_directory_of_a_service(name, answer, right):
-    assert (inventory_screen.validate_service_answer(name, answer) == "") is right
+def test_an_earlier_answer_may_name_the_directory_of_a_service(name, answer, is_valid):
+    assert (inventory_screen.validate_service_answer(name, answer) == "") is is_valid

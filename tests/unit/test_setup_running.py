@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha setup` makes of a file of answers in a running pair, and its last advice."""
+"""`mailha setup` with an answers file on a running pair, and its final advice."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ alert-to: admin@example.com
 
 
 def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
-    """Return what setup says of some answers, and the recipients that it gives to the cluster."""
+    """Return the output of setup for some answers, and the alert recipients that it sets."""
     root = render.new_pair(sample_sites.site(recipient=recipient), old=False).root
     nodes = '<nodes><node id="1" uname="alice"/><node id="2" uname="bob"/></nodes>'
     running = ElementTree.tostring(root, encoding="unicode").replace("<resources>",
@@ -40,15 +40,15 @@ def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
     node = ScriptedNode("bob", {"cibadmin --query": running, "bmc-password": "s3cret",
                                 "one-node": "Backup.service", "postconf": OSError(),
                                 "watch.conf": settings})
-    said = io.StringIO()
-    running_pair.compare_answers(Terminal(said, said), questions.Questions(
+    output = io.StringIO()
+    running_pair.compare_answers(Terminal(output, output), questions.Questions(
         FakeMachine(), questions.parse(answers)), node, dry_run=dry_run)
-    return said.getvalue(), [
+    return output.getvalue(), [
         element.get("value") for command in node.ran if "--modify" in command
         for element in ElementTree.fromstring(command.partition("\n")[2]).iter("recipient")]
 
 
-def test_the_answers_that_made_a_pair_change_nothing():
+def test_original_answers_change_nothing():
     assert compare(AS_SET_UP + "service.backup.service: stays\n") == ("", [])
 
 
@@ -65,7 +65,7 @@ def test_an_answer_that_cannot_be_applied_is_an_error(line):
     ("", False), ("address6: none", False), ("address: 203.0.113.7", True),
     ("address6: 2001:db8::7", True), ("bmc.bob: 192.0.2.7", True), ("bmc-user: root", True),
     ("bmc-password: other", True)])
-def test_only_an_answer_that_differs_from_the_pair_is_a_change(line, is_change):
+def test_only_a_different_answer_is_a_change(line, is_change):
     machine = FakeMachine()
     changes = ChangeQuestions(machine, Terminal(None, None), questions.Questions(
         machine, questions.parse(f"{AS_SET_UP}{line}\n")))
@@ -74,14 +74,14 @@ def test_only_an_answer_that_differs_from_the_pair_is_a_change(line, is_change):
 
 
 @pytest.mark.parametrize("before", ["", "old@example.com"])
-def test_tell_was_ignored_in_a_running_pair(before):
-    said, recipients = compare(AS_SET_UP, before)
-    assert recipients == ["admin@example.com"] and "A test alert is on its way" in said
+def test_alert_to_is_applied_to_a_running_pair(before):
+    output, recipients = compare(AS_SET_UP, before)
+    assert recipients == ["admin@example.com"] and "A test alert is on its way" in output
     assert not compare(AS_SET_UP, before, dry_run=True)[1]
     assert not compare(AS_SET_UP + "load: no\n", before)[1]
 
 
-def test_old_answers_do_not_bring_back_the_alert_that_a_relay_has_replaced():
+def test_old_answers_do_not_restore_the_pacemaker_alert():
     relay = "alert-to: admin@example.com\nalert-relay: smtp.example.net\n"
     assert compare(AS_SET_UP, "", settings=relay) == ("", [])
     with pytest.raises(errors.Failed, match="'alert-to' cannot be applied: alerts go to"):
@@ -96,12 +96,12 @@ def test_old_answer_names_work_in_a_running_pair():
 
 
 @pytest.mark.parametrize("line", ["tell: nobody", "neighbour.web.service: stays"])
-def test_an_error_names_the_answer_by_its_old_name_if_the_file_does(line):
+def test_error_uses_the_old_name_if_the_file_does(line):
     with pytest.raises(errors.Failed, match=f"'{line.partition(':')[0]}' cannot be applied"):
         compare(line)
 
 
-def test_the_command_for_a_new_user_never_has_an_empty_realm():
+def test_command_for_a_new_user_never_has_an_empty_realm():
     realm = next_steps.realm(FakeMachine())
     pair = Pair(sample_sites.site("cyrus"), ScriptedNode("bob", {"realm": realm}),
                 ScriptedNode("alice"))

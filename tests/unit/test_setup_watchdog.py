@@ -38,31 +38,33 @@ WITH_WITNESS = "watchdog: witness\nwitness: 192.0.2.13\n"
 PASSED = "100.00\n109.90\n"
 
 
-def node(name, **says):
+def node(name, **outputs):
     """Return a machine with a hardware watchdog, and without sbd."""
     return ScriptedNode(name, {
-        **says, "Software Watchdog": says.get("Software Watchdog", NO), "is-active": NO, LINK: NO,
-        MODULES: NO, "getent ahosts": "192.0.2.13", "ip -json": "[]", **says})
+        **outputs, "Software Watchdog": outputs.get("Software Watchdog", NO), "is-active": NO,
+        LINK: NO,
+        MODULES: NO, "getent ahosts": "192.0.2.13", "ip -json": "[]", **outputs})
 
 
-def asked(text, site=None, agreed=(), **says):
+def questions_for(text, site=None, agreed=(), **outputs):
     machine = FakeMachine()
     machine.files.directories.add("/var/lib/mailha")
     given = questions.Questions(machine, text and questions.parse(text), agreed)
     return watchdog_questions.WatchdogQuestions(
         machine, Terminal(sys.stdout, sys.stderr), given,
-        [node("alice", **says), node("bob", **says)], site or sample_sites.site(), is_new=True)
+        [node("alice", **outputs), node("bob", **outputs)], site or sample_sites.site(),
+        is_new=True)
 
 
-def test_the_price_is_said(capsys):
-    assert asked(WITH_WITNESS).choose() == WatchdogConfig("witness", "192.0.2.13")
+def test_risk_of_a_self_reset_is_explained(capsys):
+    assert questions_for(WITH_WITNESS).choose() == WatchdogConfig("witness", "192.0.2.13")
     assert "resets itself, even if its mail services are healthy" in " ".join(
         capsys.readouterr().out.split())
 
 
 @pytest.mark.parametrize("typed, given", [
     ("watchdog\n", None), ("", {"fencing": "none", "watchdog": "witness"})])
-def test_machines_without_a_device_can_ask_for_the_watchdog(monkeypatch, typed, given):
+def test_watchdog_can_be_chosen_without_a_fence_device(monkeypatch, typed, given):
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     machine = FakeMachine()
     machine.files.directories.add("/var/lib/mailha")
@@ -71,25 +73,26 @@ def test_machines_without_a_device_can_ask_for_the_watchdog(monkeypatch, typed, 
     assert fencing.choose() == {} and fencing.wants_watchdog
 
 
-def test_softdog_needs_its_own_yes(monkeypatch):
+def test_softdog_needs_a_separate_confirmation(monkeypatch):
     soft = {"Software Watchdog": ""}
-    assert asked(f"{WITH_WITNESS}softdog: yes", **soft).choose().softdog == ["alice", "bob"]
+    assert questions_for(f"{WITH_WITNESS}softdog: yes", **soft).choose().softdog == ["alice", "bob"]
     monkeypatch.setattr("sys.stdin", io.StringIO("witness\nn\n"))
-    for conversation in asked(WITH_WITNESS, **soft), asked(None, agreed=["load"], **soft):
+    for conversation in questions_for(WITH_WITNESS, **soft), questions_for(None, agreed=["load"],
+                                                                           **soft):
         with pytest.raises(errors.Failed, match="no hardware watchdog on alice and bob"):
             conversation.choose()
 
 
-def test_virtual_machines_on_a_shared_disk_never_get_the_watchdog_alone(capsys):
+def test_watchdog_alone_is_refused_for_vms_on_a_shared_disk(capsys):
     virtual = {"detect-virt": "kvm"}
     with pytest.raises(errors.Failed, match="alice is a virtual machine on a shared disk"):
-        asked(WITH_WITNESS, sample_sites.site(fencing={}), **virtual).choose()
-    asked(WITH_WITNESS, sample_sites.site(fencing={}, mirror="mail"), **virtual).choose()
-    asked(WITH_WITNESS, **virtual).choose()
+        questions_for(WITH_WITNESS, sample_sites.site(fencing={}), **virtual).choose()
+    questions_for(WITH_WITNESS, sample_sites.site(fencing={}, mirror="mail"), **virtual).choose()
+    questions_for(WITH_WITNESS, **virtual).choose()
     assert "destroys mail when it resumes" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("answers, says, refusal", [
+@pytest.mark.parametrize("answers, outputs, refusal", [
     (WITH_WITNESS, {"-lname": "systemd"}, "systemd holds the watchdog of alice"),
     (WITH_WITNESS, {"nowayout": "1"}, "cannot be disarmed"),
     (WITH_WITNESS, {"is-active": ""}, "runs an sbd that setup has not configured"),
@@ -99,27 +102,27 @@ def test_virtual_machines_on_a_shared_disk_never_get_the_watchdog_alone(capsys):
     ("watchdog: disk\nsbd-disk: /dev/sdb", {}, "can change at a boot"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"MAJ:MIN": "8:16"}, "is the mail disk"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"blkid -p -o": "xfs"}, "/dev/mapper/b holds xfs")])
-def test_refusals(answers, says, refusal):
+def test_refusals(answers, outputs, refusal):
     with pytest.raises(errors.Failed, match=refusal):
-        asked(answers, **says).choose()
+        questions_for(answers, **outputs).choose()
 
 
-def test_a_file_without_these_answers_asks_no_node():
+def test_file_without_watchdog_answers_queries_no_node():
     alice = node("alice")
     assert not watchdog_questions.differs({"address": "192.0.2.1"}, sample_sites.site(), alice)
     assert not alice.ran
     assert not watchdog_questions.differs({"watchdog": "none"}, sample_sites.site(), alice)
 
 
-@pytest.mark.parametrize("record, trouble", [
+@pytest.mark.parametrize("record, error", [
     (PASSED, ""), (f"{PASSED}11\0\0\0", ""), ("", "did not reset the node"),
     (f"{PASSED}survived\n", "did not reset the node"), ("100.0\n101.2\n", "after 1 s"),
     ("100.0\n115.0\n", "after 15 s")])
-def test_only_a_reset_at_the_right_time_counts(record, trouble):
-    assert trouble in trial_error(record) and bool(trouble) == bool(trial_error(record))
+def test_only_a_reset_at_the_right_time_counts(record, error):
+    assert error in trial_error(record) and bool(error) == bool(trial_error(record))
 
 
-def test_only_the_quorum_of_corosync_changes():
+def test_only_the_quorum_section_of_corosync_changes():
     assert quorum.parse(VOTING).device_votes and not quorum.parse(VOTING).two_node
     assert witness.with_quorum(VOTING, corosync.TWO_NODES) == CONF
 
@@ -133,7 +136,7 @@ ARMED = {f"cat {TRIAL}": PASSED, LINK: "", "is-active": "", "-lname": "sbd",
 
 
 def order(monkeypatch, planned, active={}, standby={}):
-    """Return the steps that matter for safety. The mail, and setup, run on bob."""
+    """Return the steps that matter for safety. bob is the active node, and runs setup."""
     pair = Pair(sample_sites.site(), node("bob", **active), node("alice", **standby))
     pair.standby.address = "alice"
     monkeypatch.setattr(roles, "read_view", lambda machine: None)
@@ -143,26 +146,27 @@ def order(monkeypatch, planned, active={}, standby={}):
             if not type(step).__name__.startswith(("Wait", "Install", "Write", "Delay", "Get"))]
 
 
-def test_pacemaker_relies_on_the_watchdogs_last_and_sbd_follows_the_witness(monkeypatch):
+def test_enabling_adds_witness_then_sbd_then_watchdog_fencing(monkeypatch):
     assert order(monkeypatch, WatchdogConfig("witness", "carol")) == [
-        "VerifyWatchdog alice", "AddVote alice", "StartSbd alice", "Switchover alice", "HandOverChange bob",
+        "VerifyWatchdog alice", "AddVote alice", "StartSbd alice", "Switchover alice",
+        "HandOverChange bob",
         "VerifyWatchdog bob", "StartSbd bob", "EnableWatchdogFencing bob"]
 
 
-def test_switching_off_has_the_opposite_order(monkeypatch):
+def test_disabling_has_the_opposite_order(monkeypatch):
     assert order(monkeypatch, WatchdogConfig(), ARMED, ARMED)[:5] == [
         "DisableWatchdogFencing bob", "StopSbd alice", "Switchover alice", "StopSbd bob",
         "RemoveVote alice"]
 
 
-def test_a_resumed_switch_does_not_move_the_mail_again(monkeypatch):
+def test_resumed_change_does_not_repeat_the_switchover(monkeypatch):
     assert "Switchover alice" not in order(monkeypatch, WatchdogConfig("witness", "carol"), ARMED)
     assert "Switchover alice" not in order(monkeypatch, WatchdogConfig(), standby=ARMED)
 
 
 @pytest.mark.parametrize("kind, disk, last", [("witness", "", "watchdog"),
                                               ("disk", "/dev/mapper/sbd", "sbd_{}")])
-def test_the_watchdog_is_the_last_level_behind_the_devices(kind, disk, last):
+def test_watchdog_is_the_last_fencing_level(kind, disk, last):
     site = sample_sites.site(watchdog=kind, sbd_disk=disk)
     running = configuration(site)
     alice, bob = running.members()
@@ -173,7 +177,7 @@ def test_the_watchdog_is_the_last_level_behind_the_devices(kind, disk, last):
     read = model.of_configuration(running, Contents())
     assert (read.watchdog, read.sbd_disk, read.fencing) == (kind, disk, site.fencing)
 
-    # A running pair gets the same.
+    # A running pair gets the same configuration.
     before = configuration(replace(site, watchdog="", sbd_disk=""))
     patch = render.with_watchdog(site, before, old=False)
     assert all(running.by_id(element.get("id")) is not None

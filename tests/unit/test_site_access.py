@@ -7,7 +7,7 @@ import hashlib
 
 import pytest
 from cli_machine import call
-from test_cli_check import node, played  # noqa: F401
+from test_cli_check import node, proof_result  # noqa: F401
 
 from mailha.cluster import pacemaker
 from mailha.common import errors
@@ -24,14 +24,14 @@ def announce(machine, name, value):
 
 
 @pytest.mark.parametrize("digest, seconds", [("", 0), ("0" * 64, 60), (DIGEST, -1)])
-def test_the_pairing_key_alone_gains_no_login(node, digest, seconds):  # noqa: F811
+def test_pairing_key_alone_gains_no_login(node, digest, seconds):  # noqa: F811
     announce(node, access.ATTRIBUTE, digest and f"{digest}:{node.clock.wall() + seconds:.0f}")
     with pytest.raises(errors.Failed, match="has announced this key"):
         access.accept(node, KEY)
     assert not node.files.exists(AUTHORIZED_KEYS)
 
 
-def test_an_announced_key_expires_and_replaces_only_expired_ones(node):  # noqa: F811
+def test_announced_key_expires_and_replaces_only_expired_ones(node):  # noqa: F811
     kept = ["ssh-rsa AAAA admin", 'expiry-time="299901010000" ssh-rsa BBBB mailha-task']
     node.files.make_directory("/root/.ssh")
     node.files.write_atomic(AUTHORIZED_KEYS, "\n".join(
@@ -44,5 +44,5 @@ def test_an_announced_key_expires_and_replaces_only_expired_ones(node):  # noqa:
 
 def test_a_task_is_refused_while_one_runs_on_the_other_node(node):  # noqa: F811
     announce(node, "mailha-task", "update")
-    said = call(node, "switchover", "--yes")
-    assert said.code == 1 and "'mailha update' is running on bob" in said.err
+    result = call(node, "switchover", "--yes")
+    assert result.code == 1 and "'mailha update' is running on bob" in result.err

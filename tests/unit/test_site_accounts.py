@@ -109,14 +109,14 @@ def test_renamed_user_keeps_the_uid(alice: Node, bob: Node) -> None:
     assert bob.read("/etc/passwd") == alice.read("/etc/passwd")
 
 
-def test_system_password_follows_but_not_that_of_root(alice: Node, bob: Node) -> None:
+def test_system_passwords_are_synced_except_root(alice: Node, bob: Node) -> None:
     alice.change("/etc/shadow", "cyrus:*", "cyrus:$6$salt$hash-of-cyrus")
     follow(alice, bob)
     assert "cyrus:$6$salt$hash-of-cyrus:" in bob.read("/etc/shadow")
     assert "root-of-bob" in bob.read("/etc/shadow") and "root" not in bob.read(accounts.FILE)
 
 
-def test_own_accounts_of_the_standby_stay(alice: Node, bob: Node) -> None:
+def test_local_accounts_of_the_standby_are_kept(alice: Node, bob: Node) -> None:
     for node in (alice, bob):
         node.useradd("admin", 1000, sudo=True)
     bob.useradd("guest", 1005)
@@ -127,7 +127,7 @@ def test_own_accounts_of_the_standby_stay(alice: Node, bob: Node) -> None:
     assert (bob.read("/etc/passwd"), bob.read("/etc/group")) == before
 
 
-def test_taken_uid_is_reported_and_no_failover_deletes_the_user(alice: Node, bob: Node) -> None:
+def test_uid_conflict_is_reported_and_failover_keeps_the_user(alice: Node, bob: Node) -> None:
     alice.useradd("anna", 1001)
     bob.useradd("bert", 1001)
     before = alice.files(), bob.files()
@@ -141,7 +141,7 @@ def test_taken_uid_is_reported_and_no_failover_deletes_the_user(alice: Node, bob
     assert "anna:x:1001:" in bob.read("/etc/passwd")
 
 
-def test_membership_in_a_group_of_one_node_survives_a_failover(alice: Node, bob: Node) -> None:
+def test_membership_in_a_local_group_survives_a_failover(alice: Node, bob: Node) -> None:
     alice.useradd("anna", 1001)
     alice.append("/etc/group", "docker:x:120:anna")
     assert follow(alice, bob) == follow(bob, alice) == []
@@ -190,7 +190,7 @@ def test_damaged_export_changes_nothing(alice: Node, bob: Node) -> None:
     assert "anna" not in bob.read("/etc/passwd")
 
 
-def test_hosts_lines_follow_except_those_of_a_node(alice: Node, bob: Node) -> None:
+def test_hosts_lines_are_synced_except_those_of_a_node(alice: Node, bob: Node) -> None:
     own = bob.read("/etc/hosts")
     for line in ("198.51.100.11\tmail.example.org # us", "10.0.0.1 alice-bmc", "10.0.0.5 ldap"):
         alice.append("/etc/hosts", line)
@@ -203,7 +203,7 @@ def test_hosts_lines_follow_except_those_of_a_node(alice: Node, bob: Node) -> No
     assert alice.read("/etc/hosts") == before.replace("10.0.0.5 ldap\n", "")
 
 
-def test_hosts_that_is_a_bind_mount_is_written_in_place(
+def test_bind_mounted_hosts_file_is_written_in_place(
         alice: Node, bob: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     rename = os.rename
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The one rule: what is not the operating system moves with the mail. And `mailha check` on it."""
+"""Everything but the operating system moves with the mail, and `mailha check` verifies that."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class Server:
             "file": f"/etc/systemd/system/{name}.service", "enabled": True, "active": True,
             "daemon": True, **more}))
 
-    def take(self, **answers):
+    def inventory(self, **answers):
         database = PackageDatabase(self.machine)
         database.packages = {name: package._replace(installed=0)        # long ago
                              for name, package in database.packages.items()}
@@ -86,8 +86,8 @@ def server(tmp_path):
     return Server(tmp_path)
 
 
-def names(found):
-    return [unit.name.removesuffix(".service") for unit in found]
+def names(site_units):
+    return [unit.name.removesuffix(".service") for unit in site_units]
 
 
 @pytest.mark.parametrize("name, source, kind", [
@@ -98,16 +98,16 @@ def names(found):
     ("prometheus-node-exporter-collectors", "", MACHINE), ("prometheus", "prometheus", SITE),
     ("rsyslog", "rsyslog", BASE), ("slapd", "openldap", SITE), ("bacula-fd", "bacula", SITE),
     ("cron", "cron", SITE), ("never-heard-of", "never-heard-of", SITE)])
-def test_a_package_moves_unless_it_is_known_as_the_operating_system(name, source, kind):
+def test_package_moves_unless_it_belongs_to_the_os(name, source, kind):
     assert packages.kind_of(name, source) == kind
 
 
-def test_services_move_with_their_data_and_packages_and_ssh_stays(server):
-    found = server.take()
-    assert (names(found.units), names(found.staying)) == (["redis", "cron"], ["ssh"])
-    assert (found.directories, found.files) == (["/var/lib/redis"], [])
-    assert (found.owned, found.excluded) == (["/etc/redis"], ["/etc/ssh"])
-    assert found.packages == ["cron", "redis"]
+def test_services_move_with_data_and_packages_but_ssh_stays(server):
+    result = server.inventory()
+    assert (names(result.units), names(result.staying)) == (["redis", "cron"], ["ssh"])
+    assert (result.directories, result.files) == (["/var/lib/redis"], [])
+    assert (result.owned, result.excluded) == (["/etc/redis"], ["/etc/ssh"])
+    assert result.packages == ["cron", "redis"]
 
 
 @pytest.mark.parametrize("path, moves", [
@@ -119,23 +119,23 @@ def test_services_move_with_their_data_and_packages_and_ssh_stays(server):
     ("/home/lost+found/", ""), ("/var/log/mail/log", ""), ("/var/lib/misc/state", ""),
     ("/var/lib/pacemaker/cib/cib.xml", ""), ("/var/lib/mailha/setup/key", ""), ("/root/dump/1", ""),
     ("/var/vmail.before-mailha/1", ""), ("/swapfile", ""), ("/tmp/upload/1", "")])
-def test_the_place_decides_whether_a_directory_moves(server, path, moves):
+def test_location_decides_whether_a_directory_moves(server, path, moves):
     server.put(path)
-    assert set(server.take().directories) - {"/var/lib/redis"} == {moves} - {""}
+    assert set(server.inventory().directories) - {"/var/lib/redis"} == {moves} - {""}
 
 
 def test_home_moves_if_the_mail_users_are_system_users(server):
-    assert "/home" in server.take(system_users=True).directories
+    assert "/home" in server.inventory(system_users=True).directories
 
 
-def test_mail_behind_a_symbolic_link_moves_and_the_link_is_copied(server):
+def test_mail_behind_a_symlink_moves_and_the_link_is_copied(server):
     server.put("/data/mail/")
     (server.root / "var/vmail").symlink_to("../data/mail")
-    found = server.take()
-    assert "/data" in found.directories and found.files == ["/var/vmail"]
+    result = server.inventory()
+    assert "/data" in result.directories and result.files == ["/var/vmail"]
 
 
-def test_a_directory_within_another_one_moves_with_it():
+def test_subdirectory_moves_with_its_parent():
     assert places.topmost(["/var/lib/cyrus", "/var/lib/cyrus/sieve", "/var/lib/cyrus2",
                            "/var/lib/cyrus"]) == ["/var/lib/cyrus", "/var/lib/cyrus2"]
 
@@ -143,35 +143,35 @@ def test_a_directory_within_another_one_moves_with_it():
 def test_network_mounts_stay_and_local_disks_move(server):
     for path, kind in (("/mnt/nas", "nfs4"), ("/srv/share", "cifs"), ("/srv/mail", "xfs")):
         server.mount(path, kind)
-    found = server.take()
-    assert found.network == found.kept == ["/mnt/nas", "/srv/share"]
-    assert (found.directories, found.volumes) == (["/srv", "/var/lib/redis"], ["/srv/mail"])
+    result = server.inventory()
+    assert result.network == result.kept == ["/mnt/nas", "/srv/share"]
+    assert (result.directories, result.volumes) == (["/srv", "/var/lib/redis"], ["/srv/mail"])
 
 
-def test_what_belongs_to_the_machine_stays_with_its_data_and_configuration(server):
+def test_machine_service_stays_with_its_data_and_configuration(server):
     server.put("/mnt/backup/")
-    found = server.take(stays=["redis", "/mnt/backup/"])
-    assert (names(found.units), found.directories, found.packages) == (["cron"], [], ["cron"])
-    assert {"/etc/redis", "/mnt/backup"} <= set(found.excluded)
+    result = server.inventory(stays=["redis", "/mnt/backup/"])
+    assert (names(result.units), result.directories, result.packages) == (["cron"], [], ["cron"])
+    assert {"/etc/redis", "/mnt/backup"} <= set(result.excluded)
 
 
-def test_a_service_for_both_nodes_keeps_its_data_and_gets_the_configuration(server):
-    found = server.take(both=["redis.service"])
-    assert (names(found.units), found.directories) == (["cron"], [])
-    assert "redis" in found.packages and "/etc/redis" not in found.excluded
+def test_service_on_both_nodes_keeps_data_and_gets_configuration(server):
+    result = server.inventory(both=["redis.service"])
+    assert (names(result.units), result.directories) == (["cron"], [])
+    assert "redis" in result.packages and "/etc/redis" not in result.excluded
 
 
 def test_the_program_of_a_staying_service_stays(server):
     for path in ("/opt/agent/run", "/srv/agent/run"):
         server.put(path)
     server.run("agent", programs=["/opt/agent/run", "/srv/agent/run"])
-    assert "/opt/agent" in server.take().directories
-    found = server.take(stays=["agent"])
-    assert (found.directories, found.kept) == (["/srv", "/var/lib/redis"], ["/srv/agent"])
-    assert "/etc/systemd/system/agent.service" in found.excluded
+    assert "/opt/agent" in server.inventory().directories
+    result = server.inventory(stays=["agent"])
+    assert (result.directories, result.kept) == (["/srv", "/var/lib/redis"], ["/srv/agent"])
+    assert "/etc/systemd/system/agent.service" in result.excluded
 
 
-def test_mail_moves_although_a_staying_service_has_its_directory_as_an_argument(server):
+def test_mail_moves_even_if_a_staying_service_refers_to_it(server):
     server.put("/var/vmail/anna/cur/1")
     server.machine.cgroups = FakeMachine().cgroups
     server.machine.children.answer(["systemctl", "list-units"], stdout=b"backup.service\n")
@@ -181,14 +181,14 @@ FragmentPath=/etc/systemd/system/backup.service
 ExecStart={ path=/usr/bin/restic ; argv[]=/usr/bin/restic backup /var/vmail ; ignore_errors=no }
 """)
     server.units += units.find(server.machine, PackageDatabase(server.machine))
-    assert "/var/vmail" in server.take(stays=["backup"]).directories
+    assert "/var/vmail" in server.inventory(stays=["backup"]).directories
 
 
 def test_the_resolver_of_the_machine_stays(server):
     server.run("unbound", listens=["127.0.0.1:53"])
-    assert "unbound" in names(server.take().units)
+    assert "unbound" in names(server.inventory().units)
     server.put("/etc/resolv.conf", "nameserver 127.0.0.1\n")
-    assert "unbound" in names(server.take().staying)
+    assert "unbound" in names(server.inventory().staying)
 
 
 @pytest.mark.parametrize("path, text, copied", [
@@ -198,23 +198,23 @@ def test_the_resolver_of_the_machine_stays(server):
     (f"{PLUGINS}/archive/archive.php", "", []), (f"{PLUGINS}/archive/x.pyc", "", [])])
 def test_plugins_and_patched_files_are_copied(server, monkeypatch, path, text, copied):
     monkeypatch.setattr(places.SitePaths, "_is_service_directory",
-                        lambda *_: False)   # all is root's
+                        lambda *_: False)   # root owns all files
     server.put(path, text)
-    assert server.take().files == copied
+    assert server.inventory().files == copied
 
 
-def test_only_what_a_job_uses_is_copied_from_the_home_of_root(server):
+def test_only_files_used_by_jobs_are_copied_from_root_home(server):
     for path in ("/root/bin/backup", "/root/.my.cnf", "/root/.ssh/id", "/root/notes"):
         server.put(path)
     server.put("/etc/cron.d/backup", "0 2 * * * root /root/bin/backup -i /root/.ssh/id\n")
-    assert server.take().files == ["/root/.my.cnf", "/root/bin/"]
+    assert server.inventory().files == ["/root/.my.cnf", "/root/bin/"]
 
 
 def test_selinux_and_running_containers_are_found(server):
-    assert (server.take().selinux, server.take().containers) == (False, [])
+    assert (server.inventory().selinux, server.inventory().containers) == (False, [])
     server.put("/sys/fs/selinux/enforce", "1")
     server.put("/proc/70/cgroup", f"0::/system.slice/docker-{'ab' * 32}.scope\n")
-    assert (server.take().selinux, server.take().containers) == (True, ["ab" * 6])
+    assert (server.inventory().selinux, server.inventory().containers) == (True, ["ab" * 6])
 
 
 # mailha check
@@ -235,10 +235,11 @@ def active(server, monkeypatch):
 
 def findings(node, **others):
     facts = check.collect(node.machine, cib.parse(configuration()), "bob")
-    return [(found.check, found.found) for found in check.find_problems({"bob": facts, **others})]
+    return [(finding.check, finding.found)
+            for finding in check.find_problems({"bob": facts, **others})]
 
 
-def test_check_is_silent_about_ordinary_changes(active):
+def test_check_ignores_ordinary_changes(active):
     for path in ("/var/vmail/new/1", "/var/lib/redis/dump.rdb", "/var/log/new/log", "/mnt/usb/1",
                  "/etc/new.conf", "/usr/local/bin/new"):
         active.put(path)
@@ -257,9 +258,9 @@ def test_the_web_console_and_the_exporter_stay_on_each_node(active):
                  "/var/lib/swcatalog/icons/a.png", "/usr/share/cockpit/mailha/index.html"):
         active.put(path)
     assert findings(active) == []
-    found = active.take()
-    assert names(found.units) == found.packages[::-1] == ["redis", "cron"]
-    assert "/etc/cockpit" in found.excluded
+    result = active.inventory()
+    assert names(result.units) == result.packages[::-1] == ["redis", "cron"]
+    assert "/etc/cockpit" in result.excluded
 
 
 @pytest.mark.parametrize("change, name, words", [
@@ -270,10 +271,10 @@ def test_the_web_console_and_the_exporter_stay_on_each_node(active):
      "redis.service listens on 203.0.113.12:6379"),
     (lambda node: next(node.root.glob("etc/systemd/system/redis.service.d/*")).unlink(),
      "site-unguarded", "redis.service can be started on bob")])
-def test_check_reports_what_a_failover_would_miss(active, change, name, words):
+def test_check_reports_items_that_a_failover_would_miss(active, change, name, words):
     change(active)
-    [(found, text)] = findings(active)
-    assert found == name and words in text
+    [(check_name, text)] = findings(active)
+    assert check_name == name and words in text
 
 
 def test_check_reports_a_node_without_the_list(active):
@@ -282,7 +283,7 @@ def test_check_reports_a_node_without_the_list(active):
 
 @pytest.mark.parametrize("lacks", [records.path_of(LISTED.resource("services")), contents.FILE],
                          ids=["standby", "earlier release"])
-def test_check_takes_no_inventory_where_the_site_does_not_run(active, lacks):
+def test_check_takes_no_inventory_if_the_site_is_not_running(active, lacks):
     active.run("sogo")
     (active.root / lacks[1:]).unlink()
     assert findings(active) == []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A site is the same after it was saved, and after it was read back from its cluster."""
+"""A site is unchanged after it is saved and loaded, or read back from its cluster."""
 
 from __future__ import annotations
 
@@ -26,20 +26,20 @@ every_site = pytest.mark.parametrize("site", [
 
 
 @every_site
-def test_a_saved_site_is_the_same(site):
+def test_site_survives_a_json_round_trip(site):
     assert model.Site.from_json(site.to_json()) == site
 
 
 @every_site
 @pytest.mark.parametrize("old", [False, True], ids=["2.1", "2.0"])
-def test_the_cluster_gives_back_the_site_that_setup_loaded(site, old):
+def test_site_is_read_back_from_its_configuration(site, old):
     root = render.new_pair(site, old=old).root
     root.append(etree.fromstring(f"<nodes>{NODES}</nodes>"))
-    found = model.of_configuration(cib.parse(etree.tostring(root)), site.contents)
-    assert found == replace(site, active="", nodes=["alice", "bob"])
+    read_back = model.of_configuration(cib.parse(etree.tostring(root)), site.contents)
+    assert read_back == replace(site, active="", nodes=["alice", "bob"])
 
 
-def test_a_cluster_made_by_hand_is_recognised_by_what_it_runs():
+def test_manual_cluster_is_recognised_by_its_resources():
     site = model.of_configuration(cib.parse(configuration(resources=MAIL)), Contents())
     assert (site.title, site.ip, site.volumes[0].place) == ("Cyrus", "192.0.2.50", "/var/lib/cyrus")
 
@@ -47,12 +47,12 @@ def test_a_cluster_made_by_hand_is_recognised_by_what_it_runs():
 @pytest.mark.parametrize("cluster, words", [
     ({}, "runs no mail server"), ({"resources": group(GUARD, disk("lib"), CYRUS)}, "not a pair"),
     ({"resources": MAIL, "nodes": NODES + '<node id="3" uname="carol"/>'}, "not a pair")])
-def test_a_cluster_that_is_no_mail_pair_is_refused(cluster, words):
+def test_cluster_that_is_not_a_mail_pair_is_refused(cluster, words):
     with pytest.raises(errors.Failed, match=words):
         model.of_configuration(cib.parse(configuration(**cluster)), Contents())
 
 
-def test_the_list_of_a_later_release_is_read_unless_its_format_differs():
+def test_list_of_a_later_release_is_read_if_its_format_matches():
     listed = sample_sites.site().contents
     assert contents.parse(listed.to_json().replace('"part"', '"new": 1, "part"')) == listed
     for text, words in ((listed.to_json().replace('"format": 1', '"format": 2'), "has format 2"),

@@ -17,7 +17,7 @@ from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
 from mailha.sync import peers
 
 
-def answering(**reply):
+def node_with_reply(**reply):
     """Return the other node, whose ssh gives this reply."""
     machine = FakeMachine()
     machine.children.answer(["ssh"], **reply)
@@ -27,13 +27,13 @@ def answering(**reply):
 @pytest.mark.parametrize("method", ["run", "query", "test", "exists"])
 @pytest.mark.parametrize("reply", [{"code": 255, "stderr": b"No route to host"}, {"takes": 999}],
                          ids=["ssh fails", "timeout"])
-def test_an_unreachable_node_has_not_answered_no(method, reply):
+def test_unreachable_node_raises_instead_of_returning_false(method, reply):
     with pytest.raises(NodeUnreachable, match="bob does not answer"):
-        getattr(answering(**reply), method)("/etc/imapd.conf")
+        getattr(node_with_reply(**reply), method)("/etc/imapd.conf")
 
 
-def test_a_command_that_fails_on_a_reachable_node_is_a_no():
-    other = answering(code=1, stderr=b"mailha: no such file")
+def test_failed_command_on_a_reachable_node_returns_false():
+    other = node_with_reply(code=1, stderr=b"mailha: no such file")
     assert (other.query("x"), other.test("x"), other.exists("/x")) == ("", False, False)
     with pytest.raises(CommandFailed, match="on bob: no such file"):
         other.run("x")
@@ -50,7 +50,7 @@ def test_a_request_of_another_release_is_refused():
             node.serve_request(FakeMachine(), wrong)
 
 
-def test_the_reason_of_a_mount_that_fails_is_shown():
+def test_reason_of_a_failed_mount_is_shown():
     machine = FakeMachine()
     machine.children.answer(["sh"], code=32, stderr=b"mount: /mnt: wrong fs type, bad superblock.\n"
                             b"       dmesg(1) may have more information after failed mount.\n")
@@ -58,13 +58,13 @@ def test_the_reason_of_a_mount_that_fails_is_shown():
         SiteNode(machine, "alice").run("mount /dev/sdb /mnt")
 
 
-def test_only_the_key_of_a_setup_is_let_in():
-    for key in ("", "ssh-ed25519 AAAA somebody", "ssh-ed25519 AAAA mailha-setup\nssh-rsa BBBB x"):
+def test_only_a_setup_key_is_authorized():
+    for key in ("", "ssh-ed25519 AAAA admin", "ssh-ed25519 AAAA mailha-setup\nssh-rsa BBBB x"):
         with pytest.raises(errors.Failed, match="not a key from 'mailha setup'"):
             node.authorize_key(FakeMachine(), key)
 
 
-def test_a_key_that_a_terminal_has_broken_in_two_lines_is_let_in():
+def test_key_wrapped_by_a_terminal_is_authorized():
     machine = FakeMachine()
     machine.children.answer(["sh"], stdout=b"SHA256:x")
     assert node.authorize_key(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
@@ -72,7 +72,7 @@ def test_a_key_that_a_terminal_has_broken_in_two_lines_is_let_in():
 
 
 @pytest.mark.parametrize("fips, kind", [(False, "ssh-ed25519"), (True, "ecdsa-sha2-nistp256")])
-def test_setup_has_keys_where_fips_forbids_ed25519(tmp_path, monkeypatch, fips, kind):
+def test_setup_uses_ecdsa_if_fips_forbids_ed25519(tmp_path, monkeypatch, fips, kind):
     if fips:
         (tmp_path / "ssh-keygen").write_text(
             '#!/bin/sh\ncase "$*" in *"-t ed25519"*) echo "not allowed in FIPS mode" >&2; exit 255'
@@ -93,8 +93,8 @@ def test_setup_has_keys_where_fips_forbids_ed25519(tmp_path, monkeypatch, fips, 
     assert devices.share_key([alice]).startswith(f"{kind} ")
 
 
-def test_a_name_typed_with_a_capital_has_its_fingerprint(tmp_path, monkeypatch):
-    """ssh notes 'Bob' as 'bob', and no fingerprint was shown."""
+def test_fingerprint_is_found_for_a_capitalized_name(tmp_path, monkeypatch):
+    """Regression: ssh stores 'Bob' as 'bob', so no fingerprint was shown."""
     subprocess.run(["sh", "-euc", "ssh-keygen -q -t ecdsa -N '' -f key; echo bob $(cat key.pub) "
                     ">known; ssh-keygen -H -f known"], cwd=tmp_path, check=True)
     monkeypatch.setattr(node, "KNOWN_HOSTS", tmp_path / "known")
@@ -102,8 +102,8 @@ def test_a_name_typed_with_a_capital_has_its_fingerprint(tmp_path, monkeypatch):
         (tmp_path / "key.pub").read_text())
 
 
-def test_roots_own_key_lets_setup_in(tmp_path, monkeypatch):
-    """'ssh root@bob' worked, and setup said "Permission denied"."""
+def test_setup_also_uses_the_default_key_of_root(tmp_path, monkeypatch):
+    """Regression: 'ssh root@bob' worked, but setup reported "Permission denied"."""
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh/id_ed25519").touch()

@@ -18,7 +18,7 @@ WEB, REDIS = UNITS = {"web.service": 80, "redis.service": 6379}
 
 
 class Node:
-    """A node whose resource of one part runs two units."""
+    """A node whose resource runs two units as one part of the site."""
 
     def __init__(self, part):
         self.part, self.machine = part, FakeMachine()
@@ -49,7 +49,7 @@ class Node:
             "OCF_RESKEY_CRM_meta_timeout": "60000" if action == "monitor" else "180000"})
 
     def watch(self, seconds):
-        """Call the recurring monitor for so long; return its exit codes, each once, in order."""
+        """Run the recurring monitor for some seconds; return its distinct exit codes, in order."""
         codes = []
         for _ in range(seconds // 10):
             codes.append(self.call("monitor", 10))
@@ -64,14 +64,14 @@ class Node:
 @pytest.fixture
 def make(monkeypatch, as_root):
     def node(part=SERVICES):
-        made = Node(part)
-        monkeypatch.setattr(run, "Machine", lambda: made.machine)
-        monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=made.machine.clock.monotonic))
-        return made
+        created = Node(part)
+        monkeypatch.setattr(run, "Machine", lambda: created.machine)
+        monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=created.machine.clock.monotonic))
+        return created
     return node
 
 
-def test_all_units_start_and_stop_and_cannot_start_without_the_cluster(make):
+def test_units_start_and_stop_only_through_the_cluster(make):
     node = make()
     assert [node.call(action) for action in ("monitor", "start", "monitor")] == [7, 0, 0]
     assert node.running() == [WEB, REDIS] and node.watch(20) == [0]
@@ -80,15 +80,15 @@ def test_all_units_start_and_stop_and_cannot_start_without_the_cluster(make):
     assert node.running() == []
 
 
-def test_a_probe_on_the_standby_says_stopped_although_a_unit_runs_there(make):
-    """Any other answer would restart the mail on the active node."""
+def test_probe_on_the_standby_reports_stopped_even_if_a_unit_runs(make):
+    """Any other result would restart the mail server on the active node."""
     node = make()
     node.machine.systemd.start(WEB)
     assert node.running() == [WEB] and node.call("monitor") == 7
 
 
 @pytest.mark.parametrize("part, code", [(SERVICES, 0), (MAILSERVER, 1), (MTA, 1)])
-def test_only_a_mail_server_or_mta_that_does_not_come_up_fails_the_start(make, part, code):
+def test_only_a_failed_mail_server_or_mta_fails_the_start(make, part, code):
     node = make(part)
     node.units[WEB].load = "masked"
     assert node.call("start") == code and node.running() == [REDIS]
@@ -104,7 +104,7 @@ def test_only_a_mail_server_that_stays_down_is_a_failure(make, part, codes):
 
 
 @pytest.mark.parametrize("is_updating", [False, True])
-def test_a_stopped_service_is_started_again_alone_but_not_during_an_update(make, is_updating):
+def test_stopped_service_is_restarted_except_during_an_update(make, is_updating):
     node = make()
     node.call("start")
     node.machine.files.locked_by_others.update(updating.LOCKS if is_updating else ())
@@ -114,7 +114,7 @@ def test_a_stopped_service_is_started_again_alone_but_not_during_an_update(make,
     assert (WEB in node.running()) != is_updating and node.units[REDIS].starts == 1
 
 
-def test_mailha_update_pauses_only_the_monitor_of_a_resource_that_runs_here(make):
+def test_update_pauses_only_the_monitor_of_a_running_resource(make):
     node = make(MAILSERVER)
     node.machine.files.put(updating.ANNOUNCEMENT, b"")
     node.machine.files.times[updating.ANNOUNCEMENT] += 1000
@@ -131,8 +131,8 @@ def test_a_service_that_ignores_the_stop_is_killed(make):
 
 
 @pytest.mark.parametrize("state", ["active", "deactivating"])
-def test_services_were_killed_when_systemctl_stopped_pacemaker(make, state):
-    """Their stop jobs waited for that of Pacemaker, which waited for the agent."""
+def test_stop_ignores_dependencies_while_pacemaker_stops(make, state):
+    """Otherwise the stop jobs wait for Pacemaker, which waits for the agent to kill the units."""
     node = make()
     node.call("start")
     node.machine.systemd.add("pacemaker.service", FakeUnit()).active = state

@@ -17,7 +17,7 @@ NOW = 1798272000.25
 def series(report):
     lines = [line.rsplit(" ", 1) for line in prometheus.render(report).splitlines()
              if not line.startswith("#")]
-    assert len(dict(lines)) == len(lines), "a series is there twice"
+    assert len(dict(lines)) == len(lines), "duplicate series"
     return dict(lines)
 
 
@@ -34,21 +34,21 @@ def test_healthy_active_node_has_base_units_and_timestamps():
         'mailha_disk_used_ratio{path="/srv/mail"}': "0.4"}.items()
 
 
-def test_empty_report_says_unknown_and_has_no_numbers():
+def test_empty_report_is_unknown_and_has_no_numbers():
     values = series(StatusReport("bob", NOW))
     assert values.pop("mailha_report_timestamp_seconds")
     assert values and all(value == str(int('state="unknown"' in name)) and "state=" in name
                           for name, value in values.items())
 
 
-def test_standby_does_not_say_that_mail_flows():
+def test_standby_does_not_report_mail_flow():
     values = series(sample_reports.of_standby(NOW))
     assert values["mailha_active"] == "0"
     assert not [name for name in values if name.startswith(
         ("mailha_mail_down", "mailha_probe", "mailha_disk", "mailha_queue"))]
 
 
-def test_old_probe_does_not_say_that_mail_flows():
+def test_old_probe_does_not_report_mail_flow():
     report = sample_reports.of_active(NOW)
     report.flow.state = "unknown"
     assert "mailha_mail_down" not in series(report)
@@ -60,7 +60,7 @@ def test_mail_that_runs_nowhere_is_down_without_a_probe():
     assert series(report).items() >= {"mailha_mail_down": "1", "mailha_active": "0"}.items()
 
 
-def test_equal_names_are_counted_and_texts_stay_out():
+def test_equal_names_are_counted_and_texts_are_omitted():
     report = sample_reports.of_active(NOW)
     report.summary = report.takeover.text = "private"
     report.findings = [Finding("certificate", "warning", "private", "private", "private", node)
@@ -79,7 +79,7 @@ def test_odd_path_is_escaped_and_unlimited_inodes_are_not_zero():
     assert "inodes{" not in prometheus.render(report)
 
 
-def test_bmc_that_was_not_read_has_no_count_of_faults():
+def test_unread_bmc_has_no_fault_count():
     report = sample_reports.of_active(NOW)
     report.hardware = [HardwarePart("warning", "", "alice", ["PS2"]), HardwarePart(node="bob")]
     assert {name: value for name, value in series(report).items() if "hardware" in name} == {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair takes in a service with its data."""
+"""A running pair adopts a new service with its data."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ STOP, START = "systemctl stop -- redis.service", "systemctl start -- redis.servi
 MOUNT = "site-mounts start"
 
 
-def with_new_redis(says=()):
+def with_new_redis(outputs=()):
     return Pair(sample_sites.site(), ScriptedNode("bob", {
-        **dict(says), f"cat {contents.FILE}": contents.Contents().to_json(), "date +%s": "1000",
+        **dict(outputs), f"cat {contents.FILE}": contents.Contents().to_json(), "date +%s": "1000",
         "list-units": "redis.service", "set_aside": []}), ScriptedNode("alice"))
 
 
@@ -27,7 +27,7 @@ def mount(pair):
     runner.run([adoption.MountDirectories(redis)], print)
 
 
-def test_a_new_service_starts_again_on_its_copy_and_the_mail_keeps_running():
+def test_new_service_restarts_on_its_copy_and_mail_keeps_running():
     pair = with_new_redis()
     mount(pair)
     log = pair.active.log
@@ -35,13 +35,13 @@ def test_a_new_service_starts_again_on_its_copy_and_the_mail_keeps_running():
     assert "target-role" not in log and "/var/lib/redis" in pair.standby.log
 
 
-def test_an_interruption_does_not_leave_a_service_stopped_whose_data_move():
+def test_interruption_does_not_leave_the_service_stopped():
     outcomes = {(STOP in pair.active.log, MOUNT in pair.active.log, START in pair.active.log)
                 for pair in interrupted_at_each_command(with_new_redis, mount)}
     assert outcomes == {(False, False, False), (True, True, True)}
 
 
-def test_after_a_failed_copy_the_service_runs_on_its_original_data():
+def test_service_runs_on_its_original_data_after_a_failed_copy():
     pair = with_new_redis({"rsync": errors.Failed("no room")})
     with pytest.raises(errors.Failed, match="no room"):
         mount(pair)
@@ -49,7 +49,7 @@ def test_after_a_failed_copy_the_service_runs_on_its_original_data():
     assert not pair.standby.ran
 
 
-def test_a_service_does_not_start_on_the_empty_directory_when_its_mount_fails():
+def test_service_does_not_start_if_its_mount_fails():
     pair = with_new_redis({MOUNT: errors.Failed("no room")})
     with pytest.raises(errors.Failed, match="no room"):
         mount(pair)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The networks over which `mailha setup` lets Corosync talk."""
+"""The networks and timeouts that `mailha setup` configures for Corosync."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ from mailha.site.node import SiteNode
 from mailha.steps import corosync, node_timeout
 
 
-class Said:
-    """A machine that answers questions about its network. addresses: by card, the first one's with
-    the default route."""
+class NetworkHost:
+    """A machine that replies to queries about its network.
+
+    addresses: by interface. The first interface has the default route.
+    """
 
     def __init__(self, name, *, virtual="none", **addresses):
         self.name = name
@@ -39,9 +41,9 @@ class Said:
             {"local": address, "prefixlen": 24}]} for card, address in self._addresses.items()])
 
 
-def test_corosync_talks_over_each_common_network():
-    hosts = [Said("alice", eth0="192.0.2.11", eth1="198.51.100.11", eth2="203.0.113.11"),
-             Said("bob", eth0="192.0.2.12", eth5="198.51.100.12")]
+def test_corosync_uses_each_common_network():
+    hosts = [NetworkHost("alice", eth0="192.0.2.11", eth1="198.51.100.11", eth2="203.0.113.11"),
+             NetworkHost("bob", eth0="192.0.2.12", eth5="198.51.100.12")]
     links = corosync.common_networks(hosts)
     assert [str(link.network) for link in links] == ["192.0.2.0/24", "198.51.100.0/24"]
     text = corosync.render_config(hosts, links)
@@ -50,19 +52,20 @@ def test_corosync_talks_over_each_common_network():
     assert "two_node: 1" in text
 
 
-def test_a_virtual_machine_may_stand_still_for_seconds():
-    pairs = [[Said("alice", eth0="192.0.2.11"), Said("bob", virtual=each, eth0="192.0.2.12")]
-             for each in ("none", "kvm")]
+def test_virtual_machine_gets_a_longer_node_timeout():
+    pairs = [[NetworkHost("alice", eth0="192.0.2.11"),
+              NetworkHost("bob", virtual=virtual, eth0="192.0.2.12")]
+             for virtual in ("none", "kvm")]
     assert [node_timeout.default(hosts) for hosts in pairs] == [3, 10]
 
 
 def two_links():
-    hosts = [Said("alice", eth0="192.0.2.11", eth1="198.51.100.11"),
-             Said("bob", eth0="192.0.2.12", eth1="198.51.100.12")]
+    hosts = [NetworkHost("alice", eth0="192.0.2.11", eth1="198.51.100.11"),
+             NetworkHost("bob", eth0="192.0.2.12", eth1="198.51.100.12")]
     return corosync.render_config(hosts, corosync.common_networks(hosts))
 
 
-def test_a_node_timeout_replaces_the_one_before_it_and_nothing_else():
+def test_node_timeout_replaces_only_the_previous_one():
     plain = two_links()
     earlier = plain.replace("    crypto_cipher", "    # A busy host stops a virtual machine for "
                             "seconds.\n    token: 10000\n    crypto_cipher")
@@ -88,23 +91,23 @@ def test_the_example_has_the_timeouts_of_setup():
     ("transport: knet", "transport: udpu"),
     ("transport: knet", "interface {\nlinknumber: 0\nknet_pong_count: 5\n}"),
     ("nodelist {", "nodelist {\nnode {\nring0_addr: 192.0.2.13\n}")])
-def test_a_short_consensus_is_refused_where_it_was_not_measured(old, new):
+def test_short_consensus_is_refused_for_unmeasured_setups(old, new):
     with pytest.raises(errors.Failed, match="change 'token' by hand"):
         node_timeout.with_timeout(two_links().replace(old, new), 3)
 
 
-def test_a_bridge_of_docker_is_no_network_between_the_machines():
-    hosts = [Said("alice", eth0="192.0.2.11", docker0="172.17.0.1"),
-             Said("bob", eth0="192.0.2.12", docker0="172.17.0.1")]
+def test_docker_bridge_is_not_a_common_network():
+    hosts = [NetworkHost("alice", eth0="192.0.2.11", docker0="172.17.0.1"),
+             NetworkHost("bob", eth0="192.0.2.12", docker0="172.17.0.1")]
     assert [str(link.network) for link in corosync.common_networks(hosts)] == ["192.0.2.0/24"]
 
 
 @pytest.mark.parametrize("ports, connects", [
     ([], False), (["veth", "tun"], False), (["veth", ""], True), (["bond"], True)])
-def test_a_bridge_without_a_real_card_is_no_network_between_the_machines(ports, connects):
-    """Also with different addresses. The bridge of the default route always counts."""
-    hosts = [Said("alice", br0="192.0.2.11", docker0="172.17.0.1"),
-             Said("bob", br0="192.0.2.12", docker0="172.17.0.2")]
+def test_bridge_without_a_real_card_is_not_a_common_network(ports, connects):
+    """This holds even if the addresses differ. The bridge of the default route always counts."""
+    hosts = [NetworkHost("alice", br0="192.0.2.11", docker0="172.17.0.1"),
+             NetworkHost("bob", br0="192.0.2.12", docker0="172.17.0.2")]
     hosts[1].links = [
         *({"ifname": name, "linkinfo": {"info_kind": "bridge"}} for name in ("br0", "docker0")),
         *({"ifname": f"port{kind}", "master": "docker0",
@@ -114,9 +117,9 @@ def test_a_bridge_without_a_real_card_is_no_network_between_the_machines(ports, 
         "192.0.2.0/24", *["172.17.0.0/24"] * connects]
 
 
-def test_a_firewall_has_to_let_the_port_of_each_link_through(monkeypatch):
-    """Only 5405 was named, and the second link has 5406."""
-    monkeypatch.setattr(corosync, "wait_until", lambda seconds, look: False)
+def test_remedy_lists_the_port_of_each_link(monkeypatch):
+    """Regression: the remedy listed only 5405, but the second link uses 5406."""
+    monkeypatch.setattr(corosync, "wait_until", lambda seconds, condition: False)
     machine = FakeMachine()
     machine.children.answer(["sh"])
     with pytest.raises(errors.Failed) as failure:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha setup` finds out about DRBD on two machines, before it changes anything."""
+"""The DRBD checks of `mailha setup` on two machines, before it changes anything."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ DISKS = {"alice": ["/dev/sdb"], "bob": ["/dev/sdb"]}
 
 
 class Machine:
-    """A machine of the setup. code: of the kernel's DRBD. speed: of its card. seconds: for 64 MiB.
+    """A machine with fixed replies.
+
+    code: the version of the kernel's DRBD. speed: of its network card. seconds: to read 64 MiB.
     """
 
     def __init__(self, name, code="0x08040b", *, speed="1000", seconds="0.1"):
@@ -30,37 +32,37 @@ class Machine:
                          "dd if=": f"67108864 bytes (67 MB, 64 MiB) copied, {seconds} s, 1 MB/s"}
 
     def query(self, script):
-        return next((said for part, said in self._answers.items() if part in script), "")
+        return next((output for part, output in self._answers.items() if part in script), "")
 
 
-@pytest.mark.parametrize("codes, found", [
+@pytest.mark.parametrize("codes, error", [
     (("0x08040b", "0x08040b"), ""), (("0x09020c", "0x090117"), ""),
     (("0x08040b", "0x000000"), "the kernel of bob has no module for DRBD 8.4 or 9"),
     (("0x08040b", "0x09020c"), "alice has DRBD 8.4 and bob has DRBD 9.2")])
-def test_both_kernels_need_the_same_release_of_drbd(codes, found):
+def test_both_kernels_need_the_same_release_of_drbd(codes, error):
     hosts = [Machine(name, code) for name, code in zip(DISKS, codes)]
-    if not found:
+    if not error:
         drbd.require(hosts)
         return
-    with pytest.raises(errors.Failed, match=re.escape(found)):
+    with pytest.raises(errors.Failed, match=re.escape(error)):
         drbd.require(hosts)
 
 
 @pytest.mark.parametrize("bob, rate", [
     ({}, 20), ({"speed": "-1"}, 20), ({"speed": "100"}, 4), ({"seconds": "2"}, 10)])
-def test_copying_a_disk_leaves_the_mail_its_share_of_link_and_disk(bob, rate):
+def test_sync_rate_leaves_link_and_disk_capacity_for_mail(bob, rate):
     text = drbd.resource_text([Machine("alice"), Machine("bob", **bob)], LINK, DISKS)
     assert f"c-min-rate {rate}M;" in text
 
 
 @pytest.mark.parametrize("major", [8, 9])
-def test_the_disks_of_each_node_are_read_back_from_the_resource_file(major):
+def test_disks_are_read_back_from_the_resource_file(major):
     disks = {"alice": ["/dev/sdb1", "/dev/sdb2"], "bob": ["/dev/vg/one", "/dev/disk/by-id/x:1"]}
     assert backing_disks(drbd.render_resource([*map(Machine, disks)], LINK, disks, "x",
                                               major=major)) == disks
 
 
-# The forms of 'drbdadm status', version 9.
+# The output of 'drbdadm status', version 9.
 STATUS = """mail role:Primary
   volume:0 disk:UpToDate
   volume:1 disk:UpToDate
@@ -78,7 +80,7 @@ other role:Secondary
     ("peer-disk:UpToDate", ""), ("peer-disk:Outdated", "Outdated"),
     ("replication:SyncSource peer-disk:Inconsistent done:5.43", "5.43 % copied"),
     ("peer-disk:DUnknown", "not connected")])
-def test_whether_the_mirrored_disks_are_the_same(peer, behind):
-    found = parse(STATUS.format(peer))
-    assert {name: each.why_behind for name, each in found.items()} == {
+def test_status_shows_why_a_mirror_is_behind(peer, behind):
+    mirrors = parse(STATUS.format(peer))
+    assert {name: mirror.why_behind for name, mirror in mirrors.items()} == {
         "mail": behind, "other": "not connected"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which packages the standby gets, from where, and what stops the installation beforehand."""
+"""The packages and repositories that the standby gets, and the checks before installation."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_half_installed_package_is_requested_again() -> None:
 
 
 class ScriptedNode(SiteNode):
-    """A node with these packages, whose apt gives this outcome."""
+    """A node with these packages, whose simulated apt run has this outcome."""
 
     def __init__(self, name: str, installed: dict[str, Any], system: str = "debian 12",
                  **outcome: Any) -> None:
@@ -69,7 +69,7 @@ EXIM = {"exim4-daemon-light": package("exim4", provides=[MTA]), "exim4-base": pa
         "mutt": package("mutt")}
 
 
-def test_apt_is_not_asked_if_nothing_is_missing() -> None:
+def test_apt_is_not_run_if_nothing_is_missing() -> None:
     bob = ScriptedNode("bob", POSTFIX)
     del bob.answers["simulate"]
     assert not packages.plan(ScriptedNode("alice", POSTFIX), bob, ["postfix"], []).install
@@ -141,7 +141,7 @@ def test_debconf_answers_have_no_password_and_no_database(tmp_path: Path) -> Non
         "web web/host string mail", "web web/dbconfig-install boolean false"]
 
 
-def test_cause_is_the_complaint_of_the_package_script() -> None:
+def test_cause_is_the_error_of_the_package_script() -> None:
     assert "no FQDN" in apt.cause(
         "Setting up amavis\nno FQDN\ndpkg: error processing package amavis (--configure):\n"
         " exit status 1\nE: Sub-process /usr/bin/dpkg returned an error code (1)\n")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` on a cluster that runs, and whose Postfix is outside of it."""
+"""`mailha setup` adds Postfix to a running cluster."""
 
 from __future__ import annotations
 
@@ -27,20 +27,20 @@ PLANNED = ("monitor", "bob", "postfix"), ("start", "bob", "postfix")
 
 
 def graph(*actions):
-    """Return what Pacemaker's scheduler plans: (operation, node, resource)."""
+    """Return a transition graph of Pacemaker. actions: (operation, node, resource)."""
     return "<transition_graph>" + "".join(
         "<synapse><action_set>" + STARTS.format(number, *action) + "</action_set></synapse>"
         for number, action in enumerate(actions)) + "</transition_graph>"
 
 
 def running(*more):
-    """Return a pair that the administrator has made. more: what else Pacemaker would do."""
+    """Return a manually configured pair. more: further actions that Pacemaker would run."""
     document = configuration(resources=MAIL)
-    says = {"ip -json": "[]", "--scope configuration": document.decode(),
-            "mountpoint": errors.Failed("no")}
+    outputs = {"ip -json": "[]", "--scope configuration": document.decode(),
+               "mountpoint": errors.Failed("no")}
     return model.Pair(model.of_configuration(cib.parse(document), Contents()), ScriptedNode("bob", {
         "df ": "  500 /var/lib/cyrus", "crm_simulate": graph(*PLANNED, *more), "--locate": "bob",
-        f"cat {cluster.DRAFT}": "<cib/>", **says}), ScriptedNode("alice", says))
+        f"cat {cluster.DRAFT}": "<cib/>", **outputs}), ScriptedNode("alice", outputs))
 
 
 def add(pair):
@@ -63,19 +63,19 @@ def test_postfix_gets_the_disk_and_the_address_of_the_mail():
         assert part in patch
 
 
-def test_nothing_is_done_when_anything_else_would_move():
+def test_nothing_is_changed_if_another_resource_would_move():
     pair = running(("stop", "bob", "imapd"), ("stonith", "alice", ""))
     with pytest.raises(errors.Failed, match="also start, stop or move imapd.* stonith alice"):
         add(pair)
     assert not is_loaded(pair) and "list-units" not in pair.active.log + pair.standby.log
 
 
-@pytest.mark.parametrize("says, why", [
+@pytest.mark.parametrize("outputs, why", [
     ({"command -v postconf": errors.Failed("")}, "Postfix is not installed on alice"),
     ({"mountpoint": "yes"}, "/var/spool/postfix on alice is a separate file system")])
-def test_a_node_that_cannot_run_postfix_is_named_first(says, why):
+def test_node_that_cannot_run_postfix_is_refused(outputs, why):
     pair = running()
-    pair.standby.says.update(says)
+    pair.standby.outputs.update(outputs)
     with pytest.raises(errors.Failed, match=why):
         add(pair)
 
@@ -85,18 +85,18 @@ SASLAUTHD = "/run/saslauthd /var/spool/postfix/var/run/saslauthd bind"
 
 def with_bind_mount():
     pair = running()
-    pair.active.says = {"mountpoint -q /var/spool/postfix/": "", "-v queue=": SASLAUTHD,
-                        "stat -L": "-o root -g sasl -m 710", **pair.active.says}
+    pair.active.outputs = {"mountpoint -q /var/spool/postfix/": "", "-v queue=": SASLAUTHD,
+                           "stat -L": "-o root -g sasl -m 710", **pair.active.outputs}
     return pair
 
 
 def test_the_standby_gets_the_mounts_of_the_chroot():
     pair = with_bind_mount()
-    pair.standby.says = {"source=": "", **pair.standby.says}
+    pair.standby.outputs = {"source=": "", **pair.standby.outputs}
     add(pair)
     assert "install -d -o root -g sasl -m 710" in pair.standby.log
     assert "bind,nofail >>/etc/fstab" in pair.standby.log
-    pair.standby.says["-v queue="] = f"{SASLAUTHD},nofail"
+    pair.standby.outputs["-v queue="] = f"{SASLAUTHD},nofail"
     assert CopyQueueMounts(pair).done()
 
 
@@ -105,9 +105,9 @@ def test_a_mount_that_fails_on_the_standby_is_a_warning():
     assert "warning: bob binds /run/saslauthd to " in CopyQueueMounts(pair).apply()
 
 
-def test_postfix_runs_as_before_when_it_cannot_start_on_the_disk():
+def test_postfix_runs_as_before_if_it_cannot_start_on_the_disk():
     pair = running()
-    pair.active.says["postfix start"] = errors.Failed("no room")
+    pair.active.outputs["postfix start"] = errors.Failed("no room")
     with pytest.raises(errors.Failed, match="no room$"):
         add(pair)
     assert not is_loaded(pair)
@@ -115,15 +115,15 @@ def test_postfix_runs_as_before_when_it_cannot_start_on_the_disk():
         assert "systemctl start $unit" in "".join(node.ran[-2:])
 
 
-def test_a_postfix_that_does_not_start_again_is_reported_as_off():
+def test_failed_postfix_restart_is_reported():
     pair = running()
-    pair.active.says.update(dict.fromkeys(["postfix start", "postfix status"],
-                                          errors.Failed("no room")))
+    pair.active.outputs.update(dict.fromkeys(["postfix start", "postfix status"],
+                                             errors.Failed("no room")))
     with pytest.raises(errors.Failed, match="no room.*Postfix is stopped on bob.*systemctl start"):
         add(pair)
 
 
-def test_an_interruption_does_not_leave_postfix_stopped_or_half_in_the_cluster():
+def test_interruption_leaves_postfix_neither_stopped_nor_half_added():
     outcomes = set()
     for pair in interrupted_at_each_command(running, add):
         outcomes.add(is_loaded(pair))
@@ -134,7 +134,7 @@ def test_an_interruption_does_not_leave_postfix_stopped_or_half_in_the_cluster()
 @pytest.mark.parametrize("typed, given, moves", [
     ("y\n", None, True), ("n\n", None, False), ("", {"postfix": "yes"}, True), ("", {}, False)])
 def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given, moves):
-    """A file of answers from an earlier release does not say yes."""
+    """An answers file from an earlier release has no such answer, which means no."""
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     monkeypatch.setattr(running_pair, "_has_postfix_outside", lambda pair: True)
     pair, out = running(), io.StringIO()
@@ -145,13 +145,13 @@ def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given,
         in " ".join(out.getvalue().split())
 
 
-def test_messages_that_are_still_written_stay_on_the_other_node(tmp_path):
+def test_incomplete_messages_stay_on_the_other_node(tmp_path):
     drop = tmp_path / "maildrop"
     drop.mkdir()
     for name, mode in (("5A3F1", 0o700), ("5A3F2", 0o600), ("moved7", 0o700)):
         (drop / name).write_text("x")
         (drop / name).chmod(mode)
     script = TO_MAILDROP.replace("/var/spool/postfix", str(tmp_path)).replace("postsuper", "true")
-    said = subprocess.run(["sh", "-euc", script], stdout=subprocess.PIPE, check=True)
-    assert said.stdout == b"moved5A3F1\n"
-    assert sorted(each.name for each in drop.iterdir()) == ["5A3F2", "moved5A3F1", "moved7"]
+    result = subprocess.run(["sh", "-euc", script], stdout=subprocess.PIPE, check=True)
+    assert result.stdout == b"moved5A3F1\n"
+    assert sorted(file.name for file in drop.iterdir()) == ["5A3F2", "moved5A3F1", "moved7"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The one loop that shows and applies the steps of `mailha setup`."""
+"""The loop that shows and applies the steps of `mailha setup`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mailha.steps.step import Step
 
 
 class Mark(Step):
-    """Adds its title to a list. check, work: what happens first in done() and in apply()."""
+    """A step that adds its title to a list. done() first calls check, and apply() calls work."""
 
     def __init__(self, title, marks):
         super().__init__(SimpleNamespace(name="alice"))
@@ -32,7 +32,7 @@ class Mark(Step):
         return f"{self.title} is fine"
 
 
-def three(*done):
+def three_steps(*done):
     marks = list(done)
     return [Mark(title, marks) for title in ("copy", "stop", "load")], marks
 
@@ -43,38 +43,38 @@ def raising(error):
     return function
 
 
-def test_the_next_call_resumes_at_the_step_that_failed():
-    (steps, marks), said = three(), []
+def test_next_run_resumes_at_the_failed_step():
+    (steps, marks), printed = three_steps(), []
     steps[1].work = raising(errors.Failed("no room"))
     with pytest.raises(errors.Failed, match="no room"):
         runner.run(steps, print)
     assert marks == ["copy"]
-    steps, marks = three(*marks)
-    runner.run(steps, said.append)
+    steps, marks = three_steps(*marks)
+    runner.run(steps, printed.append)
     assert marks == ["copy", "stop", "load"]
-    assert said == ["alice: stop", "  stop is fine", "alice: load", "  load is fine"]
+    assert printed == ["alice: stop", "  stop is fine", "alice: load", "  load is fine"]
 
 
 def test_a_dry_run_shows_the_steps_and_changes_nothing():
-    (steps, marks), said = three("copy"), []
+    (steps, marks), printed = three_steps("copy"), []
     steps[2].check = raising(CommandFailed("there is no cluster yet"))
-    runner.show(steps, said.append)
+    runner.show(steps, printed.append)
     assert marks == ["copy"]
-    assert said == ["[done] alice: copy", "[open] alice: stop", "[open] alice: load"]
+    assert printed == ["[done] alice: copy", "[open] alice: stop", "[open] alice: load"]
 
 
 @pytest.mark.parametrize("loop", [runner.run, runner.show])
-def test_a_step_on_an_unreachable_node_is_neither_open_nor_done(loop):
-    (steps, marks), said = three(), []
+def test_step_on_an_unreachable_node_is_neither_open_nor_done(loop):
+    (steps, marks), printed = three_steps(), []
     steps[0].check = raising(NodeUnreachable("alice does not answer"))
     with pytest.raises(NodeUnreachable):
-        loop(steps, said.append)
-    assert not marks and not said
+        loop(steps, printed.append)
+    assert not marks and not printed
 
 
 @pytest.mark.parametrize("interruptible, done", [(True, ["copy"]), (False, ["copy", "stop"])])
 def test_ctrl_c_waits_only_for_an_uninterruptible_step(interruptible, done):
-    steps, marks = three()
+    steps, marks = three_steps()
     steps[1].interruptible = interruptible
     steps[1].work = lambda: signal.raise_signal(signal.SIGINT)
     before = signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -28,14 +28,14 @@ def test_missing_user_is_created_after_its_group() -> None:
         ("groupadd", "vmail"), ("useradd", "vmail")]
 
 
-def test_os_account_moves_only_if_it_is_in_the_way() -> None:
+def test_os_account_is_renumbered_only_on_a_conflict() -> None:
     changes = compare(accounts(postfix=100, sshd=101, messagebus=102, other=500),
                       accounts(postfix=104, sshd=100, messagebus=101))
     assert changes.uids == changes.gids == {"postfix": 100, "sshd": 501}
     assert "postfix 104 -> 100" in changes.renumber
 
 
-def test_root_does_not_move_for_an_alias() -> None:
+def test_root_is_not_renumbered_for_an_alias() -> None:
     assert not compare(accounts(root=0, toor=0), accounts(root=0)).renumber
 
 
@@ -88,7 +88,8 @@ def test_interrupted_swap_is_resumed(machine: Machine, monkeypatch: pytest.Monke
 @pytest.mark.parametrize("cgroup, expected", [
     ("/user.slice/user-4242.slice/session-1.scope", ["two (bash, pid 9)"]),
     ("/system.slice/system-postfix.slice/postfix@-.service", [])])
-def test_login_session_blocks(machine: Machine, cgroup: str, expected: list[str]) -> None:
+def test_login_session_blocks_renumbering(machine: Machine, cgroup: str,
+                                          expected: list[str]) -> None:
     process = Path(machine.root, "proc/9")
     process.mkdir()
     (process / "status").write_text("Name:\tbash\nState:\tS\nUid:\t4242\nGid:\t8\nGroups:\n")

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What mailha 0.1.0 has stored is read by this one, and means what it meant.
+"""This release reads the files that mailha 0.1.0 has stored, with the same meaning.
 
-An update of the package restarts nothing: the mail runs on, and the next monitor, stop and start
-are those of the new code. data/stored holds files as 0.1.0 has written them, each folder the tree
-of one node; @TOP@ stands for where a test has its data. They are never changed: who changes a
-format reads the old one, too, and adds what the new release stores.
+A package update restarts nothing. The mail keeps running, and the new code does the next monitor,
+stop and start. data/stored has files as 0.1.0 wrote them: each folder is the tree of one node, and
+@TOP@ is a placeholder for the test's data directory.
+
+Never change these files. If you change a format, keep reading the old one, and add files in the new
+format.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from cli_machine import call as tool
 from cyrus_node import CyrusNode
 from guard_node import GuardNode
 from kopano_machine import unit
-from sync_node import RESOURCE, SyncNode, bring
+from sync_node import RESOURCE, SyncNode, replicate
 from sync_node import call as sync
 
 from mailha.sync import settings
@@ -29,7 +31,7 @@ STORED = Path(__file__).parent / "data" / "stored"
 
 
 def restore(name, put, top="@TOP@"):
-    """Let a node have what is stored. put: writes a file of the node; top: its directory."""
+    """Copy stored files to a node. put: writes one file of the node. top: the value of @TOP@."""
     files = [path for path in (STORED / name).rglob("*") if path.is_file()]
     assert files
     for path in files:
@@ -46,30 +48,30 @@ def put_on(machine):
 
 
 def run_units(machine):
-    """Let all units run, as they did before the update."""
+    """Start all units, as they ran before the update."""
     machine.systemd.reload()
     for name in list(machine.systemd._units):
         machine.systemd.start(name)
     machine.clock.sleep(10.0)
 
 
-def lives_on(node):
-    """Assert that a running resource is found running, without a word of doubt, and stops."""
+def assert_runs_and_stops(node):
+    """Assert that a running resource is reported as running without a warning, and stops."""
     for answer in (node.probe(), node.monitor(), node.monitor(level=10)):
         assert (answer.code, answer.log) == (0, "")
     answer = node.stop()
     assert answer.code == 0 and "WARNING" not in answer.log, answer
 
 
-def test_kopano_runs_on_and_stops(node):
+def test_kopano_keeps_running_and_stops(node):
     restore("kopano", put_on(node.machine), node.data)
     run_units(node.machine)
-    lives_on(node)
+    assert_runs_and_stops(node)
     assert node.alive() == [] and not node.is_marked()
     assert node.start().code == 0
 
 
-def test_a_guard_is_known_as_that_of_its_resource(node):
+def test_guard_is_assigned_to_its_resource(node):
     restore("kopano", put_on(node.machine), node.data)
     node.machine.systemd.reload()
     assert "kopano_services" in tool(node.machine, "guards", "show").out
@@ -79,8 +81,8 @@ def test_a_guard_is_known_as_that_of_its_resource(node):
     assert not [path for path in node.machine.files.content if path.endswith("zz-mailha.conf")]
 
 
-def test_a_server_that_was_told_to_end_is_not_told_twice(node):
-    """The second SIGTERM cuts an upgrade of Kopano's database short."""
+def test_stopping_server_gets_no_second_sigterm(node):
+    """A second SIGTERM aborts an upgrade of Kopano's database."""
     node.parameters.update(manager="direct", services="server")
     program = unit(node.machine, "server").program
     program.term_takes = 100.0
@@ -93,7 +95,7 @@ def test_a_server_that_was_told_to_end_is_not_told_twice(node):
     assert server.terms == 1 and not server.here
 
 
-def test_older_software_is_refused_and_what_was_accepted_starts(node):
+def test_older_software_is_refused_and_accepted_version_starts(node):
     restore("kopano", put_on(node.machine), node.data)
     node.machine.files.remove("/run/mailha/active/kopano_services")
     node.install("8.7.20.0-0+1.1")
@@ -104,29 +106,28 @@ def test_older_software_is_refused_and_what_was_accepted_starts(node):
     assert node.start().code == 0
 
 
-def test_bluemind_runs_on_and_stops(mailnode):
+def test_bluemind_keeps_running_and_stops(mailnode):
     restore("bluemind", put_on(mailnode.machine), mailnode.record)
     run_units(mailnode.machine)
-    lives_on(mailnode)
+    assert_runs_and_stops(mailnode)
     assert mailnode.alive() == []
     mailnode.install("4.8.9-1")
     mailnode.refuses(5, "is older than 4.9.2-1")
 
 
-def test_cyrus_runs_on_and_stops(tmp_path, capfd, monkeypatch):
+def test_cyrus_keeps_running_and_stops(tmp_path, capfd, monkeypatch):
     node = cyrus_instance.Node(tmp_path, capfd)
     cyrus_instance.prepare(monkeypatch, node)
     restore("cyrus", put_on(node.machine), tmp_path)
     run_units(node.machine)
-    lives_on(node)
+    assert_runs_and_stops(node)
     assert node.alive(node.one) == []
     node.install("3.4.0")
     node.refuses(5, "is older than 3.6.1")
 
 
 @pytest.mark.parametrize("stored, code", [("fencing", 0), ("fencing-off", 5)])
-def test_what_was_found_about_fencing_counts_while_pacemaker_is_silent(
-        stored, code, monkeypatch, capfd):
+def test_stored_fencing_verdict_is_used_if_pacemaker_hangs(stored, code, monkeypatch, capfd):
     guard = GuardNode(monkeypatch, capfd)
     guard.pacemaker.silent = {"cibadmin"}
     restore(stored, put_on(guard.machine))
@@ -135,7 +136,7 @@ def test_what_was_found_about_fencing_counts_while_pacemaker_is_silent(
     assert answer.code == code and ("STONITH is off" in answer.reason) == bool(code)
 
 
-def test_cyrus_storage_runs_on_and_knows_its_paths(tmp_path, monkeypatch, capfd):
+def test_cyrus_storage_keeps_running_with_its_stored_paths(tmp_path, monkeypatch, capfd):
     node = CyrusNode(tmp_path, monkeypatch, capfd)
     node.mount_the_usual()
     restore("cyrus-storage", node.put)
@@ -148,21 +149,21 @@ def test_cyrus_storage_runs_on_and_knows_its_paths(tmp_path, monkeypatch, capfd)
 
 @pytest.fixture
 def pair(tmp_path, monkeypatch):
-    """Return alice, who was sending, and bob."""
+    """Return alice, the last sender, and bob."""
     monkeypatch.setattr("os.geteuid", lambda: 0)
     monkeypatch.setattr("mailha.sync.diff.CIB_TIMEOUT", 0.0)
-    made = []
+    nodes = []
     for name in ("alice", "bob"):
         node = SyncNode(tmp_path / name)
-        # Whoever runs the tests is the root of that node.
+        # The user who runs the tests acts as root on the node.
         node.write("/etc/passwd", f"root:x:{os.getuid()}:{os.getgid()}::/root:/bin/sh\n")
         node.write("/etc/group", f"root:x:{os.getgid()}:\n")
         restore(f"sync-{name}", node.write)
-        made.append(node)
-    return made
+        nodes.append(node)
+    return nodes
 
 
-def test_a_pair_stays_paired_until_it_is_taken_apart(pair):
+def test_pairing_is_kept_and_can_be_removed(pair):
     for node, peer in zip(pair, ("bob", "alice")):
         assert f"Paired with {peer}." in sync(node, "status").out
         assert sync(node, "pair", "--remove", peer).code == 0
@@ -170,12 +171,12 @@ def test_a_pair_stays_paired_until_it_is_taken_apart(pair):
         assert node.read("/etc/mailha/sync/known_hosts") == ""
 
 
-def test_a_sender_keeps_its_orders_its_pause_and_its_generation(pair):
+def test_sender_keeps_its_settings_pause_and_generation(pair):
     alice, _ = pair
     assert "paused by the administrator" in sync(alice, "status").err
     assert "the disk is being replaced" in sync(alice, "status").err
-    found = settings.read(alice.machine, RESOURCE)
-    assert (found.node, found.generation, found.include) == ("alice", 7, ("/etc/",))
+    stored = settings.read(alice.machine, RESOURCE)
+    assert (stored.node, stored.generation, stored.include) == ("alice", 7, ("/etc/",))
     assert increment_in_file(alice.machine, "/srv/shared", RESOURCE, "alice", 1, 60.0) == 8
 
 
@@ -187,22 +188,22 @@ def test_kept_copies_are_listed(pair):
     assert "changed on the standby" in listed and "3 copies, 33 bytes" in listed
 
 
-def test_a_receiver_knows_the_newest_generation_and_what_was_agreed_on(pair):
+def test_receiver_keeps_its_generation_and_manifest(pair):
     alice, bob = pair
     with pytest.raises(Refused, match="generation 6 of alice is older than generation 7 of alice"):
-        bring(alice, bob, generation=6)
-    # What was never replicated is not deleted, and what was agreed on is no conflict.
+        replicate(alice, bob, generation=6)
+    # A file that was never replicated is not deleted. A file in the manifest is not a conflict.
     alice.path("/etc/same.conf").unlink()
     alice.write("/etc/app.conf", "three\n")
     bob.write("/etc/own.conf", "of bob\n")
-    bring(alice, bob, generation=7)
+    replicate(alice, bob, generation=7)
     assert not bob.path("/etc/same.conf").exists() and bob.read("/etc/own.conf") == "of bob\n"
     assert bob.read("/etc/app.conf") == "three\n"
     assert bob.kept().count("/etc/app.conf conflict") == 1
 
 
-def test_a_node_that_was_the_sender_keeps_what_it_had_not_sent(pair):
+def test_former_sender_keeps_unsent_changes(pair):
     alice, bob = pair
     alice.write("/etc/app.conf", "not sent\n")
-    bring(bob, alice, generation=8)
+    replicate(bob, alice, generation=8)
     assert alice.read("/etc/app.conf") == "two\n" and alice.kept() == ["/etc/app.conf unsent"]

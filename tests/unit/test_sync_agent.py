@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:config-sync on a machine in memory: it never harms the mail beside it."""
+"""ocf:mailha:config-sync on a fake machine. It must never harm the mail server."""
 
 from __future__ import annotations
 
@@ -39,30 +39,30 @@ class Node:
         self.generation = self.reloads = 0
         monkeypatch.setattr(os, "geteuid", lambda: 0)
         monkeypatch.setattr(control, "sender_pid", lambda machine, resource: self.pid())
-        monkeypatch.setattr(control, "query_monitor", self._ask)
+        monkeypatch.setattr(control, "query_monitor", self._query_monitor)
         monkeypatch.setattr(agent, "next_generation", self._next)
         monkeypatch.setattr(hooks, "run_due", lambda *_, **__: {})
-        monkeypatch.setattr(control, "query", self._tell)
-        self.mute_until = 0.0
+        monkeypatch.setattr(control, "query", self._query)
+        self.unresponsive_until = 0.0
 
     def _next(self, call: Call, machine: Any, name: str) -> int:
         self.generation += 1
         return self.generation
 
-    def _ask(self, machine: Any, resource: str, timeout: float) -> Tuple[int, str]:
+    def _query_monitor(self, machine: Any, resource: str, timeout: float) -> Tuple[int, str]:
         if not self.pid():
             raise control.NoSender("the sender does not answer: Connection refused")
         return self.verdict(timeout)
 
-    def _tell(self, machine: Any, resource: str, request: Any, timeout: float) -> Any:
+    def _query(self, machine: Any, resource: str, request: Any, timeout: float) -> Any:
         if self.machine.systemd.units([UNIT])[UNIT].active != "active" \
-                or self.machine.clock.monotonic() < self.mute_until:
+                or self.machine.clock.monotonic() < self.unresponsive_until:
             raise control.NoSender("no sender of sync runs on this node")
         self.reloads += request["do"] == "reload"
         return {}
 
     def pid(self) -> int:
-        """Return the pid of the sender, 0 if it does not live."""
+        """Return the pid of the sender, or 0 if it does not run."""
         return next((pid for pid, running in self.machine.processes.table.items()
                      if running.cgroup == self.unit.cgroup), 0)
 
@@ -102,7 +102,7 @@ def code(failure: Optional[errors.MailhaError]) -> int:
     return 0 if failure is None else failure.code
 
 
-def test_a_life(node: Node) -> None:
+def test_start_monitor_and_stop(node: Node) -> None:
     assert code(node.probe()) == errors.NOT_RUNNING
     assert node.do("start") is None
     assert node.monitor() is None and node.probe() is None
@@ -113,51 +113,51 @@ def test_a_life(node: Node) -> None:
     assert node.do("start") is None and node.generation == 2
 
 
-def test_a_start_hands_over_what_it_was_told(node: Node) -> None:
+def test_start_writes_the_parameters_to_the_settings(node: Node) -> None:
     node.do("start", include="/etc/aliases /etc/app/", exclude="*.local", apply_sysctl="yes")
-    told = settings.read(node.machine, "sync")      # type: ignore[arg-type]
-    assert (told.resource, told.node, told.generation, told.profile) == ("sync", "alice", 1,
-                                                                         "cyrus")
-    assert told.include == ("/etc/aliases", "/etc/app/") and told.exclude == ("*.local",)
-    assert told.apply_sysctl and told.in_cluster
-    assert "alice" not in told.peers and told.peers
+    stored = settings.read(node.machine, "sync")      # type: ignore[arg-type]
+    assert (stored.resource, stored.node, stored.generation, stored.profile) == ("sync", "alice", 1,
+                                                                                 "cyrus")
+    assert stored.include == ("/etc/aliases", "/etc/app/") and stored.exclude == ("*.local",)
+    assert stored.apply_sysctl and stored.in_cluster
+    assert "alice" not in stored.peers and stored.peers
     assert node.machine.files.modes["/run/mailha/sync/sync/settings"] == 0o600
 
 
-def test_the_addresses_that_the_cluster_moves_are_nobodys_own(node: Node) -> None:
+def test_floating_addresses_are_read_from_the_cib(node: Node) -> None:
     from mailha.cluster import cib
     assert isinstance(cluster.addresses(cib.read(
         node.machine, 20.0)), tuple)    # type: ignore[arg-type]
 
 
-def test_a_start_never_asks_a_peer(node: Node) -> None:
+def test_start_never_contacts_a_peer(node: Node) -> None:
     node.do("start")
     assert not any("ssh" in str(ran.argv) for ran in node.machine.children.ran)
 
 
-def test_a_sender_that_ends_at_once_fails_the_start_with_its_own_words(node: Node) -> None:
+def test_start_fails_with_the_error_of_an_exiting_sender(node: Node) -> None:
     node.unit.program = Program("/usr/sbin/mailha", exit_after=0.1, exit_code=1)
     node.machine.clock.after(0.05, lambda: node.machine.files.put(
         "/run/mailha/sync/sync/ended", b"the kernel gives no watches"))
     failure = node.do("start")
     assert code(failure) == 1 and "the kernel gives no watches" in str(failure)
-    # And systemd does not bring it back behind the cluster's back.
+    # systemd must not restart the sender without the cluster.
     assert not node.machine.files.exists("/run/mailha/sync/sync/settings")
 
 
-def test_a_start_is_over_when_the_sender_answers(node: Node) -> None:
-    # A monitor that came a moment after it found nobody, and said so.
-    node.mute_until = node.machine.clock.monotonic() + 5.0
+def test_start_waits_until_the_sender_responds(node: Node) -> None:
+    # Otherwise a monitor right after the start would find no sender.
+    node.unresponsive_until = node.machine.clock.monotonic() + 5.0
     assert node.do("start") is None
-    assert node.machine.clock.monotonic() >= node.mute_until and node.pid()
-    # The same where systemd has just brought one back.
-    node.mute_until = node.machine.clock.monotonic() + 5.0
+    assert node.machine.clock.monotonic() >= node.unresponsive_until and node.pid()
+    # The start also waits if systemd has just restarted the sender.
+    node.unresponsive_until = node.machine.clock.monotonic() + 5.0
     assert node.do("start") is None
-    assert node.machine.clock.monotonic() >= node.mute_until and node.generation == 1
+    assert node.machine.clock.monotonic() >= node.unresponsive_until and node.generation == 1
 
 
 @pytest.mark.parametrize("name", ["caf\u00e9", "mail sync", "mail%i", "m" * 250])
-def test_a_name_that_no_unit_can_have_is_reported_and_nothing_runs(node: Node, name: str) -> None:
+def test_name_that_is_invalid_for_a_unit_is_refused(node: Node, name: str) -> None:
     failure = node.do("start", resource=name)
     assert code(failure) == errors.ERR_CONFIGURED and "rename the resource" \
         in str(failure)
@@ -165,31 +165,31 @@ def test_a_name_that_no_unit_can_have_is_reported_and_nothing_runs(node: Node, n
     assert node.do("stop", resource=name) is None
 
 
-def test_a_name_that_a_unit_can_have_is_one() -> None:
+def test_valid_unit_name_is_accepted() -> None:
     assert SyncPlaces("mail_sync-1.2:0").has_unit()
 
 
 @pytest.mark.parametrize("load, word", [("not-found", "install the package"),
                                         ("masked", "unmask")])
-def test_a_node_without_the_unit_is_told_so(node: Node, load: str, word: str) -> None:
+def test_missing_or_masked_unit_is_reported(node: Node, load: str, word: str) -> None:
     node.unit.load = load
     failure = node.do("start")
     assert code(failure) == errors.ERR_INSTALLED and word in str(failure)
 
 
-def test_trouble_with_a_peer_is_never_worse_than_degraded(node: Node) -> None:
+def test_peer_problem_is_never_worse_than_degraded(node: Node) -> None:
     node.do("start")
     node.verdict = lambda timeout: (190, "bob cannot be reached")
     failure = node.monitor()
     assert code(failure) == errors.DEGRADED and "bob cannot be reached" in str(failure)
 
 
-def test_a_silent_sender_is_degraded(node: Node) -> None:
-    def silent(timeout: float) -> Tuple[int, str]:
+def test_unresponsive_sender_is_degraded(node: Node) -> None:
+    def unresponsive(timeout: float) -> Tuple[int, str]:
         node.machine.clock.sleep(timeout)
         raise control.SenderUnresponsive("the sender did not answer")
     node.do("start")
-    node.verdict = silent
+    node.verdict = unresponsive
     assert code(node.monitor()) == errors.DEGRADED
 
 
@@ -200,7 +200,7 @@ def test_a_dead_sender_is_a_failure(node: Node) -> None:
     assert code(failure) == errors.ERR_GENERIC and "dead" in str(failure)
 
 
-def test_a_sender_that_systemd_brings_back_is_degraded(node: Node) -> None:
+def test_sender_restarted_by_systemd_is_degraded(node: Node) -> None:
     node.do("start")
     node.unit.crash_loop = True
     node.machine.processes.table[node.pid()].signal(9)
@@ -208,11 +208,11 @@ def test_a_sender_that_systemd_brings_back_is_degraded(node: Node) -> None:
     assert code(failure) == errors.DEGRADED and "has exited" in str(failure)
 
 
-def test_a_monitor_of_what_was_stopped_says_so(node: Node) -> None:
+def test_monitor_reports_a_stopped_resource(node: Node) -> None:
     assert code(node.monitor()) == errors.NOT_RUNNING
 
 
-def test_a_stop_kills_what_does_not_let_go(node: Node) -> None:
+def test_stop_kills_a_sender_that_ignores_sigterm(node: Node) -> None:
     node.unit.program = Program("/usr/sbin/mailha", ignores_term=True)
     node.do("start")
     begin = node.machine.clock.monotonic()
@@ -221,7 +221,7 @@ def test_a_stop_kills_what_does_not_let_go(node: Node) -> None:
 
 
 def test_a_stop_does_not_wait_for_the_queue_of_systemd(node: Node) -> None:
-    # Pacemaker is being stopped: systemd holds back what is ordered to stop after it.
+    # While Pacemaker is stopping, systemd delays the jobs that are ordered after it.
     node.do("start")
     node.unit.queued = True
     begin = node.machine.clock.monotonic()
@@ -229,31 +229,31 @@ def test_a_stop_does_not_wait_for_the_queue_of_systemd(node: Node) -> None:
     assert not node.pid() and node.machine.clock.monotonic() - begin < 3
 
 
-def test_only_a_sender_that_survives_being_killed_fails_a_stop(node: Node) -> None:
+def test_stop_fails_only_if_the_sender_survives_sigkill(node: Node) -> None:
     node.unit.program = Program("/usr/sbin/mailha", unkillable=True)
     node.do("start")
     failure = node.do("stop", timeout=40000)
     assert code(failure) == errors.ERR_GENERIC and "survives SIGKILL" in str(failure)
 
 
-def test_a_stop_needs_no_cluster_and_no_good_parameters(node: Node) -> None:
+def test_stop_needs_no_cluster_and_no_valid_parameters(node: Node) -> None:
     node.do("start")
-    node.machine.children.answer(["/usr/sbin/attrd_updater"], function=_silent)
-    node.machine.children.answer([QUERY[0]], function=_silent)
+    node.machine.children.answer(["/usr/sbin/attrd_updater"], function=_time_out)
+    node.machine.children.answer([QUERY[0]], function=_time_out)
     assert node.do("stop", profile="nonsense", timeout=20000) is None
     assert not node.pid()
 
 
-def _silent(ran: Any) -> ChildResult:
-    raise ChildTimedOut("it did not end", command=ran.argv)
+def _time_out(ran: Any) -> ChildResult:
+    raise ChildTimedOut("timed out", command=ran.argv)
 
 
-def test_a_stop_takes_the_attributes_away(node: Node) -> None:
+def test_stop_deletes_the_node_attributes(node: Node) -> None:
     node.do("start")
     node.do("stop")
-    gone = [ran.argv[2] for ran in node.machine.children.ran if "-D" in ran.argv]
-    assert gone == [f"mailha-sync-sync-{name}" for name in
-                    ("state", "lag", "differing", "conflicts")]
+    deleted = [ran.argv[2] for ran in node.machine.children.ran if "-D" in ran.argv]
+    assert deleted == [f"mailha-sync-sync-{name}" for name in
+                       ("state", "lag", "differing", "conflicts")]
 
 
 def test_nothing_to_replicate_is_a_contradiction() -> None:
@@ -262,92 +262,92 @@ def test_nothing_to_replicate_is_a_contradiction() -> None:
     assert not list(contradictions({"profile": "kopano", "include": ()}))
 
 
-def test_what_can_be_replicated_nowhere_is_a_wrong_parameter(node: Node) -> None:
+def test_system_directory_in_include_is_a_wrong_parameter(node: Node) -> None:
     failure = node.do("start", include="/usr/")
     assert code(failure) == errors.ERR_CONFIGURED and "/usr" in str(failure)
 
 
-def test_changed_parameters_reach_the_sender_or_nothing_changes(
+def test_reload_applies_parameters_or_changes_nothing(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: list[Any] = []
+    requests: list[Any] = []
     node.do("start")
-    monkeypatch.setattr(control, "query", lambda *given: asked.append(given[2]))
+    monkeypatch.setattr(control, "query", lambda *arguments: requests.append(arguments[2]))
     assert node.do("reload-agent", exclude="*.local") is None
-    assert asked == [{"do": "reload"}]
-    told = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
-    assert told["exclude"] == ["*.local"] and told["generation"] == 1
+    assert requests == [{"do": "reload"}]
+    stored = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
+    assert stored["exclude"] == ["*.local"] and stored["generation"] == 1
     assert code(node.do("reload-agent", include="/usr/")) == errors.ERR_CONFIGURED
 
-    def refuse(*given: Any) -> None:
+    def refuse(*arguments: Any) -> None:
         raise errors.Failed("the sender did not answer")
     monkeypatch.setattr(control, "query", refuse)
     assert code(node.do("reload-agent", exclude="*.other")) == errors.ERR_GENERIC
-    told = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
-    assert told["exclude"] == ["*.local"]
+    stored = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
+    assert stored["exclude"] == ["*.local"]
 
 
-def test_a_node_that_joins_the_cluster_later_is_sent_to(node: Node) -> None:
+def test_node_that_joins_later_becomes_a_peer(node: Node) -> None:
     node.do("start")
     node.machine.children.answer([QUERY[0]], stdout=CIB.replace(
         b"</nodes>", b'<node id="3" uname="carol"/></nodes>'))
     assert node.monitor() is None
-    told = settings.read(node.machine, "sync")          # type: ignore[arg-type]
-    assert told.peers == ("bob", "carol") and node.reloads == 1
+    stored = settings.read(node.machine, "sync")          # type: ignore[arg-type]
+    assert stored.peers == ("bob", "carol") and node.reloads == 1
     assert node.monitor() is None and node.reloads == 1
-    # A cluster that does not answer changes nothing, and is no trouble of the configuration's.
-    node.machine.children.answer([QUERY[0]], function=_silent)
+    # An unresponsive cluster changes nothing, and is not a failure of config-sync.
+    node.machine.children.answer([QUERY[0]], function=_time_out)
     assert node.monitor() is None and node.reloads == 1
 
 
-def test_a_start_does_not_wait_for_ever_for_what_was_still_due(
+def test_start_limits_the_time_for_pending_hooks(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    # A `postfix check` that hangs has a minute, and so has the start.
-    given = []
+    # A hanging `postfix check` may take a minute, which is the whole timeout of the start.
+    timeouts = []
     monkeypatch.setattr(hooks, "run_due",
-                        lambda *_, timeout, **__: given.append(timeout) or {})
+                        lambda *_, timeout, **__: timeouts.append(timeout) or {})
     assert node.do("start") is None
-    assert 0 < given[0] < 30
+    assert 0 < timeouts[0] < 30
 
 
-def test_a_start_waits_no_longer_than_it_may(node: Node) -> None:
+def test_start_ends_within_its_timeout(node: Node) -> None:
     node.unit.notify_after = 1000.0
     begin = node.machine.clock.monotonic()
     assert code(node.do("start", timeout=60000)) == errors.ERR_GENERIC
     assert node.machine.clock.monotonic() - begin < 60
 
 
-@pytest.mark.parametrize("mounted, found", [
+@pytest.mark.parametrize("mounted, is_valid", [
     ("/var/spool/cyrus", True), ("/var", False), ("/srv", False)])
-def test_the_number_is_kept_on_a_disk_of_its_own(tmp_path: Path, mounted: str, found: bool
-                                                 ) -> None:
-    # On /var it would count the starts of this node alone, be /var a file system of its own or not.
+def test_generation_must_not_be_on_the_system_disk(tmp_path: Path, mounted: str, is_valid: bool
+                                                   ) -> None:
+    # On /var it would count only this node's starts, even if /var is a separate file system.
     table = tmp_path / "proc/self/mountinfo"
     table.parent.mkdir(parents=True)
     table.write_text("1 0 8:1 / / rw - ext4 /dev/sda1 rw\n"
                      f"2 1 8:2 / {mounted} rw - ext4 /dev/sdb1 rw\n")
-    if found:
+    if is_valid:
         agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus")
         return
     with pytest.raises(errors.Failed, match="is on the system disk"):
         agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus")
 
 
-def test_the_number_rises_on_a_full_disk_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-                                             ) -> None:
+def test_generation_rises_even_on_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+                                              ) -> None:
     machine = Machine(str(tmp_path))
 
-    def raised(node: str, least: int = 1) -> int:
+    def increment(node: str, least: int = 1) -> int:
         return generation.increment_in_file(machine, "/", "sync", node, least, 60.0)
 
-    assert [raised("alice"), raised("bob", 7), raised("alice")] == [1, 7, 8]
+    assert [increment("alice"), increment("bob", 7), increment("alice")] == [1, 7, 8]
 
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(generation, "write_atomic", full)
-    assert [raised("a-much-longer-name.example.com"), raised("b")] == [9, 10]
+    assert [increment("a-much-longer-name.example.com"), increment("b")] == [9, 10]
     monkeypatch.undo()
-    assert raised("alice") == 11
+    assert increment("alice") == 11
     (tmp_path / f"{generation.NAME}-sync").write_text("format 1\ngeneration -1\nnode x\nend\n")
     with pytest.raises(errors.Failed, match="is damaged; remove the file"):
-        raised("alice")
+        increment("alice")

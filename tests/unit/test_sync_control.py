@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The socket of a sender: what the tool and the monitor ask over it, and what they are told."""
+"""The control socket of a sender: requests of `mailha sync` and the monitor, and replies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from mailha.sync.settings import SyncPlaces
 LONG = 60.0
 
 
-class Scene:
+class Sender:
     """A machine with a sender's socket."""
 
     def __init__(self, root: Path) -> None:
@@ -37,85 +37,85 @@ class Scene:
         return {"pushed": request["of"]}
 
     def fail(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
-        raise errors.Failed("bob is away", remedy="wake him")
+        raise errors.Failed("bob is off", remedy="power it on")
 
-    def ask(self, **request: Any) -> dict[str, Any]:
+    def query(self, **request: Any) -> dict[str, Any]:
         return control.query(self.machine, "sync", request, LONG)
 
 
 @pytest.fixture
-def scene(tmp_path: Path) -> Iterator[Scene]:
-    made = Scene(tmp_path)
-    yield made
-    made.server.close()
+def sender(tmp_path: Path) -> Iterator[Sender]:
+    created = Sender(tmp_path)
+    yield created
+    created.server.close()
 
 
-def test_a_question_is_answered(scene: Scene) -> None:
-    assert scene.ask(do="status") == {"files": 7, "done": True}
+def test_request_gets_a_reply(sender: Sender) -> None:
+    assert sender.query(do="status") == {"files": 7, "done": True}
 
 
-def test_a_sender_that_could_start_no_thread_for_a_moment_is_not_silent_for_ever(
-        scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sender_responds_even_if_it_cannot_start_a_thread(
+        sender: Sender, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(self: object) -> None:
         raise RuntimeError("can't start new thread")
 
     with monkeypatch.context() as short:
         short.setattr("threading.Thread.start", refuse)
-        assert scene.ask(do="status")["done"]
-    assert scene.ask(do="status")["done"]
+        assert sender.query(do="status")["done"]
+    assert sender.query(do="status")["done"]
 
 
-def test_a_failure_comes_with_its_remedy(scene: Scene) -> None:
+def test_failure_includes_its_remedy(sender: Sender) -> None:
     with pytest.raises(errors.Failed) as caught:
-        scene.ask(do="fail")
-    assert (caught.value.reason, caught.value.remedy) == ("bob is away", "wake him")
+        sender.query(do="fail")
+    assert (caught.value.reason, caught.value.remedy) == ("bob is off", "power it on")
 
 
-def test_what_is_not_understood_is_no_traceback(scene: Scene) -> None:
+def test_invalid_request_gets_an_error_reply(sender: Sender) -> None:
     for request in (b"\n", b"{}\n", b"[]\n", b'{"do": "dance"}\n', b'{"do": "push"}\n', b"\xff\n"):
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.connect(scene.short)
+            connection.connect(sender.short)
             connection.sendall(request)
             answer = b"".join(iter(lambda: connection.recv(1000), b""))
             assert b'"error"' in answer, request
 
 
-def test_the_socket_is_for_root_alone(scene: Scene) -> None:
-    assert stat.S_IMODE(os.stat(scene.path).st_mode) == 0o600
+def test_only_root_can_use_the_socket(sender: Sender) -> None:
+    assert stat.S_IMODE(os.stat(sender.path).st_mode) == 0o600
 
 
-def test_a_socket_of_a_dead_sender_is_replaced(scene: Scene) -> None:
-    scene.server.close()
-    ControlServer(scene.path, {"status": lambda request: {"new": True}})
-    assert scene.ask(do="status")["new"]
+def test_a_socket_of_a_dead_sender_is_replaced(sender: Sender) -> None:
+    sender.server.close()
+    ControlServer(sender.path, {"status": lambda request: {"new": True}})
+    assert sender.query(do="status")["new"]
 
 
-def test_where_no_sender_runs_it_is_said(tmp_path: Path) -> None:
+def test_missing_sender_is_reported(tmp_path: Path) -> None:
     with pytest.raises(NoSender, match="no sender of sync runs on this node"):
         control.query(Machine(str(tmp_path)), "sync", {"do": "status"}, LONG)
 
 
-def test_a_monitor_gets_the_verdict_in_plain_text(scene: Scene) -> None:
-    assert control.query_monitor(scene.machine, "sync", LONG) == (190,
-                                                                  "bob differs in /etc/aliases")
+def test_a_monitor_gets_the_verdict_in_plain_text(sender: Sender) -> None:
+    assert control.query_monitor(sender.machine, "sync", LONG) == (
+        190, "bob differs in /etc/aliases")
 
 
-def test_a_monitor_is_told_apart_who_is_dead_and_who_is_silent(scene: Scene) -> None:
-    machine = scene.machine
-    scene.server.close()
-    os.unlink(scene.path)
+def test_monitor_distinguishes_dead_and_unresponsive_senders(sender: Sender) -> None:
+    machine = sender.machine
+    sender.server.close()
+    os.unlink(sender.path)
     with pytest.raises(NoSender):
         control.query_monitor(machine, "sync", LONG)
-    with socket.socket(socket.AF_UNIX) as silent:
-        silent.bind(scene.short)
+    with socket.socket(socket.AF_UNIX) as unresponsive:
+        unresponsive.bind(sender.short)
         with pytest.raises(NoSender):
-            control.query_monitor(machine, "sync", LONG)       # bound, and nobody listens
-        silent.listen(1)
+            control.query_monitor(machine, "sync", LONG)       # bound, but not listening
+        unresponsive.listen(1)
         with pytest.raises(SenderUnresponsive):
             control.query_monitor(machine, "sync", 0.05)
 
 
-def test_the_name_of_a_resource_may_be_longer_than_the_path_of_a_socket(tmp_path: Path) -> None:
+def test_socket_path_may_exceed_the_length_limit(tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 100)
     deep.mkdir()
     server = ControlServer(str(deep / "control"), {})

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Watching for changes, with the kernel's real inotify on a directory of its own.
+"""Watching for changes, with the kernel's inotify on a temporary directory.
 
-An event is in the queue when the system call that made it returns, so nothing here has to wait.
+The kernel queues an event before the system call returns, so no test needs to wait.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from mailha.sync.inotify import DirectoryWatcher
 from mailha.sync.scanning import EVERYTHING
 
 
-class Scene:
-    """A small machine in a directory, of which /etc is watched, and a single file elsewhere."""
+class WatchedTree:
+    """A small file tree in which /etc and one file outside it are watched."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         for path in ("/etc/aliases", "/etc/postfix/main.cf", "/etc/secret/key", "/usr/share/s.yml"):
             self.write(path)
-        self.watching = DirectoryWatcher(str(root))
+        self.watcher = DirectoryWatcher(str(root))
         self.watch()
 
     def path(self, path: str) -> Path:
@@ -33,18 +33,18 @@ class Scene:
         self.path(path).write_text(text)
 
     def watch(self) -> None:
-        self.watching.watch(["/etc", "/usr/share/s.yml"], lambda path: path == "/usr/share/s.yml" or
-                            path.startswith("/etc") and not path.startswith("/etc/secret"))
+        self.watcher.watch(["/etc", "/usr/share/s.yml"], lambda path: path == "/usr/share/s.yml" or
+                           path.startswith("/etc") and not path.startswith("/etc/secret"))
 
 
 @pytest.fixture
-def scene(tmp_path: Path):
-    made = Scene(tmp_path)
-    yield made
-    made.watching.close()
+def tree(tmp_path: Path):
+    created = WatchedTree(tmp_path)
+    yield created
+    created.watcher.close()
 
 
-@pytest.mark.parametrize("change, told", [
+@pytest.mark.parametrize("change, reported", [
     (lambda at: at("/etc/aliases").write_text("2"), {"/etc/aliases"}),
     (lambda at: at("/usr/share/s.yml").write_text("2"), {"/usr/share/s.yml"}),
     (lambda at: os.rename(at("/etc/aliases"), at("/etc/postfix/a")),
@@ -59,32 +59,32 @@ def scene(tmp_path: Path):
     (lambda at: at("/etc/secret/key").write_text("2"), set()),
     (lambda at: at("/usr/share/other").write_text("2"), set()),
 ])
-def test_a_changed_file_is_named_and_of_a_directory_everything(scene, change, told) -> None:
-    change(scene.path)
-    assert scene.watching.read() == told
-    assert scene.watching.read() == set()
+def test_file_change_reports_its_path_and_directory_change_all(tree, change, reported) -> None:
+    change(tree.path)
+    assert tree.watcher.read() == reported
+    assert tree.watcher.read() == set()
 
 
-def test_a_new_directory_is_watched_from_the_next_comparison_on(scene: Scene) -> None:
-    scene.write("/etc/new/deep/file")
-    assert scene.watching.read() == {EVERYTHING}
-    scene.watch()
-    scene.write("/etc/new/deep/file", "2")
-    assert scene.watching.read() == {"/etc/new/deep/file"}
-    # One that has another name is known by that, and one that has left is not watched any more.
-    os.rename(scene.path("/etc/new"), scene.path("/etc/renamed"))
-    os.rename(scene.path("/etc/postfix"), scene.path("/away"))
-    scene.watch()
-    scene.watching.read()
-    scene.write("/etc/renamed/deep/file", "3")
-    scene.write("/away/main.cf", "3")
-    assert scene.watching.read() == {"/etc/renamed/deep/file"}
+def test_new_directory_is_watched_after_the_next_comparison(tree: WatchedTree) -> None:
+    tree.write("/etc/new/deep/file")
+    assert tree.watcher.read() == {EVERYTHING}
+    tree.watch()
+    tree.write("/etc/new/deep/file", "2")
+    assert tree.watcher.read() == {"/etc/new/deep/file"}
+    # A renamed directory is reported by its new name. One that was moved out is no longer watched.
+    os.rename(tree.path("/etc/new"), tree.path("/etc/renamed"))
+    os.rename(tree.path("/etc/postfix"), tree.path("/away"))
+    tree.watch()
+    tree.watcher.read()
+    tree.write("/etc/renamed/deep/file", "3")
+    tree.write("/away/main.cf", "3")
+    assert tree.watcher.read() == {"/etc/renamed/deep/file"}
 
 
-def test_an_overflow_means_everything(scene: Scene) -> None:
+def test_queue_overflow_reports_everything(tree: WatchedTree) -> None:
     limit = int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())
-    names = [scene.path(f"/etc/postfix/{number}") for number in range(2)]
+    names = [tree.path(f"/etc/postfix/{number}") for number in range(2)]
     for number in range(limit + 10):
-        # Two names in turn, since equal events behind each other are one.
+        # Alternate between two names, because the kernel merges equal consecutive events.
         os.close(os.open(names[number % 2], os.O_WRONLY | os.O_CREAT))
-    assert EVERYTHING in scene.watching.read()
+    assert EVERYTHING in tree.watcher.read()

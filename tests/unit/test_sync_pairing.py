@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Pairing two nodes: what goes into the files that decide who may come in, and what does not."""
+"""Pairing two nodes: the changes to authorized_keys, known_hosts and the list of peers."""
 
 from __future__ import annotations
 
@@ -22,41 +22,41 @@ PROGRAM = "/usr/sbin/mailha"
 
 
 def public_key(seed: str, kind: str = "ssh-ed25519") -> str:
-    """Return a public key that no private one belongs to."""
+    """Return a public key that has no private key."""
     name = kind.encode()
     blob = len(name).to_bytes(4, "big") + name + b"\0\0\0\x20" + seed.encode().ljust(32, b".")
     return f"{kind} {base64.b64encode(blob).decode()}"
 
 
 def node(name: str) -> FakeMachine:
-    """Return a node with a key of its own and a host key."""
-    made = FakeMachine()
-    made.files.put(KEY, b"private")
-    made.files.put(f"{KEY}.pub", f"{public_key('key of ' + name)} mailha-sync\n".encode())
-    made.files.put("/etc/ssh/ssh_host_ed25519_key.pub",
-                   f"{public_key('host ' + name)} root@{name}\n".encode())
-    made.children.answer(["crm_node", "--name"], stdout=f"{name}\n".encode())
-    made.children.answer([ssh.PROGRAM], stdout=protocol.PREAMBLE)
-    made.children.answer(["getent"], stdout=b"192.0.2.1 STREAM alice\n")
-    return made
+    """Return a node with a sync key and a host key."""
+    machine = FakeMachine()
+    machine.files.put(KEY, b"private")
+    machine.files.put(f"{KEY}.pub", f"{public_key('key of ' + name)} mailha-sync\n".encode())
+    machine.files.put("/etc/ssh/ssh_host_ed25519_key.pub",
+                      f"{public_key('host ' + name)} root@{name}\n".encode())
+    machine.children.answer(["crm_node", "--name"], stdout=f"{name}\n".encode())
+    machine.children.answer([ssh.PROGRAM], stdout=protocol.PREAMBLE)
+    machine.children.answer(["getent"], stdout=b"192.0.2.1 STREAM alice\n")
+    return machine
 
 
 def offer_of(name: str) -> PairingOffer:
-    """Return what such a node says of itself."""
+    """Return the pairing offer of a node."""
     return peers.offer(node(name), name, "1.0")  # type: ignore[arg-type]
 
 
-def authorized(where: FakeMachine) -> List[str]:
+def authorized(machine: FakeMachine) -> List[str]:
     """Return the lines of root's authorized_keys."""
-    return where.files.content.get(AUTHORIZED_KEYS, b"").decode().splitlines()
+    return machine.files.content.get(AUTHORIZED_KEYS, b"").decode().splitlines()
 
 
-def accept(where: FakeMachine, found: PairingOffer, own: str = "alice") -> bool:
-    """Take an offer on a node."""
-    return peers.accept(where, own, found, found.node, 22, PROGRAM)  # type: ignore[arg-type]
+def accept(machine: FakeMachine, offer: PairingOffer, own: str = "alice") -> bool:
+    """Accept an offer on a node."""
+    return peers.accept(machine, own, offer, offer.node, 22, PROGRAM)  # type: ignore[arg-type]
 
 
-def test_what_a_peer_may_start_is_the_receiver_and_nothing_else() -> None:
+def test_peer_key_is_restricted_to_the_receiver() -> None:
     alice = node("alice")
     alice.files.put(AUTHORIZED_KEYS, b"ssh-rsa AAAA admin@desk\n# a remark")
     assert not accept(alice, offer_of("bob"))
@@ -76,7 +76,7 @@ def test_pairing_again_changes_nothing() -> None:
     assert alice.files.content == before
 
 
-def test_a_replaced_node_takes_the_place_of_the_old_one() -> None:
+def test_replaced_node_gets_new_keys() -> None:
     alice = node("alice")
     accept(alice, offer_of("bob"))
     accept(alice, offer_of("carol"))
@@ -89,7 +89,7 @@ def test_a_replaced_node_takes_the_place_of_the_old_one() -> None:
         f"carol {public_key('host carol')}", f"bob {public_key('new host key')}"]
 
 
-def test_unpairing_leaves_the_keys_of_others() -> None:
+def test_unpairing_keeps_the_keys_of_other_peers() -> None:
     alice = node("alice")
     accept(alice, offer_of("bob"))
     accept(alice, offer_of("carol"))
@@ -98,8 +98,8 @@ def test_unpairing_leaves_the_keys_of_others() -> None:
     assert not peers.forget(alice, "bob")  # type: ignore[arg-type]
 
 
-def test_the_lines_of_others_stay_as_they_are_to_the_byte() -> None:
-    # Text knows more ends of a line than a file of keys does.
+def test_foreign_lines_are_preserved_byte_for_byte() -> None:
+    # str.splitlines() splits at more characters than sshd does.
     alice = node("alice")
     others = "ssh-rsa AAAA J\u2028rg\x0c\x85 desk\r\n\nssh-rsa BBBB \x1c\n".encode() + b"# \xff\n"
     alice.files.put(AUTHORIZED_KEYS, others)
@@ -116,14 +116,14 @@ def test_the_lines_of_others_stay_as_they_are_to_the_byte() -> None:
     {"host_keys": []}, {"host_keys": "x"}, {"host_keys": [public_key("x")] * 17},
     {"host_keys": ["@cert-authority * " + public_key("x")]}, {"node": "bob alice"},
     {"node": "../bob"}, {"node": ""}, {"node": "bob\nroot"}, {"mailha-pair": 2}])
-def test_an_offer_that_would_do_more_than_pair_is_refused(change: Dict[str, Any]) -> None:
-    said = {**json.loads(offer_of("bob").to_line()), **change}
+def test_invalid_offer_is_refused(change: Dict[str, Any]) -> None:
+    document = {**json.loads(offer_of("bob").to_line()), **change}
     with pytest.raises(errors.Failed):
-        PairingOffer.from_line(json.dumps(said))
+        PairingOffer.from_line(json.dumps(document))
 
 
 def test_a_node_is_never_its_own_peer() -> None:
-    # A floating address that is on this node leads back here.
+    # A floating address on this node leads back to this node.
     alice = node("alice")
     with pytest.raises(errors.Failed, match="is this node itself"):
         accept(alice, offer_of("alice"))
@@ -132,7 +132,7 @@ def test_a_node_is_never_its_own_peer() -> None:
     assert authorized(alice) == []
 
 
-def test_ed25519_is_not_to_be_had_in_fips_mode() -> None:
+def test_ecdsa_is_tried_if_fips_forbids_ed25519() -> None:
     alice = node("alice")
     del alice.files.content[KEY]
     alice.children.answer(["ssh-keygen"], code=1, stderr=b"ED25519 keys are not allowed in FIPS")
@@ -144,10 +144,11 @@ def test_ed25519_is_not_to_be_had_in_fips_mode() -> None:
 
 
 class Login:
-    """Stands for ssh to bob: does there what the shell would do. printed: by the login itself."""
+    """A stand-in for ssh to bob, which simulates the remote shell. printed: the login banner."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, there: FakeMachine, came_from: str) -> None:
-        self.there = there
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, remote: FakeMachine,
+                 came_from: str) -> None:
+        self.remote = remote
         self.printed = "Welcome to bob!\n"
         self.came_from = came_from
         monkeypatch.setattr(pairing, "_run_remote", self.run)
@@ -162,51 +163,51 @@ class Login:
             if words[0] == "echo":
                 printed += f"{words[1]} {self.came_from} 50000 192.0.2.2 22\n"
             elif words[0] == PROGRAM:
-                said = call(self.there, *words[1:])
-                if said.code:
-                    raise errors.Failed(said.err)
-                printed += said.out
+                result = call(self.remote, *words[1:])
+                if result.code:
+                    raise errors.Failed(result.err)
+                printed += result.out
             else:
                 printed += "192.0.2.1 STREAM alice\n192.0.2.1 DGRAM\n"
         return printed
 
 
 @pytest.mark.parametrize("came_from,address", [
-    ("192.0.2.1", "alice"),         # the name leads there
+    ("192.0.2.1", "alice"),         # the name resolves to this address
     ("198.51.100.7", "198.51.100.7"), ("fe80::1%eth0", "fe80::1")])
 def test_one_login_pairs_both(monkeypatch: pytest.MonkeyPatch, came_from: str, address: str
                               ) -> None:
     alice, bob = node("alice"), node("bob")
     Login(monkeypatch, bob, came_from)
-    said = call(alice, "sync", "pair", "bob")
-    assert said.code == 0 and "alice and bob are paired;" in " ".join(said.out.split()), said
+    result = call(alice, "sync", "pair", "bob")
+    assert result.code == 0 and "alice and bob are paired;" in " ".join(result.out.split()), result
     assert peers.find(alice, "bob").address == "bob"        # type: ignore[arg-type]
     assert peers.find(bob, "alice").address == address      # type: ignore[arg-type]
     assert public_key("key of alice") in authorized(bob)[0]
     assert "paired again" in " ".join(call(alice, "sync", "pair", "bob").out.split())
 
 
-def test_a_name_that_leads_to_another_node_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_name_of_another_node_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     alice = node("alice")
     Login(monkeypatch, node("carol"), "192.0.2.1")
-    said = call(alice, "sync", "pair", "bob")
-    assert said.code == 1 and "bob has the node name carol" in said.err
-    assert "--address bob" in said.err
+    result = call(alice, "sync", "pair", "bob")
+    assert result.code == 1 and "bob has the node name carol" in result.err
+    assert "--address bob" in result.err
     assert peers.peers(alice) == []  # type: ignore[arg-type]
     for wanted in ("carol.example.com", "192.0.2.9"):
         assert call(alice, "sync", "pair", wanted).code == 0
 
 
-def test_a_trial_that_fails_there_is_told_here(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_connection_test_on_the_peer_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     alice, bob = node("alice"), node("bob")
     bob.children.answer([ssh.PROGRAM], code=255, stderr=b"Permission denied (publickey).")
     Login(monkeypatch, bob, "192.0.2.1")
-    said = call(alice, "sync", "pair", "bob")
-    assert said.code == 1 and "failed from bob to alice" in said.err
-    assert "refuses the login of root" in said.err
+    result = call(alice, "sync", "pair", "bob")
+    assert result.code == 1 and "failed from bob to alice" in result.err
+    assert "refuses the login of root" in result.err
 
 
-@pytest.mark.parametrize("said,reason", [
+@pytest.mark.parametrize("stderr,reason", [
     ("@@@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @@@\nHost key verification failed.",
      "host key of bob has changed"),
     ("No ED25519 host key is known for bob and you have requested strict checking.\n"
@@ -217,13 +218,13 @@ def test_a_trial_that_fails_there_is_told_here(monkeypatch: pytest.MonkeyPatch) 
     ("ssh: Could not resolve hostname bob: Name or service not known", "cannot resolve"),
     ("sh: 1: /usr/sbin/mailha: not found", "cannot run mailha"),
     ("", "without an error message"), ("kex_exchange_identification: read: reset", "kex_exchange")])
-def test_what_ssh_says_is_told_in_our_words(said: str, reason: str) -> None:
-    failure = link.ssh_error(Peer("bob", "bob"), said)
+def test_ssh_errors_are_translated(stderr: str, reason: str) -> None:
+    failure = link.ssh_error(Peer("bob", "bob"), stderr)
     assert reason in failure.reason and failure.remedy and "\n" not in str(failure)
     assert ("'mailha replace bob'" in failure.remedy) == (reason == "host key of bob has changed")
 
 
-def test_ssh_never_asks_and_trusts_nobody_else() -> None:
+def test_ssh_never_prompts_and_trusts_only_paired_keys() -> None:
     argv = ssh.command(Peer("bob", "192.0.2.2", 2222))
     assert argv[1:3] == ["-F", "none"] and "-oHostName=192.0.2.2" in argv
     for option in ("BatchMode=yes", "StrictHostKeyChecking=yes", "HostKeyAlias=bob",
@@ -231,7 +232,7 @@ def test_ssh_never_asks_and_trusts_nobody_else() -> None:
         assert f"-o{option}" in argv
 
 
-def test_a_damaged_file_of_a_peer_is_reported() -> None:
+def test_damaged_peer_file_is_reported() -> None:
     alice = node("alice")
     for content in (b"", b"{}", b"[]", b'{"format": 9}', b'{"format": 1, "node": "bob"}'):
         alice.files.put(f"{peers.PEERS}/bob", content)
@@ -239,15 +240,15 @@ def test_a_damaged_file_of_a_peer_is_reported() -> None:
             peers.peers(alice)  # type: ignore[arg-type]
 
 
-def test_offers_can_be_carried_by_hand(tmp_path: Any) -> None:
+def test_offers_can_be_exchanged_by_hand(tmp_path: Any) -> None:
     alice, bob = node("alice"), node("bob")
-    said = call(bob, "sync", "pair", "--offer")
-    assert said.code == 0
-    (tmp_path / "bob").write_text(said.out)
-    taken = call(alice, "sync", "pair", "bob", "--accept", str(tmp_path / "bob"))
-    assert taken.code == 0 and "alice has accepted bob" in " ".join(taken.out.split())
+    result = call(bob, "sync", "pair", "--offer")
+    assert result.code == 0
+    (tmp_path / "bob").write_text(result.out)
+    accepted = call(alice, "sync", "pair", "bob", "--accept", str(tmp_path / "bob"))
+    assert accepted.code == 0 and "alice has accepted bob" in " ".join(accepted.out.split())
     assert call(alice, "sync", "pair", "carol", "--accept", str(tmp_path / "bob")).code == 1
-    (tmp_path / "half").write_text(said.out[:40])
+    (tmp_path / "half").write_text(result.out[:40])
     assert call(alice, "sync", "pair", "bob", "--accept", str(tmp_path / "half")).code == 1
     listed = call(alice, "sync", "pair", "--list")
     assert listed.code == 0 and "works" in listed.out

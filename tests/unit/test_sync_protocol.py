@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What nodes of different releases understand of each other."""
+"""The sync protocol between nodes with different releases."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import os
 import sys
 
 import pytest
-from sync_node import RESOURCE, SyncNode, bring
+from sync_node import RESOURCE, SyncNode, replicate
 
 import mailha
 from mailha.common import errors
@@ -21,31 +21,31 @@ from mailha.sync.scanning import SyncEntry
 from mailha.sync.selection import Selection
 
 HERE = f"{os.uname().nodename} has {mailha.__version__}"
-ORDER = SyncRequest(RESOURCE, "alice", Selection(["/etc"]),
-                    entries={"/etc/a": SyncEntry("/etc/a", "file", 0o644, "root", "root")})
+REQUEST = SyncRequest(RESOURCE, "alice", Selection(["/etc"]),
+                      entries={"/etc/a": SyncEntry("/etc/a", "file", 0o644, "root", "root")})
 
 
-def test_order_has_only_the_members_that_release_0_2_0_accepts():
-    message = ORDER.to_message()
+def test_request_has_only_the_members_that_release_0_2_0_accepts():
+    message = REQUEST.to_message()
     assert set(message) == set("resource node selection generation session patterns packages "
                                "services sysctl needed force whole entries unknown".split())
     assert set(message["entries"][0]) == set(
         "path kind mode owner group digest target size attributes".split())
 
 
-def test_answer_has_the_members_that_release_0_2_0_reads(tmp_path):
-    answer = bring(SyncNode(tmp_path / "alice"), SyncNode(tmp_path / "bob"))
-    assert set(answer) >= set("session differing wanted due problems conflicts unsent waiting "
-                              "crowded missing".split())
+def test_reply_has_the_members_that_release_0_2_0_reads(tmp_path):
+    reply = replicate(SyncNode(tmp_path / "alice"), SyncNode(tmp_path / "bob"))
+    assert set(reply) >= set("session differing wanted due problems conflicts unsent waiting "
+                             "crowded missing".split())
 
 
-def test_order_of_a_later_release_may_have_more_members():
-    message = {**ORDER.to_message(), "new": 1}
+def test_request_of_a_later_release_may_have_more_members():
+    message = {**REQUEST.to_message(), "new": 1}
     message["entries"][0]["new"] = 1
-    assert SyncRequest.from_message(message).entries == ORDER.entries
+    assert SyncRequest.from_message(message).entries == REQUEST.entries
 
 
-@pytest.mark.parametrize("answer, members, flawed", [
+@pytest.mark.parametrize("reply, members, invalid", [
     ({}, protocol.COMPARED, "differing"),
     ({"differing": [{"path": "/etc/a"}]}, protocol.COMPARED, "differing"),
     ({"copies": [7]}, protocol.COPIES, "copies"),
@@ -53,17 +53,17 @@ def test_order_of_a_later_release_may_have_more_members():
     ({"code": "0"}, protocol.FETCHED, "code"),
     ({"refused": "busy"}, protocol.FETCHED, "reason"),
     ({"error": "full"}, protocol.FETCHED, "remedy")])
-def test_incomplete_answer_names_both_releases(monkeypatch, answer, members, flawed):
+def test_incomplete_reply_error_names_both_releases(monkeypatch, reply, members, invalid):
     with monkeypatch.context() as later:
         later.setattr(mailha, "__version__", "9.0.0")
-        line = protocol.pack(answer)
+        line = protocol.pack(reply)
     with pytest.raises(Refused) as raised:
         protocol.unpack("bob", line, members)
     assert raised.value.reason == (f"bob has mailha 9.0.0 and {HERE}, and the reply of bob has no "
-                                   f"valid '{flawed}'")
+                                   f"valid '{invalid}'")
 
 
-def test_truncated_answer_is_a_clear_error():
+def test_truncated_reply_is_a_clear_error():
     with pytest.raises(Refused, match="the reply of bob cannot be read"):
         protocol.unpack("bob", protocol.pack({"code": 0})[:-9], protocol.FETCHED)
 
@@ -71,7 +71,7 @@ def test_truncated_answer_is_a_clear_error():
 @pytest.mark.parametrize("words, given", [
     ("", {}), ("compare", {}), ("new config", {}), ("carry config", {}), ("fetch config a", {}),
     ("compare config", 7), ("hooks config", {})])
-def test_unknown_request_is_no_defect_and_names_both_releases(tmp_path, monkeypatch, words, given):
+def test_unknown_request_error_names_both_releases(tmp_path, monkeypatch, words, given):
     node, output = SyncNode(tmp_path), io.StringIO()
     with monkeypatch.context() as later:
         later.setattr(mailha, "__version__", "9.0.0")
@@ -85,13 +85,13 @@ def test_unknown_request_is_no_defect_and_names_both_releases(tmp_path, monkeypa
 
 
 @pytest.mark.parametrize("code", [0, 1])
-def test_question_that_the_other_release_does_not_know(tmp_path, monkeypatch, code):
+def test_unknown_remote_command_error_names_both_releases(tmp_path, monkeypatch, code):
     node = SyncNode(tmp_path)
     peers.write(node.machine, peers.Peer("bob", "192.0.2.2"))
-    node.write("/greeting", protocol.PREAMBLE.decode() + '{"release":"0.1.0"}')
+    node.write("/banner", protocol.PREAMBLE.decode() + '{"release":"0.1.0"}')
     monkeypatch.setattr(ssh, "PROGRAM", "/bin/sh")
     monkeypatch.setattr(ssh, "ROOT_LOGIN", ["false"])
     monkeypatch.setattr(ssh, "command", lambda peer: [
-        "/bin/sh", "-c", f"cat {tmp_path}/greeting; exit {code}"])
+        "/bin/sh", "-c", f"cat {tmp_path}/banner; exit {code}"])
     with pytest.raises(ChildFailed, match=f"bob has mailha 0.1.0 and {HERE}"):
         list(ssh.run_remote(node.machine, "bob", ssh.FACTS, 60))

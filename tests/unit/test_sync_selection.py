@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which paths are replicated: the built-in list, what is named, and what names the node."""
+"""The selection of replicated paths: built-in rules, parameters, and node-specific files."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from mailha.sync.settings import SyncSettings
 ETC = Selection(["/etc"])
 
 
-def chosen_by(root: object = "/nonexistent", *include: str, profile: str = "") -> Selection:
+def selection_of(root: object = "/nonexistent", *include: str, profile: str = "") -> Selection:
     """Return what a resource with these parameters replicates on the node in a directory."""
     return select(Machine(str(root)), SyncSettings("sync", "alice", 1, profile=profile,
                                                    include=include))
@@ -75,40 +75,40 @@ def test_copied(path: str) -> None:
 
 @pytest.mark.parametrize("name", [".main.cf.swp", ".main.cf.swpx", "4913", ".#main.cf", "#main.cf#",
                                   "main.cf~", "main.cf.dpkg-new", "main.cf.rpmsave"])
-def test_what_an_editor_leaves_behind_is_left_out(name: str) -> None:
+def test_editor_leftovers_are_not_copied(name: str) -> None:
     assert "editor" in ETC.why_not(f"/etc/postfix/{name}")
 
 
-def test_a_mask_and_an_alias_of_a_unit_stay_on_their_node() -> None:
+def test_unit_masks_and_aliases_are_not_copied() -> None:
     assert ETC.why_not("/etc/systemd/system/postfix.service", link=True)
     assert not ETC.why_not("/etc/systemd/system/postfix.service", link=False)
     assert not ETC.why_not("/etc/systemd/system/postfix.service.d/link.conf", link=True)
 
 
-def test_where_a_path_of_the_list_leads_to_is_on_the_list(tmp_path: Path) -> None:
-    # Under its other name the network of one node would become that of the other.
+def test_link_target_of_a_never_copied_path_is_not_copied(tmp_path: Path) -> None:
+    # Otherwise the network settings of one node would reach the other under the target's name.
     for name in ("etc/site/netplan", "etc/site/ssh", "etc/real"):
         (tmp_path / name).mkdir(parents=True)
     for name in ("netplan", "ssh"):
         (tmp_path / "etc" / name).symlink_to(f"site/{name}")
     (tmp_path / "etc/fstab").symlink_to("real/fstab")
-    chosen = chosen_by(os.path.realpath(tmp_path), "/etc/")
+    selection = selection_of(os.path.realpath(tmp_path), "/etc/")
     for path in ("/etc/site/netplan/a.yaml", "/etc/site/ssh/ssh_host_rsa_key", "/etc/real/fstab"):
-        assert "links to it" in chosen.why_not(path)
-        assert "links to it" in Selection.from_message(chosen.to_message()).why_not(path)
-    assert not chosen.why_not("/etc/site/ssh/ssh_config") and not chosen.why_not("/etc/real/x")
+        assert "links to it" in selection.why_not(path)
+        assert "links to it" in Selection.from_message(selection.to_message()).why_not(path)
+    assert not selection.why_not("/etc/site/ssh/ssh_config") \
+        and not selection.why_not("/etc/real/x")
 
 
-def test_the_keys_of_root_are_never_carried_though_a_link_leads_to_them_and_they_are_named(
-        tmp_path: Path) -> None:
+def test_root_keys_are_never_copied_even_through_a_link(tmp_path: Path) -> None:
     (tmp_path / "etc/keys").mkdir(parents=True)
     (tmp_path / "root").mkdir()
     (tmp_path / "root/.ssh").symlink_to("../etc/keys")
-    chosen = chosen_by(os.path.realpath(tmp_path), "/etc/keys/authorized_keys")
-    assert "links to it" in chosen.why_not("/etc/keys/authorized_keys")
+    selection = selection_of(os.path.realpath(tmp_path), "/etc/keys/authorized_keys")
+    assert "links to it" in selection.why_not("/etc/keys/authorized_keys")
 
 
-def test_only_naming_the_file_overrides_the_list() -> None:
+def test_only_including_the_file_overrides_the_list() -> None:
     assert Selection(["/etc", "/etc/network"]).why_not("/etc/network/interfaces")
     assert not Selection(["/etc"], ["/etc/hosts"]).why_not("/etc/hosts")
 
@@ -117,47 +117,47 @@ def test_only_naming_the_file_overrides_the_list() -> None:
                                   "/root/.ssh/authorized_keys", "/proc/sysrq-trigger",
                                   "/etc/systemd/system/a.service.d/zz-mailha.conf",
                                   "/etc/.mailha-sync-00.new"])
-def test_our_own_keys_and_guards_are_not_even_copied_when_named(path: str) -> None:
+def test_mailha_keys_and_guards_cannot_be_included(path: str) -> None:
     assert Selection(["/etc"], [path]).why_not(path)
     with pytest.raises(errors.WrongParameter):
-        chosen_by("/nonexistent", path)
+        selection_of("/nonexistent", path)
 
 
-def test_exclude_holds_a_directory_with_all_below_and_patterns() -> None:
-    chosen = Selection(["/etc"], exclude=["/etc/apache2", "*.pem"])
-    assert "'exclude' contains /etc/apache2" in chosen.why_not("/etc/apache2/sites/a.conf")
-    assert chosen.why_not("/etc/ssl/a.pem")
-    assert not chosen.why_not("/etc/apache2.conf")
+def test_exclude_accepts_directories_and_patterns() -> None:
+    selection = Selection(["/etc"], exclude=["/etc/apache2", "*.pem"])
+    assert "'exclude' contains /etc/apache2" in selection.why_not("/etc/apache2/sites/a.conf")
+    assert selection.why_not("/etc/ssl/a.pem")
+    assert not selection.why_not("/etc/apache2.conf")
 
 
-def test_a_named_file_beats_exclude() -> None:
+def test_included_file_overrides_exclude() -> None:
     assert not Selection(["/etc"], ["/etc/ssl/a.pem"], ["*.pem"]).why_not("/etc/ssl/a.pem")
 
 
-def test_outside_is_outside() -> None:
+def test_path_outside_the_selection_is_not_copied() -> None:
     for path in ("/etcetera", "/var/lib/x", "/usr/bin/passwd"):
         assert ETC.why_not(path) == "it is not in a replicated directory"
 
 
-def test_include_tells_directories_from_files(tmp_path: Path) -> None:
+def test_include_distinguishes_directories_from_files(tmp_path: Path) -> None:
     (tmp_path / "srv/conf").mkdir(parents=True)
-    chosen = chosen_by(tmp_path, "/srv/conf", "/srv/one", "/opt/later/")
-    assert chosen.directories == ("/opt/later", "/srv/conf")
-    assert chosen.files == ("/srv/one",)
+    selection = selection_of(tmp_path, "/srv/conf", "/srv/one", "/opt/later/")
+    assert selection.directories == ("/opt/later", "/srv/conf")
+    assert selection.files == ("/srv/one",)
 
 
 @pytest.mark.parametrize("path", ["/", "/usr", "/var/lib", "relative", "/a/../b", "/etc//x"])
-def test_include_refuses_what_is_no_configuration(path: str) -> None:
+def test_include_refuses_system_directories_and_invalid_paths(path: str) -> None:
     with pytest.raises(errors.WrongParameter):
-        chosen_by("/nonexistent", path)
+        selection_of("/nonexistent", path)
 
 
-def test_a_selection_survives_the_wire() -> None:
-    chosen = Selection(["/etc"], ["/etc/hosts"], ["*.bak"],
-                       [NeverRule("/etc/bm/*.disabled", "why")])
-    again = Selection.from_message(chosen.to_message())
+def test_selection_survives_serialization() -> None:
+    selection = Selection(["/etc"], ["/etc/hosts"], ["*.bak"],
+                          [NeverRule("/etc/bm/*.disabled", "why")])
+    again = Selection.from_message(selection.to_message())
     for path in ("/etc/hosts", "/etc/a.bak", "/etc/bm/x.disabled", "/etc/a"):
-        assert again.why_not(path) == chosen.why_not(path)
+        assert again.why_not(path) == selection.why_not(path)
 
 
 @pytest.mark.parametrize("message", [
@@ -172,9 +172,9 @@ def test_a_hostile_selection_is_refused(message: object) -> None:
 
 
 @given(some.text(alphabet="/.*?[]!abc-\\(){}|", max_size=30), some.text(min_size=1, max_size=20))
-def test_no_pattern_breaks_the_judgement(pattern: str, name: str) -> None:
-    chosen = Selection(["/etc"], exclude=[pattern])
-    assert isinstance(chosen.why_not(f"/etc/{name}"), str)
+def test_no_exclude_pattern_raises_an_error(pattern: str, name: str) -> None:
+    selection = Selection(["/etc"], exclude=[pattern])
+    assert isinstance(selection.why_not(f"/etc/{name}"), str)
 
 
 def test_every_rule_gives_a_reason_that_fits_into_a_sentence() -> None:
@@ -183,51 +183,51 @@ def test_every_rule_gives_a_reason_that_fits_into_a_sentence() -> None:
 
 
 class TestProfiles:
-    """What is replicated of each product."""
+    """The replicated paths of each product."""
 
-    def test_what_bluemind_s_documents_ask_for_is_there(self) -> None:
-        chosen = self.chosen("bluemind")
+    def test_bluemind_has_the_paths_that_its_manual_lists(self) -> None:
+        selection = self.selection("bluemind")
         for path in ("/usr/share/bm-elasticsearch/config/elasticsearch.yml", "/etc/aliases",
                      "/etc/aliases.db", "/etc/sysctl.conf", "/etc/ssl/certs/bm_cert.pem",
                      "/var/lib/bm-ca/cacert.pem", "/etc/bm/mcast.id", "/etc/bm/bm-core.tok"):
-            assert chosen.why_not(path) == "", path
+            assert selection.why_not(path) == "", path
 
     @pytest.mark.parametrize("path", ["/etc/bm/bm-lmtpd.disabled", "/etc/bm/continuous.clone",
                                       "/etc/bm/default", "/etc/bm/bm.ini.10.0.0.1",
                                       "/etc/init.d/bm-iptables"])
-    def test_what_makes_a_node_of_bluemind_stays(self, path: str) -> None:
-        assert self.chosen("bluemind").why_not(path)
+    def test_node_specific_bluemind_files_are_not_copied(self, path: str) -> None:
+        assert self.selection("bluemind").why_not(path)
 
-    def test_kopano_s_configuration_is_there(self) -> None:
-        chosen = self.chosen("kopano")
+    def test_kopano_configuration_is_copied(self) -> None:
+        selection = self.selection("kopano")
         for path in ("/etc/kopano/server.cfg", "/etc/my.cnf", "/etc/mysql/my.cnf",
                      "/etc/postfix/main.cf", "/etc/apache2/ports.conf", "/etc/default/kopano",
                      "/etc/kopano/webapp/config.php", "/etc/sysconfig/kopano"):
-            assert chosen.why_not(path) == "", path
+            assert selection.why_not(path) == "", path
 
-    def test_cyrus_s_configuration_is_there(self) -> None:
-        chosen = self.chosen("cyrus")
+    def test_cyrus_configuration_is_copied(self) -> None:
+        selection = self.selection("cyrus")
         for path in ("/etc/imapd.conf", "/etc/cyrus.conf", "/etc/postfix/main.cf",
                      "/etc/sasl2/smtpd.conf", "/etc/default/saslauthd", "/etc/aliases"):
-            assert chosen.why_not(path) == "", path
+            assert selection.why_not(path) == "", path
 
     @pytest.mark.parametrize("name", PROFILES)
     def test_certbot_can_renew_a_certificate_on_the_other_node(self, name: str) -> None:
         for path in ("live/mail/fullchain.pem", "renewal/mail.conf", "accounts/acme/regr.json"):
-            assert self.chosen(name).why_not(f"/etc/letsencrypt/{path}") == "", path
+            assert self.selection(name).why_not(f"/etc/letsencrypt/{path}") == "", path
 
     def test_services_are_known(self) -> None:
         for profile in PROFILES.values():
             assert set(profile.services) <= SERVICES.keys()
 
-    def chosen(self, name: str) -> Selection:
-        return chosen_by(profile=name)
+    def selection(self, name: str) -> Selection:
+        return selection_of(profile=name)
 
 
 class TestIdentity:
-    """Files that hold what is this node's own."""
+    """Files that contain the name or an address of this node."""
 
-    def test_a_node_called_mail_does_not_hold_back_what_speaks_of_mail(self) -> None:
+    def test_partial_name_or_address_does_not_match(self) -> None:
         node = Identity("mail.example.com", ["192.0.2.1"])
         for text in ("mail", "mail_spool_directory = /var/mail", "webmail.example.com",
                      "mail.example.community", "mail.example.com.au", "my-mail.example.com",
@@ -239,13 +239,13 @@ class TestIdentity:
         "myhostname = mail.example.com", "MAIL.Example.COM", "root@mail.example.com",
         "mail.example.com.", "(mail.example.com)", "mail.example.com\0\0", "mail.example.com:25",
         "bind 192.0.2.1", "192.0.2.1/24", "192.0.2.1:25", "[192.0.2.1]", "192.0.2.1."])
-    def test_the_full_name_and_the_address_as_a_whole_word(self, text: str) -> None:
+    def test_full_name_and_address_match_as_whole_words(self, text: str) -> None:
         assert Identity("mail.example.com", ["192.0.2.1"]).found_in(b"a\n" + text.encode())
 
-    def test_a_node_called_alice_without_a_domain_holds_nothing_back_by_name(self) -> None:
+    def test_name_without_a_domain_never_matches(self) -> None:
         assert Identity("alice").found_in(b"alice: root\nServerName alice") == ""
 
-    def test_a_node_called_alice_with_a_domain(self) -> None:
+    def test_only_the_fully_qualified_name_matches(self) -> None:
         node = Identity("alice.example.com")
         assert node.found_in(b"ServerName alice.example.com\n") == "alice.example.com"
         assert node.found_in(b"alice: root\n") == ""
@@ -253,19 +253,19 @@ class TestIdentity:
     @pytest.mark.parametrize("text", ["2001:db8::1", "2001:DB8:0:0::0001", "[2001:db8::1]:25",
                                       "listen 2001:0db8:0000:0000:0000:0000:0000:0001;",
                                       "2001:db8::1/64"])
-    def test_an_ipv6_address_in_whatever_way_it_is_written(self, text: str) -> None:
+    def test_ipv6_address_matches_in_any_notation(self, text: str) -> None:
         assert Identity("", ["2001:db8::1"]).found_in(text.encode())
 
     @pytest.mark.parametrize("text", ["2001:db8::10", "2001:db8::", "12:30:45", "a::b", "::"])
-    def test_another_ipv6_address(self, text: str) -> None:
+    def test_other_ipv6_address_does_not_match(self, text: str) -> None:
         assert Identity("", ["2001:db8::1"]).found_in(text.encode()) == ""
 
     @given(some.binary(max_size=200))
-    def test_no_content_breaks_it(self, content: bytes) -> None:
-        found = Identity("mail.example.com", ["192.0.2.1", "2001:db8::1"]).found_in(content)
-        assert not found or found.encode() in content.lower() or ":" in found
+    def test_no_content_raises_an_error(self, content: bytes) -> None:
+        match = Identity("mail.example.com", ["192.0.2.1", "2001:db8::1"]).found_in(content)
+        assert not match or match.encode() in content.lower() or ":" in match
 
-    def test_the_full_name_comes_from_the_files_and_not_from_dns(self, tmp_path: Path) -> None:
+    def test_full_name_comes_from_files_not_from_dns(self, tmp_path: Path) -> None:
         (tmp_path / "etc").mkdir()
         (tmp_path / "etc/hostname").write_text("mail\n")
         (tmp_path / "etc/hosts").write_text("127.0.0.1 localhost\n"

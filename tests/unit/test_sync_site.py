@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from sync_node import RESOURCE, SyncNode, bring
+from sync_node import RESOURCE, SyncNode, replicate
 
 from mailha.common import errors
 from mailha.services import contents
@@ -49,13 +49,13 @@ def bob(tmp_path: Path) -> SyncNode:
 
 
 def send(source: SyncNode, target: SyncNode, generation: int = 1) -> dict[str, Any]:
-    """Copy everything; return what a second comparison reports."""
+    """Copy everything; return the differences that a second comparison reports."""
     selection = Selection.from_message(select_site(source.machine, CONTENTS).to_message())
     more: dict[str, Any] = {"selection": selection, "generation": generation,
                             "patterns": ["postfix"]}
-    assert bring(source, target, **more)["problems"] == []
-    answer = bring(source, target, files=False, **more)
-    return {name: answer[name] for name in ("differing", "problems", "waiting") if answer[name]}
+    assert replicate(source, target, **more)["problems"] == []
+    reply = replicate(source, target, files=False, **more)
+    return {name: reply[name] for name in ("differing", "problems", "waiting") if reply[name]}
 
 
 def start_sender(node: SyncNode) -> SyncSource:
@@ -100,7 +100,7 @@ def test_whole_system_directories_are_refused(alice: SyncNode) -> None:
         Selection.from_message(Selection(["/usr/local"]).to_message())
 
 
-def test_file_that_names_the_node_is_copied(alice: SyncNode) -> None:
+def test_file_that_contains_the_node_name_is_copied(alice: SyncNode) -> None:
     alice.write("/etc/postfix/main.cf", "myhostname = alice.example.org")
     alice.write("/etc/hostname", "alice.example.org")
     assert "/etc/postfix/main.cf" in start_sender(alice).make_request([EVERYTHING], 0).entries
@@ -132,14 +132,14 @@ def test_ssh_keys_are_exported_at_a_full_comparison(alice: SyncNode) -> None:
     assert "key of anna" in alice.read(accounts.FILE)
 
 
-def test_extra_file_on_the_standby_is_reported_only_in_the_sites_directories(
+def test_extra_standby_file_is_reported_only_in_site_directories(
         alice: SyncNode, bob: SyncNode) -> None:
     bob.write("/etc/chrony/chrony.conf", "")
     bob.write("/etc/postfix/extra", "")
     assert [item["path"] for item in send(alice, bob)["differing"]] == ["/etc/postfix/extra"]
 
 
-def test_purge_on_the_active_node_leaves_the_standbys_package_whole(
+def test_purge_on_the_active_node_keeps_the_standbys_package(
         alice: SyncNode, bob: SyncNode) -> None:
     for path in ("/etc/rsyslog.d/default.conf", "/etc/job", "/etc/postfix.txt"):
         alice.write(path, "")
@@ -154,7 +154,7 @@ def test_purge_on_the_active_node_leaves_the_standbys_package_whole(
     assert bob.kept() == ["/etc/job deleted", "/etc/postfix.txt deleted"]
 
 
-def test_upgrade_on_the_standby_is_no_conflict(alice: SyncNode, bob: SyncNode) -> None:
+def test_upgrade_on_the_standby_is_not_a_conflict(alice: SyncNode, bob: SyncNode) -> None:
     alice.write("/etc/ssl/certs/ca-certificates.crt", "old")
     send(alice, bob)
     bob.write("/etc/ssl/certs/ca-certificates.crt", "new")
@@ -174,12 +174,12 @@ def test_former_active_node_keeps_its_own_files(alice: SyncNode, bob: SyncNode) 
 
 def test_system_file_with_an_unknown_owner_is_skipped(alice: SyncNode, bob: SyncNode) -> None:
     alice.write("/etc/polkit-1/rules", "")
-    order = start_sender(alice).make_request([EVERYTHING], 0)
+    request = start_sender(alice).make_request([EVERYTHING], 0)
     for path in ("/etc/polkit-1", "/etc/postfix"):
-        order.entries[path] = order.entries[path]._replace(owner="polkitd")
-    answer = receiving.apply(bob.machine, order)
-    assert answer["skipped"] == ["/etc/polkit-1", "/etc/polkit-1/rules"]
-    assert "/etc/postfix" in answer["wanted"] and "/etc/polkit-1" not in answer["wanted"]
+        request.entries[path] = request.entries[path]._replace(owner="polkitd")
+    reply = receiving.apply(bob.machine, request)
+    assert reply["skipped"] == ["/etc/polkit-1", "/etc/polkit-1/rules"]
+    assert "/etc/postfix" in reply["wanted"] and "/etc/polkit-1" not in reply["wanted"]
 
 
 def test_changed_list_takes_effect_without_a_restart(alice: SyncNode) -> None:
@@ -189,8 +189,8 @@ def test_changed_list_takes_effect_without_a_restart(alice: SyncNode) -> None:
     source = start_sender(alice)
     assert source.make_request([EVERYTHING], 0).packages == {"postfix": "1"}
     alice.write(contents.FILE, Contents(files=["/opt/new"]).to_json())
-    order = source.make_request([EVERYTHING], 0)
-    assert "/opt/new" in order.entries and order.packages == {}
+    request = source.make_request([EVERYTHING], 0)
+    assert "/opt/new" in request.entries and request.packages == {}
 
 
 def test_new_user_reaches_the_standby(alice: SyncNode, bob: SyncNode) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A file that a node would not send is never deleted or replaced there."""
+"""A node never deletes or replaces a file that it would withhold as a sender."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import shutil
 
 import pytest
-from sync_node import RESOURCE, SyncNode, bring
+from sync_node import RESOURCE, SyncNode, replicate
 
 from mailha.cluster import cib
 from mailha.node.sockets import Sockets
@@ -42,7 +42,7 @@ def bob(tmp_path):
 
 
 def was_active(node, generation=1):
-    """Let a node be the sender, with a peer that takes all that it sends."""
+    """Make a node the sender, with a peer that accepts everything."""
     SyncSettings(RESOURCE, node.root.name, generation, include=["/etc/"]).write(node.machine)
     source = SyncSource(node.machine, RESOURCE)
     source.listeners["peer"] = lambda paths: None
@@ -51,18 +51,18 @@ def was_active(node, generation=1):
 
 def send(source, target, generation=2, **more):
     """Return the codes of the receiver's problems, by path."""
-    answer = bring(source, target, generation=generation, **more)
-    return {problem["path"]: problem["code"] for problem in answer["problems"]}
+    reply = replicate(source, target, generation=generation, **more)
+    return {problem["path"]: problem["code"] for problem in reply["problems"]}
 
 
 @pytest.mark.parametrize("force", [False, True])
 def test_withheld_file_is_not_deleted_after_a_failover(alice, bob, force):
     alice.write(TABLE, "alice.example.org OK\nbob.example.org OK\n")
     was_active(alice)
-    for _ in range(2):      # at the second time alice no longer counts as the last sender
-        answer = bring(bob, alice, generation=2, force=force)
-        assert alice.path(TABLE).exists() and answer["differing"] == []
-        [problem] = answer["problems"]
+    for _ in range(2):      # in the second round alice no longer counts as the last sender
+        reply = replicate(bob, alice, generation=2, force=force)
+        assert alice.path(TABLE).exists() and reply["differing"] == []
+        [problem] = reply["problems"]
         assert problem["path"] == TABLE and "'alice.example.org'" in problem["reason"]
         assert not SyncState(alice.machine, alice.places).was_sender
 
@@ -81,7 +81,7 @@ def test_withheld_main_cf_is_not_replaced_by_the_stock_file(alice, bob, sent_bef
     assert alice.kept() == []
 
 
-def test_withheld_file_is_replaced_once_the_administrator_removes_it(alice, bob):
+def test_withheld_file_is_synced_after_it_is_removed_by_hand(alice, bob):
     alice.write(MAIN, OWN)
     bob.write(MAIN, "right\n")
     assert send(bob, alice) == {MAIN: "withheld"}
@@ -89,7 +89,7 @@ def test_withheld_file_is_replaced_once_the_administrator_removes_it(alice, bob)
     assert send(bob, alice) == {} and alice.read(MAIN) == "right\n"
 
 
-def test_withheld_link_and_its_directories_survive_the_deletion_of_a_tree(alice, bob):
+def test_withheld_link_survives_the_deletion_of_its_tree(alice, bob):
     bob.write("/etc/app/certs/shared.pem", "1")
     assert send(bob, alice) == {}
     alice.path("/etc/app/certs/own.pem").symlink_to("/etc/ssl/alice.example.org/cert.pem")
@@ -98,7 +98,7 @@ def test_withheld_link_and_its_directories_survive_the_deletion_of_a_tree(alice,
     assert os.listdir(alice.path("/etc/app/certs")) == ["own.pem"]
 
 
-def test_file_from_the_active_node_that_names_the_standby_keeps_following(alice, bob):
+def test_received_file_with_the_standbys_name_stays_in_sync(alice, bob):
     for text in ("alice.example.org OK\n", "alice.example.org REJECT\n"):
         bob.write(TABLE, text)
         assert send(bob, alice) == {} and alice.read(TABLE) == text
@@ -106,7 +106,7 @@ def test_file_from_the_active_node_that_names_the_standby_keeps_following(alice,
     assert send(bob, alice) == {} and not alice.path(TABLE).exists()
 
 
-def test_shared_file_follows_again_after_a_switchover_and_back(alice, bob):
+def test_shared_file_syncs_again_after_a_switchover_and_back(alice, bob):
     bob.write(TABLE, "alice.example.org OK\n")
     send(bob, alice, generation=1)
     was_active(alice, generation=2)
@@ -123,14 +123,14 @@ def test_formerly_shared_file_is_not_deleted_by_a_replaced_node(alice, bob, tmp_
     assert alice.path(TABLE).exists()
 
 
-def test_file_named_in_include_follows(alice, bob):
+def test_included_file_is_synced(alice, bob):
     alice.write(MAIN, OWN)
     bob.write(MAIN, "right\n")
     assert send(bob, alice, selection=Selection(["/etc"], [MAIN])) == {}
     assert alice.read(MAIN) == "right\n"
 
 
-def test_floating_address_on_the_receiver_does_not_count_as_its_own(alice, bob, monkeypatch):
+def test_floating_address_is_not_a_node_address_of_the_receiver(alice, bob, monkeypatch):
     # The database's group may run on the standby of the mail server.
     monkeypatch.setattr(Sockets, "local_addresses", lambda self: {"192.0.2.11", "192.0.2.101"})
     monkeypatch.setattr(cib, "read", lambda machine, timeout: cib.parse(b"""
@@ -155,7 +155,7 @@ def test_withheld_file_survives_while_its_address_is_not_up_yet(alice, bob, monk
     assert send(bob, alice) == {TABLE: "withheld"} and alice.path(TABLE).exists()
 
 
-def test_file_behind_a_link_that_only_the_receiver_has_is_not_replaced(alice, bob):
+def test_file_behind_a_link_of_the_receiver_is_not_replaced(alice, bob):
     for node in (alice, bob):
         node.write("/etc/site/netplan/eth0.yaml", node.root.name)
     alice.path("/etc/netplan").symlink_to("site/netplan")
@@ -163,7 +163,7 @@ def test_file_behind_a_link_that_only_the_receiver_has_is_not_replaced(alice, bo
     assert alice.read("/etc/site/netplan/eth0.yaml") == "alice"
 
 
-def test_site_keeps_what_only_the_receivers_list_excludes(alice, bob):
+def test_site_keeps_files_that_only_the_receiver_excludes(alice, bob):
     listed = Contents(owned=["/etc/postfix"])
     site = {"selection": select_site(bob.machine, listed)}
     for path in (MAIN, TABLE):
@@ -176,7 +176,7 @@ def test_site_keeps_what_only_the_receivers_list_excludes(alice, bob):
     assert alice.read(MAIN) == alice.read(TABLE) == "1"
 
 
-def test_site_replaces_a_file_that_names_the_nodes(alice, bob):
+def test_site_replaces_a_file_that_contains_node_names(alice, bob):
     alice.write(MAIN, OWN)
     bob.write(MAIN, "mynetworks = alice.example.org bob.example.org\n")
     assert send(bob, alice, selection=select_site(bob.machine, Contents())) == {}

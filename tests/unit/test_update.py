@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha update` refuses, and in which order it works, on a node in memory."""
+"""The refusals and the order of steps of `mailha update`, on a fake node."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from cli_machine import call
 from configurations import configuration
 from test_check import DEVICES, GUARD, IP, disk, group, primitive
 from test_check_watchdog import WITNESSED, vote
-from test_cli_check import CRM_MON, answer_for_bob, node, played  # noqa: F401
+from test_cli_check import CRM_MON, answer_for_bob, node, proof_result  # noqa: F401
 from test_cli_tasks import MIRROR, newest
 
 from mailha.check import services
@@ -36,7 +36,7 @@ INSTALLED = {name: InstalledVersion(source, version) for name, source, version i
 
 
 class Pair:
-    """alice with the mail, and bob. answers: what a script prints that has these words."""
+    """A pair whose active node is alice. answers: the output of a script, by a substring of it."""
 
     def __init__(self, machine):
         self.machine = machine
@@ -54,31 +54,31 @@ class Pair:
             offer.pending.update(versions)
 
     def plan(self):
-        said = call(self.machine, "update", "--dry-run")
-        assert said.code == 0, said.err
+        result = call(self.machine, "update", "--dry-run")
+        assert result.code == 0, result.err
         return [line.split(": ", 1)[1].split(";")[0].split(",")[0]
-                for line in said.out.splitlines() if line.startswith("[open]")], \
-            " ".join(said.out.split())
+                for line in result.out.splitlines() if line.startswith("[open]")], \
+            " ".join(result.out.split())
 
     def refusal(self):
-        said = call(self.machine, "update", "--yes")
-        assert said.code == 1
+        result = call(self.machine, "update", "--yes")
+        assert result.code == 1
         assert not [ran for ran in self.machine.children.ran if ran.argv[0] == "systemd-run"]
-        return said.err
+        return result.err
 
 
 @pytest.fixture
 def pair(node, monkeypatch):  # noqa: F811
-    made = Pair(node)
+    created = Pair(node)
     bob = SiteNode(node, "bob")
     monkeypatch.setattr(update, "local", lambda machine: SiteNode(machine, "alice"))
     monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(bob))
-    monkeypatch.setattr(upgrades, "offer", lambda site_node: made.offers[site_node.name])
+    monkeypatch.setattr(upgrades, "offer", lambda site_node: created.offers[site_node.name])
     node.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL))
     monkeypatch.setattr(services, "_units", lambda situation: [])
     answer_for_bob(node)
-    node.children.answer(["sh"], function=made.run)
-    return made
+    node.children.answer(["sh"], function=created.run)
+    return created
 
 
 STANDBY = ["stop all resources on bob", "install 2 packages"]
@@ -86,15 +86,15 @@ BACK = ["allow bob to run resources again", "wait until bob can take over"]
 IN_PLACE = ["install 1 package on the active node", "probe the mail"]
 
 
-def test_with_nothing_to_update_it_says_so(pair):
-    said = call(pair.machine, "update")
-    assert said.code == 0 and "nothing to update" in said.out and not said.err
+def test_nothing_to_update_is_reported(pair):
+    result = call(pair.machine, "update")
+    assert result.code == 0 and "nothing to update" in result.out and not result.err
     pair.offers["bob"].installed["postfix"] = InstalledVersion("postfix", "3.7.6-1")
     assert "different versions of postfix" in call(pair.machine, "update").err
 
 
 @pytest.mark.parametrize("name", ["openssh-server", "linux-libc-dev"])
-def test_without_a_reboot_the_mail_stays_where_it_is(pair, name):
+def test_update_without_a_reboot_needs_no_switchover(pair, name):
     pair.offer({"postfix": "3.7.11-1", name: "9:9"})
     steps, text = pair.plan()
     assert steps[2:] == [*STANDBY, *BACK, *IN_PLACE, *IN_PLACE]
@@ -102,7 +102,7 @@ def test_without_a_reboot_the_mail_stays_where_it_is(pair, name):
 
 
 @pytest.mark.parametrize("name", ["pacemaker", "libqb100", "linux-image-6.1.0-99-amd64"])
-def test_the_cluster_and_the_kernel_come_after_the_only_switchover(pair, name):
+def test_cluster_and_kernel_are_updated_after_one_switchover(pair, name):
     pair.offer({"postfix": "3.7.11-1", name: "9"})
     steps, text = pair.plan()
     assert steps[2:] == [
@@ -118,7 +118,7 @@ def test_postfix_is_not_down_while_the_base_system_is_installed(pair):
     assert pair.plan()[0][7:11] == [*IN_PLACE, *IN_PLACE]
 
 
-def test_a_reboot_that_is_left_over_is_done(pair):
+def test_pending_reboot_is_done(pair):
     pair.offers["bob"].requires_reboot = True
     assert pair.plan()[0] == [STANDBY[0], "reboot", *BACK]
 
@@ -141,7 +141,7 @@ def test_a_new_distribution_is_refused(pair, old, new, is_refused):
     assert ("a new distribution" in call(pair.machine, "update").err) == is_refused
 
 
-def test_an_approved_release_first_opens_the_mail_through_its_agent(pair):
+def test_approved_release_is_first_started_by_the_agent(pair):
     pair.offers["alice"].pending["cyrus-common"] = "3.10.1-1"
     pair.offers["bob"].installed["cyrus-common"] = InstalledVersion("cyrus-imapd", "3.10.1-1")
     answer_for_bob(pair.machine, versions={"Cyrus": "3.10.1"})
@@ -157,7 +157,7 @@ def test_different_versions_on_the_nodes_are_refused(pair):
     assert "postfix would be 3.7.9-1 on alice and 3.7.11-1 on bob" in pair.refusal()
 
 
-def test_a_site_package_never_pulls_the_cluster_onto_the_active_node(pair):
+def test_site_package_never_upgrades_pacemaker_on_the_active_node(pair):
     pair.offer({"postfix": "3.7.11-1", "pacemaker": "2.1.6-1"})
     pair.answers["--only-upgrade"] = "Inst pacemaker [2.1.5-1] (2.1.6-1 Debian [amd64])\n0"
     assert "need the new pacemaker" in pair.refusal()
@@ -168,23 +168,24 @@ def test_a_site_package_never_pulls_the_cluster_onto_the_active_node(pair):
     ("mailha update --help", None, "has no command 'update'"),
     ("Error-Mode", "E: Failed to fetch x\n1", "cannot read its repositories: E: Failed to fetch"),
     ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would lose the quorum")])
-def test_a_node_that_is_not_fit_is_refused(pair, script, answer, words):
+def test_unready_node_is_refused(pair, script, answer, words):
     pair.offer({"libc6": "2.36-10"})
     del pair.answers[script]
     pair.answers.update({script: answer} if answer else {})
     assert words in pair.refusal()
 
 
-def test_no_node_is_rebooted_while_the_witness_is_away_for_the_standby(pair):
+def test_update_is_refused_if_the_standby_lacks_the_witness_vote(pair):
     pair.offer({"libc6": "2.36-10"})
     pair.machine.files.put(stonith.COROSYNC, WITNESSED.encode())
     vote(pair.machine, "away-for-bob")
-    assert "the witness does not vote for bob, so the update could cost the quorum" in pair.refusal()
+    assert "the witness does not vote for bob, so the update could cost the quorum" \
+        in pair.refusal()
 
 
 @pytest.mark.parametrize("agent, words", [
     ("ocf:mailha:bluemind", "Updating BlueMind"), ("systemd:apache2", "'web' (systemd:apache2)")])
-def test_a_cluster_that_it_cannot_update_is_refused(pair, agent, words):
+def test_unsupported_cluster_is_refused(pair, agent, words):
     pair.offer({"postfix": "3.7.11-1"})
     pair.machine.children.answer(QUERY, stdout=configuration(
         resources=DEVICES + MAIL + primitive("web", agent)))
@@ -192,7 +193,7 @@ def test_a_cluster_that_it_cannot_update_is_refused(pair, agent, words):
 
 
 @pytest.mark.parametrize("identifier", ["nodes-2-standby", "mailha-update-bob"])
-def test_only_its_own_maintenance_is_ended(pair, identifier):
+def test_only_maintenance_set_by_the_update_is_ended(pair, identifier):
     pair.offer({"postfix": "3.7.11-1"})
     pair.machine.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL, nodes=(
         '<node id="1" uname="alice"/><node id="2" uname="bob"><instance_attributes id="i">'
@@ -206,7 +207,7 @@ def test_only_its_own_maintenance_is_ended(pair, identifier):
         assert "mailha maintenance off bob" in pair.refusal()
 
 
-def test_the_switchover_waits_until_drbd_no_longer_bars_the_standby(pair, monkeypatch):
+def test_switchover_waits_until_drbd_allows_the_standby(pair, monkeypatch):
     monkeypatch.setattr(update.roles, "require_ready", lambda *_: None)
     monkeypatch.setattr(update, "READY_TIMEOUT", 20)
     pair.answers["crm_resource --wait"] = ""
@@ -216,19 +217,19 @@ def test_the_switchover_waits_until_drbd_no_longer_bars_the_standby(pair, monkey
         update.WaitForStandby(pair.machine, "bob", []).apply()
 
 
-def test_a_failure_says_what_runs_and_what_to_type(pair):
+def test_failure_reports_the_state_and_the_next_command(pair):
     assert update.explain(pair.machine, errors.Failed("it broke")) == (
         "it broke. The update has stopped: Cyrus runs on alice, and bob is in service. Fix the "
         "cause, and run 'mailha update' again.")
 
 
-def test_a_task_that_was_handed_over_has_not_failed(pair):
+def test_handed_over_task_is_not_a_failure(pair):
     def steps():
-        raise unit.HandedOver("bob goes on")
+        raise unit.HandedOver("bob continues")
 
     pair.machine.files.put(unit.LOG, b"")
     unit.run_steps(pair.machine, steps, print)
-    with pytest.raises(unit.HandedOver, match="bob goes on"):
+    with pytest.raises(unit.HandedOver, match="bob continues"):
         unit.follow(pair.machine, print)
 
 

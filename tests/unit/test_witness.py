@@ -42,7 +42,7 @@ def test_a_second_cluster_needs_another_name(machine):
         witness.require_possible(machine, "mail", others)
 
 
-def test_a_cluster_that_was_added_by_hand_keeps_its_name(machine):
+def test_manually_added_cluster_keeps_its_name(machine):
     machine.files.write_atomic(f"{witness.DATABASE}/cluster-mail.crt", b"")
     with pytest.raises(errors.Failed, match="another cluster with the name 'mail'"):
         witness.require_possible(machine, "mail", NODES)
@@ -56,7 +56,7 @@ def test_each_cluster_has_one_key_with_a_forced_command(machine):
     assert f"""command="'/root/my clone/bin/mailha' witness --serve mail" {KEY}3 """ in first
 
 
-def test_only_a_certificate_with_the_name_of_the_cluster_is_signed(machine):
+def test_only_a_request_with_the_cluster_name_is_signed(machine):
     key = rsa.generate_private_key(65537, 2048)
 
     def request(*names):
