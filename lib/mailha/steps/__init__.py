@@ -5,7 +5,7 @@ step, runner        the interface, and the loop that runs steps; interruptions d
 state               the progress of a site's move into the cluster
 users, renumbering  create the site's accounts on the standby
 packages            install the site's software on the standby, with apt, repositories and rpm
-corosync            join the two machines in a cluster; node_timeout sets the token
+corosync            join the two machines in a cluster; node_timeout sets the token timeout
 fencing             test the fencing of each node; bmc detects the protocol of a BMC
 fencing_changes     change the address or login of the fencing devices
 watchdog, witness   set up sbd and test the watchdog; add a third vote
@@ -24,5 +24,5 @@ adoption            add services and directories to a running pair
 postfix             add Postfix to a running cluster
 single              turn the pair back into a single server
 alerts              set and test the email address for alerts
-watch_timer         set up the timer that probes the mail
+watch_timer         set up the timer that checks mail flow
 """

@@ -25,20 +25,23 @@ from mailha.steps import cluster, units
 from mailha.steps.step import Step
 
 CHANGED = f"{DIRECTORY}/addresses-changed"
-"""Exists from a change of the files on this node until the MTA has reloaded them."""
+"""Marker file: the files on this node have changed, and the MTA has not reloaded them yet."""
 
 MAIL_PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)
 
 
 class AddressNetwork(NamedTuple):
-    """The network of an address. card: the interface, "" if its name differs between the nodes."""
+    """The network that contains an address.
+
+    card: the interface, or "" if its name differs between the nodes.
+    """
 
     prefix: int
     card: str
 
 
 def find_network(nodes: Sequence[SiteNode], text: str) -> AddressNetwork:
-    """Return the network of both nodes that contains an address, or raise errors.Failed."""
+    """Return the nodes' common network that contains an address, or raise errors.Failed."""
     address = ipaddress.ip_address(text)
     by_node = [[(card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
                 for card in json.loads(node.run(f"ip -json -{address.version} address show "
@@ -77,11 +80,11 @@ def require_unbound(pair: Pair, old: str) -> None:
                   if resource.identifier == site.server[-1].name)
     product = of_resource(server)
     if product and pair.active.call(_required_address, agent=product.agent.name) == old:
-        raise errors.Failed(f"{product.name} was installed for {old}, and has that address in its "
+        raise errors.Failed(f"{product.name} was installed for {old}, and that address is in its "
                             "settings", remedy="setup cannot change them; keep the address")
     for resource in all_resources(running):
         if resource.agent != model.ADDRESS and old in resource.parameters().values():
-            raise errors.Failed(f"the resource '{resource.identifier}' has {old} in a parameter",
+            raise errors.Failed(f"the resource '{resource.identifier}' uses {old} in a parameter",
                                 remedy="change both resources together, with crm or pcs")
     for row in map(str.split, pair.active.run("ss -Hltnp").splitlines()):
         if canonical(row[3].rpartition(":")[0]) == old:
@@ -100,7 +103,7 @@ def _required_address(machine: Machine, agent: str) -> str:
 
 
 def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
-    """Return the files of either node that contain an old address outside of a comment."""
+    """Return the files on either node that contain an old address outside of a comment."""
     if not old:
         return []
     pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
@@ -111,7 +114,7 @@ def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
 
 
 def ipv4_only_ports(node: SiteNode) -> list[int]:
-    """Return the mail ports on which a node accepts remote clients by IPv4, but not by IPv6."""
+    """Return the mail ports on which a node accepts remote clients over IPv4 but not IPv6."""
     sockets = [row.split()[3].rpartition(":") for row in node.run("ss -Hltn").splitlines()]
     by_ipv4 = {int(port) for host, _, port in sockets
                if not host.startswith(("127.", "[")) and int(port) in MAIL_PORTS}
@@ -121,13 +124,13 @@ def ipv4_only_ports(node: SiteNode) -> list[int]:
 
 @remote
 def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[str, str]:
-    """Return addresses.leftovers() of this node."""
+    """Return the result of addresses.leftovers() on this node."""
     return addresses.leftovers(machine, floating, is_active=is_active)
 
 
 @remote
 def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
-    """Return the files of this node that WriteAddresses would change."""
+    """Return the files on this node that WriteAddresses would change."""
     return list(addresses.corrections(machine, ip, ip6, old))
 
 
@@ -143,9 +146,12 @@ def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
 
 
 class WriteAddresses(Step):
-    """Write the floating addresses into the files of a node. old: the addresses to replace."""
+    """Write the floating addresses into a node's files.
 
-    title = "write the floating address into the settings of the MTA and of mailha"
+    old: the addresses to replace.
+    """
+
+    title = "write the floating address into the MTA and mailha settings"
 
     def __init__(self, node: SiteNode, ip: str, ip6: str, old: Sequence[str]) -> None:
         super().__init__(node)
@@ -156,7 +162,7 @@ class WriteAddresses(Step):
         return self.node.call(files_to_correct, timeout=units.RELOAD_TIMEOUT, **self._arguments)
 
     def done(self) -> bool:
-        """Return True if no file must change."""
+        """Return True if no file needs to change."""
         return not self.files()
 
     def apply(self) -> str:
@@ -166,7 +172,7 @@ class WriteAddresses(Step):
 
 
 class ReloadMta(Step):
-    """Reload the MTA of the active node, or restart the relay of the standby."""
+    """Reload the MTA on the active node, or restart the relay on the standby."""
 
     title = "reload the MTA"
 
@@ -206,7 +212,7 @@ class SetAddress(cluster.ChangeResources):
 
 
 class AddAddress6(Step):
-    """Add an IPv6 address that follows the floating address, and restart nothing.
+    """Add an IPv6 address that follows the floating address without restarting anything.
 
     If the administrator has already created a resource for it, only the constraints are added.
     """
@@ -236,12 +242,12 @@ class AddAddress6(Step):
 
 
 def find_resource(node: SiteNode, ip: str) -> str:
-    """Return the resource that has an address, "" if the cluster has none."""
+    """Return the resource that manages an address, or "" if there is none."""
     return next((resource.identifier for resource in all_resources(model.configuration(node))
                  if resource.agent == model.ADDRESS and canonical(resource.value("ip")) == ip), "")
 
 
 def _require_started(node: SiteNode, resource: str, ip: str) -> None:
     if not model.locate(node, resource):
-        raise errors.Failed(f"the address {ip} does not start", remedy="'mailha status' shows why; "
-                            "'mailha setup --change' sets another address")
+        raise errors.Failed(f"the address {ip} did not start", remedy="'mailha status' shows why; "
+                            "'mailha setup --change' sets a different address")

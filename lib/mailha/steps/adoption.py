@@ -22,7 +22,7 @@ from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 
 HOLD = "zz-mailha-hold.conf"
-"""A drop-in in /run that keeps a unit from being started while its data move."""
+"""A drop-in in /run that keeps a unit from being started while its data is being moved."""
 
 MAIL = ""
 """Stands for the mail server and the MTA in the list of units that use a directory."""
@@ -59,7 +59,7 @@ def read_site_list(node: SiteNode) -> Contents:
 def publish(pair: Pair, listed: Contents) -> None:
     """Write a site list to both nodes, and its guards to the active node.
 
-    The standby comes first. With the older list it would run a new service on empty local data.
+    The standby comes first: with the old list, it would run a new service on empty local data.
     """
     for node in (pair.standby, pair.active):
         node.write(contents.FILE, listed.to_json())
@@ -85,7 +85,7 @@ class CreateSiteList(Step):
 
 
 class ConfigurePrograms(Step):
-    """Apply rows of the table of programs, and copy the configuration to the standby."""
+    """Apply the given rows of the program table, and copy the configuration to the standby."""
 
     title = "adjust the settings that a pair needs, and copy them to the other node"
 
@@ -95,7 +95,7 @@ class ConfigurePrograms(Step):
         self._rows = rows
 
     def done(self) -> bool:
-        """Return False: the scripts skip the changes that are already made."""
+        """Return False: the scripts skip any change that has already been made."""
         return False
 
     def apply(self) -> str:
@@ -108,7 +108,7 @@ class ConfigurePrograms(Step):
 class Adoption:
     """Directories that move together, because the same units use them.
 
-    begun: the start time of their first copy.
+    start_time: when their first copy began.
     """
 
     def __init__(self, pair: Pair, directories: Sequence[str], users: Collection[str]) -> None:
@@ -123,7 +123,7 @@ class Adoption:
 
 
 class CopyDirectories(Step):
-    """Copy directories to the mail disk while their services run."""
+    """Copy directories to the mail disk while their services are running."""
 
     def __init__(self, adoption: Adoption) -> None:
         super().__init__(adoption.pair.active)
@@ -172,7 +172,7 @@ class MountDirectories(Step):
         return self._adoption.is_listed()
 
     def apply(self) -> None:
-        """Move the directories. The originals are valid until the site list has the copies."""
+        """Move the directories. The originals are valid until the site list names the copies."""
         adoption, site, node = self._adoption, self._site, self.node
         with self._mail_stopped() as require_stopped, self._units_stopped():
             _require_disk(adoption.pair)
@@ -181,7 +181,8 @@ class MountDirectories(Step):
             require_stopped()
             renamed = self._switch()
             for directory in renamed:
-                # A program without an open file there may have written one since the last copy.
+                # A program that keeps no file open there may still have written since the last
+                # copy.
                 old = shlex.quote(directory + BEFORE)
                 node.run(f"find {old} -mindepth 1 -type f -newerct @{last - 1} -printf '%P\\0' | "
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
@@ -206,13 +207,14 @@ class MountDirectories(Step):
             self._mount()
 
     def _mount(self) -> None:
-        """Mount the copies. After a failure no unit may start on the empty mount points."""
+        """Mount the copies. If that fails, no unit must start on the empty mount points."""
         mounts = render.mounts(self._site.contents)
         self._may_start = False
         try:
             rehearsal.call_agent(self.node, mounts, "start")
         except errors.Failed as error:
-            # Pacemaker finds the resource failed, and recovers it before it starts the mail.
+            # Pacemaker sees the failure, and recovers the resource before it starts the mail
+            # service.
             self.node.query(f"crm_resource --refresh --resource {mounts.name}")
             raise errors.Failed(error.reason, remedy="the services that use the directory stay "
                                 "stopped; fix the cause, and run 'mailha setup'") from None
@@ -258,8 +260,8 @@ done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
         def require_stopped() -> None:
             for name in names:
                 if model.locate(self.node, name):
-                    raise errors.Failed(f"Pacemaker does not keep {name} stopped",
-                                        remedy="end the maintenance mode, and run 'mailha setup'")
+                    raise errors.Failed(f"Pacemaker is not keeping {name} stopped",
+                                        remedy="leave maintenance mode, and run 'mailha setup'")
 
         try:
             until = self.node.run("date -u -d '30 minutes' +%FT%TZ")
@@ -296,7 +298,7 @@ def _require_disk(pair: Pair) -> str:
 
 
 class CompleteSiteList(Step):
-    """Give both nodes the complete list, including units without data, jobs and files."""
+    """Give both nodes the complete list, including jobs, files, and units that have no data."""
 
     title = "give both nodes the list of what moves with the mail"
 
@@ -329,7 +331,7 @@ class SyncWholeSite(Step):
         self._command = f"crm_resource --resource {pair.site.sync}"
 
     def done(self) -> bool:
-        """Return True if the resource has the profile of the site."""
+        """Return True if the resource uses the "site" profile."""
         return self.node.run(f"{self._command} --get-parameter profile") == "site"
 
     def apply(self) -> None:

@@ -20,7 +20,7 @@ from mailha.steps.step import Step
 NO_RECIPIENT = "nobody"
 
 TEST_TIMEOUT = 120.0
-"""Seconds to send a test alert by email and by the webhook."""
+"""Timeout for sending a test alert by email and to the webhook, in seconds."""
 
 
 def address_error(answer: str) -> str:
@@ -30,11 +30,14 @@ def address_error(answer: str) -> str:
 
 
 def recipient_error(source: SiteNode, answer: str) -> str:
-    """Return why Pacemaker cannot send alerts to an address, or "". source: the active node."""
+    """Return why Pacemaker cannot send alerts to an address, or "" if it can.
+
+    source: the active node.
+    """
     if answer == NO_RECIPIENT or address_error(answer):
         return address_error(answer)
     return "" if source.test(f"[ -x {alert.SENDMAIL} ]") else \
-        f"{source.name} has no {alert.SENDMAIL}: name a relay, or install Postfix there"
+        f"{alert.SENDMAIL} is missing on {source.name}: specify a relay, or install Postfix there"
 
 
 def relayhost(node: SiteNode) -> str:
@@ -59,13 +62,13 @@ def is_cluster_host(pair: Pair, host: str) -> bool:
 
 
 def is_local_domain(node: SiteNode, domain: str) -> bool:
-    """Return True if Postfix or Exim on a node delivers the mail of a domain locally."""
+    """Return True if Postfix or Exim on a node delivers mail for a domain locally."""
     return bool(re.fullmatch(r"[\w.-]+", domain)) \
         and node.test(f"domain={domain.lower()}\n{programs.IS_LOCAL_DOMAIN}")
 
 
 def test_delivery(node: SiteNode) -> str:
-    """Send a test alert by the relay and the webhook. Return the error, or "" on success."""
+    """Send a test alert through the relay and the webhook. Return the error, or ""."""
     try:
         output = node.run('output=$(mailha alert test --here 2>&1) || echo "${output:-no reason}"',
                           timeout=TEST_TIMEOUT)
@@ -80,7 +83,7 @@ def send_test(host: SiteNode, recipient: str) -> str:
     recipient: the administrator's answer.
     """
     if recipient in ("", NO_RECIPIENT):
-        return "No alerts are sent. Run 'mailha setup' again to name a relay or a webhook."
+        return "No alerts will be sent. Run 'mailha setup' again to specify a relay or a webhook."
     kind, to = (f"{alert.VARIABLE}{name}" for name in ("kind", "recipient"))
     try:
         host.run(f"{kind}={alert.TEST} {to}={shlex.quote(recipient)} {ALERT_PROGRAM}")
@@ -91,7 +94,7 @@ def send_test(host: SiteNode, recipient: str) -> str:
 
 
 class RemoveEventAlert(Step):
-    """Delete the Pacemaker alert that setup has added. Other alerts stay."""
+    """Delete the Pacemaker alert that setup added. Other alerts are kept."""
 
     title = "remove Pacemaker's alert, which the timer's alerts replace"
 

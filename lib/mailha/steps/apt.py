@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""apt, dpkg and debconf for steps/packages.py. Each function acts on the local node."""
+"""Run apt, dpkg and debconf on the local node, on behalf of steps/packages.py."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _FORMAT = ("${binary:Package}\\t${db:Status-Status}\\t${Pre-Depends},${Depends}\
 
 
 def _run(machine: Machine, *argv: str) -> ChildResult:
-    """Run a program, whatever its exit code."""
+    """Run a program, and accept any exit code."""
     return machine.children.run(argv, timeout=TIMEOUT, environment=UNATTENDED, accept=range(256))
 
 
@@ -87,7 +87,7 @@ def cause(output: str) -> str:
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     for index, line in enumerate(lines):
         if line.startswith("dpkg: error processing"):
-            # The package's script has printed its error just before this line.
+            # The package's script printed its error just before this line.
             return errors.one_line(" ".join(lines[max(index - 2, 0):index + 2]))
     reasons = [line for line in lines if re.search(r"(Depends|Conflicts|Breaks): ", line)] or \
         [line for line in lines if line.startswith(("E: ", "W: Failed", "dpkg: error"))]
@@ -98,8 +98,12 @@ def cause(output: str) -> str:
 def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> dict[str, Any]:
     """Simulate the installation with a scratch copy of apt's configuration and package lists.
 
-    Returns install (versions by name), remove, the requests that are outdated or unknown, and the
-    errors of "apt-get install" (error) and of "apt-get update" (update_error).
+    The result has these keys:
+    install: the version of each package that would be installed.
+    remove: the packages that would be removed.
+    outdated, unknown: the requests that no repository can satisfy.
+    error: the error from "apt-get install".
+    update_error: the error from "apt-get update".
     """
     scratch = machine.root + SCRATCH
     shutil.rmtree(scratch, ignore_errors=True)
@@ -111,7 +115,7 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
                         ignore_dangling_symlinks=True)
         repository_files.write(machine, repository_files.missing_apt(machine, files, SCRATCH),
                                SCRATCH)
-        # The user _apt cannot enter the directory, and the hooks would change the machine.
+        # The _apt user cannot enter the directory, and the hooks would change the machine.
         machine.files.write_atomic(f"{SCRATCH}/apt.conf", (
             f'Dir::Etc "{scratch}/etc/apt"; Dir::State::Lists "{scratch}/lists";\n'
             f'Dir::Cache "{scratch}/cache"; Dir::Log "{scratch}"; APT::Sandbox::User "root";\n'
@@ -158,10 +162,11 @@ def _debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
 
 @remote
 def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> str:
-    """Return the input of debconf-set-selections for the other node.
+    """Return the input for debconf-set-selections on the other node.
 
-    new: packages that get this machine's answers, without passwords. changed: packages whose
-    scripts must not touch a database, because it may be the live one on another host.
+    new: packages that get this machine's answers, except for passwords.
+    changed: packages whose scripts must not touch a database, because it may be the live
+        database on another host.
     """
     templates = _debconf(machine, "templates")
     lines = []
@@ -202,7 +207,10 @@ def _restore_policy(machine: Machine) -> None:
 
 
 def policy(exceptions: Sequence[str]) -> str:
-    """Return a policy-rc.d that forbids every action. exceptions: lines that may allow one."""
+    """Return a policy-rc.d that forbids every action.
+
+    exceptions: script lines that allow particular actions.
+    """
     return "\n".join([
         "#!/bin/sh", "# Temporary: mailha is installing packages.",
         f"if [ ! -e {INSTALLING} ]; then",
@@ -212,7 +220,10 @@ def policy(exceptions: Sequence[str]) -> str:
 
 @contextlib.contextmanager
 def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterator[None]:
-    """Forbid package scripts to start or stop services. may_stop: those that are being removed."""
+    """Prevent package scripts from starting or stopping services.
+
+    may_stop: the services that are being removed, which the scripts are allowed to stop.
+    """
     _restore_policy(machine)
     try:
         if machine.files.exists(POLICY):
@@ -227,7 +238,7 @@ def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterato
 
 
 def _logged(machine: Machine, *argv: str, stdin: str = "") -> str:
-    """Run a program with its output in the log. Returns the cause of a failure, else ""."""
+    """Run a program and log its output. Return the cause of a failure, or "" on success."""
     with open(machine.root + LOG, "ab") as log:
         log.write(os.fsencode(f"\n$ {shlex.join(argv)}\n"))
         start = log.tell()
@@ -261,7 +272,10 @@ def _unfinished(machine: Machine) -> dict[str, list[str]]:
 @remote
 def install(machine: Machine, requests: dict[str, str], remove: list[str], files: dict[str, Any],
             selections: str, automatic: list[str], start: list[str]) -> None:
-    """Add the repositories, download and install. automatic and start are for finish()."""
+    """Add the repositories, then download and install the packages.
+
+    automatic, start: recorded for finish().
+    """
     _make_directory(machine)
     earlier = _unfinished(machine)
     machine.files.write_atomic(UNFINISHED, json.dumps({
@@ -275,7 +289,7 @@ def install(machine: Machine, requests: dict[str, str], remove: list[str], files
     command = ["apt-get", *_INSTALL, *_arguments(requests),
                *([f"{name}-" for name in remove] or ["--no-remove"])]
     _require(machine, "download the packages", *command, "--download-only")
-    # The service of exim4-base is exim4.
+    # For example, the exim4-base package provides the exim4 service.
     with no_service_starts(machine, sorted({name.partition("-")[0] for name in remove})):
         _require(machine, "install the packages", *command)
 

@@ -18,14 +18,19 @@ CHUNK = 4 << 20
 """The size of one read, in bytes."""
 
 SAMPLES = 256
-"""The number of samples that are read first, across the disk. They find most data in a second."""
+"""The number of samples read first, spread over the disk. They usually find data in a second."""
 
 SAMPLE_SIZE = 64 << 10
 """The size of one sample, in bytes."""
 
 
 class BlockScan(NamedTuple):
-    """The result of a scan. size, read: in bytes. has_data: True if a byte is not 0."""
+    """The result of a scan.
+
+    size: the size of the disk, in bytes.
+    read: the number of bytes read.
+    has_data: True if a nonzero byte was found.
+    """
 
     size: int
     read: int
@@ -34,7 +39,7 @@ class BlockScan(NamedTuple):
 
 @remote
 def read(machine: Machine, path: str, seconds: float) -> BlockScan:
-    """Return scan() on this node."""
+    """Run scan() on this node, and return its result."""
     return scan(path, seconds)
 
 

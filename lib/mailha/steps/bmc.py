@@ -30,19 +30,25 @@ _FINGERPRINT = re.compile(r"\b[0-9A-F]{2}(?::[0-9A-F]{2}){31}\b")
 
 
 class SeveralSystems(errors.Failed):
-    """One BMC manages several machines. systems: their Redfish URIs."""
+    """One BMC manages several machines.
+
+    systems: their Redfish URIs.
+    """
 
     def __init__(self, reason: str) -> None:
-        super().__init__(reason, remedy="name the system that is the node")
+        super().__init__(reason, remedy="specify which of the systems is the node")
         self.systems = _SYSTEM.findall(reason)
 
 
 def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") -> FencingDevice:
     """Return the fencing device for a node's BMC, tested from the peer.
 
-    Only this address is tried: by IPMI, then by Redfish, then by IPMI with the privilege
-    "administrator", which some BMCs require. system: the Redfish URI of the machine, if the BMC has
-    several. Raises SeveralSystems if that URI is needed, and errors.Failed for other errors.
+    Only this address is tried: over IPMI, then over Redfish, then over IPMI with the
+    "administrator" privilege, which some BMCs require.
+
+    system: the machine's Redfish URI, if the BMC manages several machines.
+
+    Raises SeveralSystems if that URI is needed, or errors.Failed for any other error.
     """
     login = {"ip": address, "username": user}
     common = {"password_script": BMC_PASSWORD, "node": node}
@@ -71,13 +77,13 @@ def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") 
             failures.setdefault(name, reason)
             if WRONG_PASSWORD in reason:
                 break           # a few more tries would lock the user out
-    raise errors.Failed("; ".join(f"by {name}: {reason}" for name, reason in failures.items()),
-                        remedy="correct address, user or password, or enable IPMI over LAN or "
-                               "Redfish in the BMC")
+    raise errors.Failed("; ".join(f"over {name}: {reason}" for name, reason in failures.items()),
+                        remedy="correct the address, user or password, or enable IPMI over LAN "
+                               "or Redfish in the BMC")
 
 
 def with_certificate(peer: SiteNode, device: FencingDevice) -> FencingDevice:
-    """Return the device with the certificate of its BMC pinned, and verify that it reports "on".
+    """Return the device with its BMC's certificate pinned, and verify that it reports "on".
 
     Most BMCs have a self-signed certificate, so the first certificate seen is trusted. The fencing
     test later proves that it belongs to the right machine.
@@ -112,7 +118,10 @@ def read_guid(credentials: IpmiLogin) -> str:
 @remote
 def query_guid(machine: Machine, address: str, user: str, privilege: str,
                program: str = BMC_PASSWORD) -> str:
-    """Return the system GUID of a BMC. program: prints the password on this node."""
+    """Return the system GUID of a BMC.
+
+    program: the script that prints the password on this node.
+    """
     password = machine.children.run([program], timeout=TIMEOUT).stdout.decode().rstrip("\n")
     return read_guid(login(address, user, password, privilege))
 
@@ -125,7 +134,7 @@ def local_bmc_address(node: SiteNode) -> str:
 def matches_uuid(identity: str, machine: str) -> bool:
     """Return True if the GUID from a BMC equals the UUID that a machine's firmware reports.
 
-    BMCs differ in the byte order: that of IPMI (last byte first), that of SMBIOS, or as written.
+    BMCs use different byte orders: IPMI order (last byte first), SMBIOS order, or as written.
     """
     try:
         uuid = UUID(machine)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Change the cluster's configuration, always by a patch that is simulated first.
+"""Change the cluster's configuration, always with a patch that is simulated first.
 
-A whole CIB is never loaded, because that would delete the constraints of DRBD's handler and the
+A whole CIB is never loaded, because that would delete the DRBD handler's constraints and the
 administrator's additions.
 """
 
@@ -24,12 +24,12 @@ from mailha.steps.state import COMMITTED, STOPPED
 from mailha.steps.step import Step
 
 DRAFT = f"{DIRECTORY}/new.xml"
-"""A copy of the CIB with the patch in it."""
+"""A copy of the CIB with the patch applied."""
 
 MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
 
 SERVING_TIMEOUT = 900.0
-"""Seconds to wait until the site runs in the cluster. Databases may need to recover first."""
+"""Seconds to wait for the cluster to start the site. Databases may need to recover first."""
 
 SIMULATION_TIMEOUT = 120.0
 
@@ -102,12 +102,18 @@ def wait_until_idle(node: SiteNode) -> None:
 
 
 def has_element(node: SiteNode, identifier: str) -> bool:
-    """Return True if the configuration has an element. Raises errors.Failed without a cluster."""
+    """Return True if the configuration contains the element with this id.
+
+    Raises errors.Failed if the cluster is not running.
+    """
     return model.configuration(node).by_id(identifier) is not None
 
 
 class ApplyPatch(Step):
-    """Add resources or constraints to the cluster. patch: builds the patch when it is needed."""
+    """Add resources or constraints to the cluster.
+
+    patch: a function that builds the patch when it is needed.
+    """
 
     def __init__(self, node: SiteNode, title: str, patch: Callable[[], Patch]) -> None:
         super().__init__(node)
@@ -128,7 +134,10 @@ class ApplyPatch(Step):
 
 
 class ChangeResources(Step):
-    """Change parameters in one transaction. values: the new parameters of each resource."""
+    """Change resource parameters in one transaction.
+
+    values: the new parameters of each resource.
+    """
 
     def __init__(self, node: SiteNode, title: str, values: Mapping[str, Mapping[str, str]]) -> None:
         super().__init__(node)
@@ -136,7 +145,7 @@ class ChangeResources(Step):
         self._values = values
 
     def done(self) -> bool:
-        """Return True if the resources have the values."""
+        """Return True if the resources already have the new values."""
         return all(resource.value(name) == value
                    for resource in all_resources(model.configuration(self.node))
                    for name, value in self._values.get(resource.identifier, {}).items())
@@ -160,7 +169,7 @@ class ChangeResources(Step):
 
 
 class LoadSite(Step):
-    """Give an empty cluster the whole site, which starts on the original node."""
+    """Load the whole site into an empty cluster. The site starts on the original node."""
 
     title = "load the configuration into the cluster"
 
@@ -184,7 +193,7 @@ class LoadSite(Step):
 
 
 def serving_node(node: SiteNode, site: Site) -> str:
-    """Return the node that runs all resources of a site, or "" if no node does."""
+    """Return the node that is running all of a site's resources, or "" if there is none."""
     required = {resource.name for resource in render.start_order(site)
                 if site.needs_database or resource is not site.database} | {site.sync}
     status = ElementTree.fromstring(node.query("crm_mon -1r --output-as=xml") or "<none/>")
@@ -197,27 +206,27 @@ def serving_node(node: SiteNode, site: Site) -> str:
 
 
 class WaitForSite(Step):
-    """Wait until the cluster runs the site, then allow it to run on either node."""
+    """Wait until the cluster is running the site, then allow it to run on either node."""
 
-    title = "wait until the cluster runs the site"
+    title = "wait until the cluster is running the site"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._site = pair.site
 
     def done(self) -> bool:
-        """Return True if the constraint of the first start is gone."""
+        """Return True if the constraint for the first start is gone."""
         return not has_element(self.node, render.first_start_name(self._site))
 
     def apply(self) -> str:
         """Wait, and remove the constraint."""
         if not wait_until(SERVING_TIMEOUT, lambda: serving_node(self.node, self._site)):
-            raise errors.Failed(f"{self._site.title} does not run in the cluster after "
+            raise errors.Failed(f"{self._site.title} is not running in the cluster after "
                                 f"{SERVING_TIMEOUT:.0f} s",
                                 remedy="'mailha check' and 'crm_mon -1rf' show why")
         self.node.run(f"rm -f {STOPPED}; cibadmin --delete --xml-text "
                       f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'")
-        return f"Clients are served again, at {self._site.ip}."
+        return f"Clients are being served again, at {self._site.ip}."
 
 
 class GuardProducts(Step):
@@ -230,7 +239,7 @@ class GuardProducts(Step):
         self._resources = resources
 
     def done(self) -> bool:
-        """Return True only without resources. Writing a guard again is harmless."""
+        """Return True only if there are no resources. Writing a guard again is harmless."""
         return not self._resources
 
     def apply(self) -> None:
@@ -265,7 +274,7 @@ class Switchover(Step):
         self._site = site
 
     def done(self) -> bool:
-        """Return True if the site runs on this node."""
+        """Return True if the site is running on this node."""
         return serving_node(self.node, self._site) == self.node.name
 
     def apply(self) -> None:
@@ -275,6 +284,6 @@ class Switchover(Step):
                                 remedy="run 'mailha setup' again when it is synchronised")
         move(self.node, self._site.server[-1].name, self.node.name)
         if not self.done():
-            raise errors.Failed(f"the site does not start on {self.node.name}",
-                                remedy="'mailha check' shows where it runs, and 'mailha why' "
+            raise errors.Failed(f"the site did not start on {self.node.name}",
+                                remedy="'mailha check' shows where it is running, and 'mailha why' "
                                        "shows the cause")

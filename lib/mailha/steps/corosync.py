@@ -19,7 +19,7 @@ FILE = "/etc/corosync/corosync.conf"
 KEY = "/etc/corosync/authkey"
 
 CIB = "/var/lib/pacemaker/cib"
-"""Where each node keeps the configuration of the cluster."""
+"""Where each node keeps the cluster configuration."""
 
 MAX_LINKS = 2
 """The maximum number of networks that Corosync uses."""
@@ -37,7 +37,7 @@ quorum {
 
 STOP_TIMEOUT = 300.0
 START_TIMEOUT = 120.0
-"""Seconds until both nodes see each other. The first election waits 20 s for others."""
+"""Seconds to wait for the nodes to see each other. The first election takes 20 s."""
 
 
 class NetworkCard(NamedTuple):
@@ -48,7 +48,10 @@ class NetworkCard(NamedTuple):
 
 
 class CommonNetwork(NamedTuple):
-    """A network of both machines. cards: the interface of each, in the order of the hosts."""
+    """A network that both machines are connected to.
+
+    cards: each machine's interface, in the same order as the hosts.
+    """
 
     network: ipaddress.IPv4Network
     cards: tuple[NetworkCard, ...]
@@ -68,7 +71,7 @@ def cards(host: SiteNode) -> list[NetworkCard]:
 def common_networks(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
     """Return the networks in which all machines have an address. The clients' network is first.
 
-    The bridges of Docker and libvirt are left out, because they do not connect the machines. They
+    Docker and libvirt bridges are left out, because they do not connect the machines. They
     usually have the same address on every machine.
     """
     by_host = [{card.interface.network: card for card in reversed(_connected(host))}
@@ -168,7 +171,7 @@ def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
 
 
 def members(host: SiteNode) -> set[str]:
-    """Return the nodes that a machine sees online. The set is empty if no cluster runs."""
+    """Return the nodes that a machine sees online. The set is empty if no cluster is running."""
     output = host.query("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
                         "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
     return set(output.split())
@@ -181,19 +184,22 @@ def is_up(hosts: Sequence[SiteNode]) -> bool:
 
 
 def both_online(nodes: Sequence[SiteNode]) -> bool:
-    """Return True if each node has two nodes online and in service, whatever their names."""
+    """Return True if each node sees two nodes online and in service, regardless of name."""
     return all(len(members(node)) == 2 for node in nodes)
 
 
 def require_both(nodes: Sequence[SiteNode]) -> None:
-    """Raise errors.Failed unless has_both()."""
+    """Raise errors.Failed unless both nodes are online and in service."""
     if not both_online(nodes):
         raise errors.Failed(f"{' and '.join(node.name for node in nodes)} are not both online and "
                             "in service", remedy="'mailha status' shows what to do")
 
 
 class ConfigureCorosync(Step):
-    """Make a machine a member of the pair. nodes: both nodes; the first one creates the key."""
+    """Make a machine a member of the pair.
+
+    nodes: both nodes. The first one creates the key.
+    """
 
     title = "configure Corosync"
 
@@ -204,7 +210,7 @@ class ConfigureCorosync(Step):
         self._links = links
 
     def done(self) -> bool:
-        """Return True if the node has both nodes' addresses, and the key of the first one."""
+        """Return True if the node has both nodes' addresses, and the first node's key."""
         configured = set(re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.query(f"cat {FILE}"),
                                     re.MULTILINE))
         expected = {str(card.interface.ip) for link in self._links[:MAX_LINKS]
@@ -214,13 +220,16 @@ class ConfigureCorosync(Step):
         return configured == expected and own_key == first_key != ""
 
     def apply(self) -> None:
-        """Write key and configuration. Raises errors.Failed on a node of another cluster."""
+        """Write the key and the configuration.
+
+        Raises errors.Failed if the node belongs to another cluster.
+        """
         require_no_resources(self.node)
         first = self._nodes[0]
         key, configuration = (secrets.token_hex(128), render_config(self._nodes, self._links)) \
             if self.node is first else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
         self.node.back_up(FILE)
-        # Debian starts a cluster of one node, "node1", when the packages are installed.
+        # Debian starts a one-node cluster, "node1", when the packages are installed.
         self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP_TIMEOUT)
         self.node.write(KEY, key, 0o400)
         self.node.write(FILE, configuration)
@@ -229,7 +238,7 @@ class ConfigureCorosync(Step):
 def require_no_resources(node: SiteNode) -> None:
     """Raise errors.Failed if a node is in a cluster with resources."""
     if node.test(f"grep -q '<primitive' {CIB}/cib.xml"):
-        raise errors.Failed(f"{node.name} has resources of another cluster",
+        raise errors.Failed(f"{node.name} has resources from another cluster",
                             remedy="if that is the mail cluster, start Pacemaker; otherwise add "
                                    "the mail server by hand: see /usr/share/doc/mailha/examples")
 
@@ -254,7 +263,7 @@ class StartCluster(Step):
 class DelayBoot(Step):
     """Keep a fenced node from joining before its fencing has been reported."""
 
-    title = "delay the start of Corosync by some seconds after a boot"
+    title = "delay the start of Corosync by a few seconds after a boot"
 
     def done(self) -> bool:
         """Return True if the unit is enabled."""
@@ -275,14 +284,14 @@ class WaitForCluster(Step):
         self._nodes = nodes
 
     def done(self) -> bool:
-        """Return True if each node has both online."""
+        """Return True if each node sees both nodes online."""
         return is_up(self._nodes)
 
     def apply(self) -> None:
         """Wait."""
         if not wait_until(START_TIMEOUT, self.done):
             raise errors.Failed(
-                f"{' and '.join(node.name for node in self._nodes)} do not see each other within "
+                f"{' and '.join(node.name for node in self._nodes)} did not see each other within "
                 f"{START_TIMEOUT:.0f} s",
-                remedy="see 'journalctl -u corosync -u pacemaker' on both, and "
-                "check that the firewall allows UDP 5405 and 5406; then run 'mailha setup' again")
+                remedy="see 'journalctl -u corosync -u pacemaker' on both nodes, and check that "
+                       "the firewall allows UDP 5405 and 5406; then run 'mailha setup' again")

@@ -27,17 +27,20 @@ UNKNOWN = 1 << 40
 """The size that stands for "counting takes too long"."""
 
 COPY_TIMEOUT = 7 * 24 * 3600.0
-"""Seconds for copying the mail: practically unlimited."""
+"""Timeout for copying the mail, in seconds. It is practically unlimited."""
 
 DIRTY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
 
 MOVED = ".mailha-moved"
-"""The file that marks the mail on a disk as the valid copy. It contains the id of the setup."""
+"""The file that marks the mail on a disk as the valid copy. It contains the setup id."""
 
 
 def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
-    """Return the size of these directories in MiB, or UNKNOWN. kept: paths to leave out."""
+    """Return the size of these directories in MiB, or UNKNOWN.
+
+    kept: paths to leave out.
+    """
     excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
     output = node.query("timeout 20 du --total --summarize --block-size=1M "
                         f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
@@ -47,14 +50,18 @@ def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -
 
 def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequence[int],
                   kept: Sequence[str]) -> None:
-    """Raise errors.Failed if a disk is too small. capacities: the size of each, in bytes."""
+    """Raise errors.Failed if a disk is too small.
+
+    capacities: the size of each disk, in bytes.
+    """
     for volume, capacity in zip(volumes, capacities):
         needed = size(node, volume.directories, kept)
         if capacity >> 20 < needed < UNKNOWN:
             raise errors.Failed(
-                f"{volume.device} has {capacity >> 20} MiB, and {node.name} has {needed} MiB in "
-                f"{errors.join_names(list(volume.directories))}", remedy="name a larger disk, or "
-                "several; or answer that a large directory belongs to the machine")
+                f"{volume.device} holds only {capacity >> 20} MiB, but {node.name} has {needed} "
+                f"MiB in {errors.join_names(list(volume.directories))}",
+                remedy="specify a larger disk or several disks, or answer that a large directory "
+                       "belongs to the machine")
 
 
 def clock(node: SiteNode) -> int:
@@ -64,11 +71,13 @@ def clock(node: SiteNode) -> int:
 
 def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0
          ) -> None:
-    """Copy each directory to its source on the mail disk. Raises errors.Failed.
+    """Copy each directory to its source on the mail disk.
 
-    kept: the paths that stay on the machine. since: the start time of an earlier copy, made while
-    the services ran. Files changed since then are copied again, because the size and time that
-    rsync compares may still be equal.
+    kept: the paths that stay on the machine.
+    since: the start time of an earlier copy, made while the services were running. Files changed
+        since then are copied again, because the size and time that rsync compares may still match.
+
+    Raises errors.Failed.
     """
     for directory, source in sources.items():
         rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
@@ -76,7 +85,7 @@ def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, sin
         prune = "".join(f"-path {shlex.quote(path)} -prune -o " for path in kept
                         if path.startswith(f"{directory}/"))
         # Exit code 24 means that files have vanished. A file that is truncated meanwhile makes
-        # rsync fail, so it runs a second time. rsync's first line has the cause.
+        # rsync fail, so it runs a second time. rsync's first error line gives the cause.
         node.run(f"""mkdir -p {shlex.quote(source)}
 copy() {{ said=$({'' if since else 'ionice -c 3 '}{rsync} "$@" {paths} 2>&1) || [ $? = 24 ]; }}
 fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
@@ -93,13 +102,13 @@ def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
 
 
 def _literal(path: str) -> str:
-    """Return a pattern of rsync that matches only this path."""
+    """Return an rsync pattern that matches only this path."""
     return re.sub(r"([*?\[\\])", r"\\\1", path)
 
 
 @contextlib.contextmanager
 def mounted(pair: Pair) -> Iterator[None]:
-    """Keep the mail disks mounted on the original node. After an error the rollback unmounts."""
+    """Keep the mail disks mounted on the original node. On error, the rollback unmounts them."""
     claim(pair, pair.active)
     for volume in pair.site.volumes:
         pair.active.run(f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
@@ -128,8 +137,8 @@ def unmount(site: Site, node: SiteNode) -> None:
 class CopyState:
     """The state of the copy, shared by the steps of one move.
 
-    begun: the start time of the first copy. rehearsals: the start and end time of each rehearsal,
-    by the clock of its node.
+    start_time: when the first copy began.
+    rehearsals: the start and end time of each rehearsal, by the clock of the node that ran it.
     """
 
     def __init__(self) -> None:
@@ -146,9 +155,9 @@ class CopyStep(Uncommitted):
 
 
 class FirstCopy(CopyStep):
-    """Copy the data while the site runs."""
+    """Copy the data while the site is running."""
 
-    title = "copy the data to the mail disk while the site runs"
+    title = "copy the data to the mail disk while the site is running"
 
     def apply(self) -> None:
         """Copy all directories. The files from an earlier attempt are reused."""
@@ -163,10 +172,10 @@ class LastCopy(CopyStep):
     """Copy the changes since the first copy, and empty the mail queues in the copy.
 
     queues: patterns of the queue directories. A rehearsal must not deliver the queued messages, or
-    they would be delivered twice.
+        they would be delivered twice.
     """
 
-    title = "copy what has changed meanwhile"
+    title = "copy what has changed in the meantime"
 
     def __init__(self, pair: Pair, state: CopyState, queues: Sequence[str]) -> None:
         super().__init__(pair, state)
@@ -186,7 +195,7 @@ class LastCopy(CopyStep):
 
 
 class DiscardRehearsal(CopyStep):
-    """Make the copy equal to the stopped original again."""
+    """Make the copy identical to the stopped original again."""
 
     title = "discard what the rehearsal wrote"
 
@@ -204,7 +213,7 @@ class DiscardRehearsal(CopyStep):
 
 
 def _clear(node: SiteNode, volume: Volume) -> None:
-    """Remove everything from a disk except the copied directories, such as the agents' records."""
+    """Remove everything but the copied directories from a disk, including the agents' records."""
     spared = {"/lost+found", *volume.directories}
     parents = {path[:match.start()] for path in spared for match in re.finditer("/", path)}
     for parent in sorted(parents):
@@ -228,9 +237,12 @@ def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
 
 
 class Commit(Uncommitted):
-    """Pass the point of no return. mark: the id that distinguishes this setup from earlier ones."""
+    """Pass the point of no return.
 
-    title = "commit: from now on the mail disk has the valid data"
+    mark: the id that distinguishes this setup from earlier ones.
+    """
+
+    title = "commit: from now on the mail disk holds the valid data"
 
     def __init__(self, pair: Pair, mark: str) -> None:
         super().__init__(pair.active, pair)
@@ -264,7 +276,7 @@ def add_standby_homes(pair: Pair) -> None:
 def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] = ()) -> list[str]:
     """Rename each directory with data to *.before-mailha, and return the renamed directories.
 
-    If old data stayed under a mount point, a service that is started by mistake would serve them.
+    If old data stayed under a mount point, a service that is started by mistake would serve it.
     The new directory holds only what package scripts and administrators need on the standby: the
     files of the packages, the SSH keys in /home, and the paths in kept, which belong to the
     machine. A directory with a mount at or below it is not changed.
@@ -313,7 +325,7 @@ def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Se
             os.mkdir(target)
         else:
             shutil.copy2(path, target, follow_symlinks=False)
-        # A mail directory that the administrator created stays root's, so that no delivery works.
+        # A mail directory that the administrator created stays owned by root, so deliveries fail.
         if path != directory or path in database.owners or path.startswith("/var/lib/"):
             os.chown(target, status.st_uid, status.st_gid, follow_symlinks=False)
         if not stat.S_ISLNK(status.st_mode):
@@ -330,7 +342,7 @@ class SetAside(Step):
         self._listed = pair.site.contents
 
     def done(self) -> bool:
-        """Return True if the cluster has the site. It may have mounted the directories by now."""
+        """Return True if the cluster manages the site, and so may have mounted the directories."""
         # cibadmin is not used, because the cluster may not respond yet after a power cut.
         return self.node.test(f"grep -q 'id=\"{self._listed.resource('mounts')}\"' "
                               "/var/lib/pacemaker/cib/cib.xml")

@@ -25,7 +25,7 @@ MOUNT_POINT = "/run/mailha-setup"
 """Where setup mounts a disk to check its contents."""
 
 FORMAT_TIMEOUT = 600.0
-"""Seconds for creating a file system on a large and slow disk."""
+"""Timeout for creating a file system on a large, slow disk, in seconds."""
 
 SCAN_SECONDS = 30.0
 """Seconds for which a disk without a known signature is read while the administrator waits."""
@@ -67,8 +67,10 @@ def shared_disks(hosts: Sequence[SiteNode]) -> dict[str, str]:
 def free_disks(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
     """Return the free disks, partitions and volume groups of a machine, with their descriptions.
 
-    The largest disk comes first. shared: the disks that both machines see, which are left out. The
-    result is only a proposal: describe_contents() checks a disk for data.
+    The largest disk comes first. The result is only a proposal: describe_contents() checks a disk
+    for data.
+
+    shared: the disks that both machines see, which are left out.
     """
     output = host.query("lsblk --json --bytes --paths "
                         "--output NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
@@ -80,7 +82,7 @@ def free_disks(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
         if row["type"] not in ("loop", "rom") and not row["fstype"] and not row["mountpoint"] \
                 and int(row["size"]) >= MIN_SIZE and str(row["ro"]).lower() in ("0", "false") \
                 and row["kname"] not in shared_names and not row["name"].startswith("/dev/zram"):
-            # After a restart /dev/sdb may be another disk.
+            # After a restart /dev/sdb may be a different disk.
             names = links.get(row["kname"], []) if row["type"] in ("disk", "part") else []
             kind = {"disk": "disk", "part": "partition", "lvm": "volume"}.get(row["type"], "RAID")
             candidates.append((int(row["size"]), min(names, key=len, default=row["name"]),
@@ -133,7 +135,7 @@ def device(answer: str) -> str:
 
 
 def exists(host: SiteNode, disk: str) -> bool:
-    """Return True if a machine has a disk."""
+    """Return True if the disk exists on the machine."""
     return host.test(f"[ -b {shlex.quote(disk)} ]")
 
 
@@ -152,16 +154,19 @@ def capacity(host: SiteNode, answer: str) -> int:
     units = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
     if size_text and not (size_text[:-1].isdigit() and size_text[-1].upper() in units):
         raise errors.Failed(f"'{size_text}' is not a valid size",
-                            remedy=f"write it as in {group}:500G")
+                            remedy=f"use the form {group}:500G")
     requested = int(size_text[:-1]) * units[size_text[-1].upper()] if size_text else free
     if requested > free or not free:
-        raise errors.Failed(f"the volume group {group} of {host.name} has {free >> 20} MiB free",
-                            remedy="name another disk")
+        raise errors.Failed(f"the volume group {group} on {host.name} has {free >> 20} MiB free",
+                            remedy="specify a different disk")
     return requested
 
 
 def make_volume(host: SiteNode, answer: str, size: int) -> None:
-    """Create the volume that an answer names, unless it exists. size: in bytes."""
+    """Create the volume that an answer names, unless it exists.
+
+    size: in bytes.
+    """
     group = shlex.quote(answer.partition(":")[0])
     host.run(f"[ -b {shlex.quote(device(answer))} ] || lvcreate --yes --wipesignatures y "
              f"--size {size >> 20}m --name {VOLUME} {group}")
@@ -186,9 +191,10 @@ def require_free(hosts: Sequence[SiteNode], disk: str) -> None:
 def describe_contents(host: SiteNode, disk: str, setup: str, seconds: float = 0) -> str:
     """Describe the contents of a disk: "" if it is empty, LABEL for this setup's file system.
 
-    A file system without files counts as empty. setup: the id that distinguishes this setup from
-    earlier ones. seconds: how long a disk without a signature is read; with 0 only samples are
-    read.
+    A file system without files counts as empty.
+
+    setup: the id that distinguishes this setup from earlier ones.
+    seconds: how long to read a disk that has no signature. With 0, only samples are read.
     """
     place = shlex.quote(disk)
     label = host.query(f"blkid -p -s LABEL -o value {place}")
@@ -209,7 +215,7 @@ def describe_contents(host: SiteNode, disk: str, setup: str, seconds: float = 0)
                        f"echo files: $(ls -A {MOUNT_POINT} | grep -vxF lost+found | head -n 5)")
     mark, _, names = files.rpartition("files:")
     if label == LABEL and files:
-        return LABEL if mark.strip() in ("", setup) else "the mail of an earlier setup"
+        return LABEL if mark.strip() in ("", setup) else "mail from an earlier setup"
     if files == "files:":
         return ""
     named = f" '{label}'" if label else ""
@@ -225,7 +231,7 @@ def erase(host: SiteNode, disk: str) -> None:
 
 
 def is_same_disk(hosts: Sequence[SiteNode], disks: Sequence[str]) -> bool:
-    """Return True if the empty disks of the machines are one shared disk, by a write test."""
+    """Return True if a write test shows that the machines' empty disks are one shared disk."""
     first = shlex.quote(disks[0])
     written = hosts[0].run(f"""mark=$(mktemp); trap 'rm -f $mark' EXIT
 head -c 4096 /dev/urandom >$mark
@@ -242,8 +248,8 @@ def make_file_system(host: SiteNode, disk: str, *, journal_data: bool) -> None:
     """Create an ext4 file system with LABEL, destroying all data. Raises errors.Failed.
 
     journal_data: True if a power cut must not leave partly written files. This is set in the file
-    system and not as a mount option, because a node that has mounted the disk without the option
-    could not switch over.
+        system and not as a mount option, because a node that has mounted the disk without the
+        option could not switch over.
     """
     place = shlex.quote(disk)
     host.run(f"mkfs.ext4 -q -F -L {LABEL} {place}"

@@ -25,20 +25,22 @@ FILE = f"/etc/drbd.d/{NAME}.res"
 PORT = 7788
 
 CONNECT_TIMEOUT = 120.0
-"""Seconds until the machines see each other's disks."""
+"""Seconds to wait for the machines to see each other's disks."""
 
 METADATA_TIMEOUT = 600.0
-"""Seconds for writing the metadata of large and slow disks."""
+"""Timeout for writing the metadata on large, slow disks, in seconds."""
 
 MAX_RATE = 20
-"""The highest resync rate in MiB/s while mail is delivered. More than a third of the speed of the
-link and the disks would stall the deliveries."""
+"""The highest resync rate during mail delivery, in MiB/s.
+
+Using more than a third of the link and disk speed would stall deliveries.
+"""
 
 SAMPLE = 64
-"""The MiB that are read to measure the speed of a disk."""
+"""The amount of data that is read to measure the speed of a disk, in MiB."""
 
 SYNC_TIMEOUT = 7 * 24 * 3600.0
-"""Seconds for the first synchronisation: practically unlimited."""
+"""Timeout for the first synchronisation, in seconds. It is practically unlimited."""
 
 MODULE = "Debian's kernels include it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
     "RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
@@ -59,7 +61,7 @@ def require(hosts: Sequence[SiteNode]) -> None:
                                 remedy=install_hint(host, "drbd-utils"))
         releases[host.name] = version = release(host)
         if version < (8, 4):
-            raise errors.Failed(f"the kernel of {host.name} has no module for DRBD 8.4 or 9",
+            raise errors.Failed(f"the kernel on {host.name} has no module for DRBD 8.4 or 9",
                                 remedy=MODULE)
         others = set(host.query("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
         if others:
@@ -73,7 +75,7 @@ def require(hosts: Sequence[SiteNode]) -> None:
 
 
 def release(host: SiteNode) -> tuple[int, int]:
-    """Return the release of DRBD in a kernel, as in (8, 4); (0, 0) if there is none."""
+    """Return the kernel's DRBD release, such as (8, 4), or (0, 0) if there is none."""
     output = host.query("modprobe drbd 2>/dev/null || :; drbdadm --version 2>/dev/null")
     code = re.search(r"^DRBD_KERNEL_VERSION_CODE=0x0*([0-9a-f]+)", output, re.MULTILINE)
     number = int(code[1], 16) if code else 0
@@ -90,8 +92,10 @@ def render_resource(hosts: Sequence[SiteNode], link: CommonNetwork,
                     secret: str, *, rate: int = MAX_RATE, major: int = 9) -> str:
     """Return the resource file, which is the same on all machines.
 
-    link: the replication network. disks: the backing disks of each machine. rate: the resync rate
-    in MiB/s while mail is delivered. major: the release of DRBD.
+    link: the replication network.
+    disks: the backing disks of each machine.
+    rate: the resync rate during mail delivery, in MiB/s.
+    major: the major release of DRBD.
     """
     fencing = """\
         # If the peer is lost: suspend I/O until Pacemaker forbids the peer's promotion.
@@ -145,7 +149,7 @@ def resource_text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping
 
 
 def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
-    """Return the text of a resource in which one node has other disks."""
+    """Return the text of a resource file with one node's disks replaced."""
     head, opening, rest = re.split(rf"(^\s*on\s+{re.escape(node)}\s*\{{)", resource, maxsplit=1,
                                    flags=re.MULTILINE)
     names = iter(disks)
@@ -200,11 +204,11 @@ def make_primary(node: SiteNode, peer: SiteNode) -> None:
         return mirror is not None and len(mirror.own) == len(mirror.peer) > 0
 
     if not wait_until(CONNECT_TIMEOUT, connected):
-        raise errors.Failed(f"DRBD does not connect between {node.name} and {peer.name} "
+        raise errors.Failed(f"DRBD did not connect between {node.name} and {peer.name} "
                             f"within {CONNECT_TIMEOUT:.0f} s",
                             remedy=f"check that the firewall allows TCP {PORT}, and see 'drbdadm "
                                    f"status {NAME}'; then run 'mailha setup' again")
-    # Without good data on either side there is nothing that --force could overwrite.
+    # If neither side has good data, there is nothing that --force could overwrite.
     is_first = mirror is not None and {*mirror.own, *mirror.peer} == {"Inconsistent"}
     peer.run(f"drbdadm secondary {NAME} >&2")
     node.run(f"drbdadm primary {'--force ' if is_first else ''}{NAME} >&2")
@@ -232,9 +236,9 @@ def status(host: SiteNode, resource: str = NAME) -> Mirror | None:
 
 
 class WaitForMirror(Uncommitted):
-    """Wait for the first synchronisation. The standby can run the site only after it."""
+    """Wait for the first synchronisation. Until then the standby cannot run the site."""
 
-    title = "wait until DRBD has copied the whole disk; the site runs meanwhile"
+    title = "wait until DRBD has copied the whole disk; the site keeps running"
 
     def apply(self) -> None:
         """Wait."""

@@ -28,18 +28,18 @@ PENDING_TEST = f"{DIRECTORY}/fired"
 UUID = "/sys/class/dmi/id/product_uuid"
 
 RESTART_TIMEOUT = 900.0
-"""Seconds for a server's firmware and boot."""
+"""Timeout for a server to get through its firmware and boot, in seconds."""
 
 POWER_ON = "mailha-power-on"
 """The unit that repeats the "on" command. It runs on both machines, because the machine that should
 send the command may be the one that is off."""
 
 FIRST_ON, NEXT_ON, LAST_ON = 30, 15, 300
-"""Seconds until that unit first sends "on", between its commands, and until it ends."""
+"""Timing of that unit, in seconds: before the first "on", between commands, and in total."""
 
 
 class SwappedDevices(errors.Failed):
-    """A fencing device belongs to another machine."""
+    """A fencing device belongs to a different machine."""
 
     def __init__(self, place: str, belongs_to: str, node: str) -> None:
         super().__init__(f"{place} belongs to {belongs_to}, not to {node}",
@@ -103,7 +103,7 @@ def _tested(machine: Machine) -> set[str]:
 
 def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
                 node_devices: Sequence[FencingDevice]) -> None:
-    """Power-cycle a node with all its devices, and verify that this node restarts.
+    """Power-cycle a node with all its devices, and verify that the right node restarts.
 
     Raises errors.Failed if it does not. If the local machine restarts, the next run of setup
     evaluates the test with finish().
@@ -129,7 +129,7 @@ def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
             raise
     if not wait_until(RESTART_TIMEOUT, lambda: finish(machine, hosts)):
         machine.files.remove(PENDING_TEST)
-        raise errors.Failed(f"no machine has restarted within {RESTART_TIMEOUT:.0f} s after "
+        raise errors.Failed(f"no machine restarted within {RESTART_TIMEOUT:.0f} s after "
                             f"{place(node_devices)} was powered off and on",
                             remedy="a second power supply or a UPS may have kept it running; if a "
                                    "machine stays off, set it to start when the power returns "
@@ -139,7 +139,7 @@ def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
 def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
     """Return True if the last test is over, and record its result.
 
-    Raises SwappedDevices if another machine restarted.
+    Raises SwappedDevices if the wrong machine restarted.
     """
     try:
         record = json.loads(machine.files.read(PENDING_TEST))
@@ -166,10 +166,10 @@ def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
 
 
 class VerifyFencing(Step):
-    """Power-cycle a node with its fencing devices, and verify that this node restarts.
+    """Power-cycle a node with its fencing devices, and verify that the right node restarts.
 
-    nodes: both nodes, by name. listed: the site list if the site runs on this node; the site is
-    stopped first.
+    nodes: both nodes, by name.
+    listed: the site list, if the site is running on this node. The site is stopped first.
     """
 
     def __init__(self, machine: Machine, node: SiteNode, nodes: Mapping[str, SiteNode],
@@ -192,5 +192,5 @@ class VerifyFencing(Step):
             if self._listed is not None:
                 stack.enter_context(units.paused(self.node, self._listed))
             power_cycle(self._machine, self._nodes, self.node.name, self._devices)
-        return f"{self.place} is the right device for {self.node.name}: it has restarted " \
+        return f"{self.place} is the right device for {self.node.name}: it restarted " \
             f"{self.node.name}, and not the other machine."

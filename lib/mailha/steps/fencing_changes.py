@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Change the address, user or password of the fencing devices of a running pair.
 
-No machine is powered off here. One of them is the active node, so a test of a mistyped address
-would cause the damage that it should prevent.
+No machine is powered off here. One of them is the active node, so testing a mistyped address
+would cause the very damage that the test is meant to prevent.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def nodes_of(pair: Pair, device: FencingDevice) -> tuple[SiteNode, SiteNode]:
 
 
 def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevice:
-    """Return the device with the new password script, if its script is one of the programs."""
+    """Return the device with the new password script, if its script is among the given programs."""
     program = device.parameters.get("password_script", "")
     return replace(device, parameters={**device.parameters, "password_script": program + NEXT}) \
         if program in programs else device
@@ -43,7 +43,7 @@ def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevi
 def read_power(peer: SiteNode, device: FencingDevice, *, has_moved: bool) -> dict[str, str]:
     """Raise errors.Failed unless a device reports "on". Return the extra parameters it needs.
 
-    has_moved: True if its address is new. Only then may a BMC have a new certificate.
+    has_moved: True if the device's address is new. Only then is a new BMC certificate accepted.
     """
     if has_moved and device.agent == bmc.REDFISH:
         parameters = bmc.with_certificate(peer, device).parameters
@@ -53,13 +53,15 @@ def read_power(peer: SiteNode, device: FencingDevice, *, has_moved: bool) -> dic
 
 
 def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | None) -> bool:
-    """Return True if a BMC provably belongs to its node. peer_device: the other node's device.
+    """Return True if a BMC provably belongs to its node.
+
+    peer_device: the other node's device.
 
     Raises errors.Failed if the BMC belongs to the other node.
     """
     node, peer = nodes_of(pair, device)
-    address, node_uuid, peer_uuid = device.parameters["ip"], node.query(f"cat {UUID}"), peer.query(
-        f"cat {UUID}")
+    address, node_uuid, peer_uuid = (
+        device.parameters["ip"], node.query(f"cat {UUID}"), peer.query(f"cat {UUID}"))
     identity = _identity(peer, device)
     is_distinct = bool(identity) and node_uuid != peer_uuid
     numeric = _resolve(peer, address)
@@ -70,11 +72,11 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
         raise errors.Failed(f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
                             remedy=f"correct the address; 'ipmitool lan print' on {node.name} "
                                    "shows it")
-    if is_distinct and bmc.matches_uuid(identity,
-                                        node_uuid) or is_alone \
-            and bmc.local_bmc_address(node) in numeric:
+    if is_distinct and bmc.matches_uuid(identity, node_uuid) \
+            or is_alone and bmc.local_bmc_address(node) in numeric:
         return True
-    # Some vendors give all their BMCs the same GUID. So this is a reason to refuse, but no proof.
+    # Some vendors give all their BMCs the same GUID. So a match is grounds to refuse, but not
+    # proof.
     if identity and peer_device and identity == _identity(node, peer_device):
         raise errors.Failed(f"the BMC at {address} has the same GUID as the BMC of {peer.name}",
                             remedy=f"correct the address; if it is right, install ipmitool on "
@@ -115,7 +117,7 @@ class SetPassword(Step):
         self._program = program
 
     def done(self) -> bool:
-        """Return True if both password scripts are equal."""
+        """Return True if the two password scripts are identical."""
         return self.node.test(f"cmp -s {self._program}{NEXT} {self._program}")
 
     def apply(self) -> None:

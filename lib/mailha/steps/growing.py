@@ -14,13 +14,13 @@ from mailha.site.node import SiteNode, wait_until
 from mailha.steps.step import Step
 
 RESIZE_TIMEOUT = 600.0
-"""Seconds for one command of LVM or DRBD, which rewrites its bitmap."""
+"""Timeout for one LVM or DRBD command, in seconds. DRBD has to rewrite its bitmap."""
 
 PEER_TIMEOUT = 120.0
-"""Seconds until DRBD has the new size on both nodes."""
+"""Seconds to wait until DRBD reports the new size on both nodes."""
 
 FILE_SYSTEM_TIMEOUT = 24 * 3600.0
-"""Seconds for a file system to grow: practically unlimited."""
+"""Timeout for growing a file system, in seconds. It is practically unlimited."""
 
 NO_FAILOVER = "No failover is possible until DRBD has synchronised the new part; 'mailha status' " \
     "shows the remaining time."
@@ -44,7 +44,7 @@ class Enlarge(Step):
 
 
 class ResizeMap(Enlarge):
-    """Give a multipath map the size of its paths."""
+    """Resize a multipath map to match its paths."""
 
     def __init__(self, node: SiteNode, device: BlockDevice) -> None:
         super().__init__(node)
@@ -60,7 +60,7 @@ class ResizeMap(Enlarge):
         # Some releases of multipathd print "fail" and exit with 0.
         if disks.device(self.node, self._device.name).size < self._device.limit:
             raise errors.Failed(
-                f"multipathd on {self.node.name} has not resized {self._device.name}: "
+                f"multipathd on {self.node.name} did not resize {self._device.name}: "
                 f"{errors.one_line(answer)}",
                 remedy="see 'multipath -ll' there: all paths must work")
 
@@ -79,7 +79,10 @@ class ResizePhysicalVolume(Enlarge):
 
 
 class ExtendVolume(Enlarge):
-    """Enlarge the logical volume below DRBD. goal: bytes."""
+    """Enlarge the logical volume below DRBD.
+
+    goal: the new size, in bytes.
+    """
 
     def __init__(self, node: SiteNode, device: BlockDevice, goal: int) -> None:
         super().__init__(node)
@@ -88,7 +91,7 @@ class ExtendVolume(Enlarge):
         self.title = f"extend {device.name} from {size(device.size)} to {size(goal)}"
 
     def apply(self) -> None:
-        """Run lvextend, which cannot shrink."""
+        """Run lvextend, which cannot shrink a volume."""
         self.node.run(f"lvextend --size {self._goal}b {shlex.quote(self._device.name)}",
                       timeout=RESIZE_TIMEOUT)
 
@@ -96,8 +99,8 @@ class ExtendVolume(Enlarge):
 class ResizeMirror(Enlarge):
     """Resize a DRBD device to the size of its backing disks.
 
-    volumes: the volume of each node, the primary first. goal: the size of the smaller disk, in
-    bytes.
+    volumes: the volume of each node, the primary first.
+    goal: the size of the smaller disk, in bytes.
     """
 
     def __init__(self, volumes: Mapping[SiteNode, DrbdVolume], goal: int) -> None:
@@ -117,8 +120,8 @@ class ResizeMirror(Enlarge):
                 f"/dev/drbd{primary.minor} has not grown to {size(self._goal)} on both nodes",
                 remedy=f"see 'drbdadm status {primary.resource}', and check whether the resource "
                        "has a fixed 'size'; then run 'mailha grow' again")
-        # The metadata are at the end of the disk. If the disk grows and the node boots before the
-        # next resize, DRBD finds them by a recorded size. drbdadm updates it only on its own node.
+        # The metadata is at the end of the disk. If the disk grows and the node boots before the
+        # next resize, DRBD finds it from a recorded size, which drbdadm updates only locally.
         for node, volume in self._volumes.items():
             node.run(f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
                      timeout=RESIZE_TIMEOUT)
@@ -127,8 +130,9 @@ class ResizeMirror(Enlarge):
 class GrowFileSystem(Enlarge):
     """Grow the mounted file system to the size of its device.
 
-    nodes: both nodes, the active node first. device: its path on both nodes. goal: the size in
-    bytes, for the title.
+    nodes: both nodes, the active node first.
+    device: the path of the device on both nodes.
+    goal: the new size in bytes, for the title.
     """
 
     def __init__(self, nodes: Sequence[SiteNode], device: str, place: str, mounted: FileSystem,
@@ -141,11 +145,11 @@ class GrowFileSystem(Enlarge):
         self.title = f"grow the file system at {place} from {size(mounted.size)} to {size(goal)}"
 
     def apply(self) -> None:
-        """Grow the file system. Raises errors.Failed if the standby could not mount it then."""
+        """Grow the file system. Raises errors.Failed if the standby could not mount the result."""
         active_size, standby_size = (disks.device(node, self._device).size for node in self._nodes)
         if standby_size < active_size:
             raise errors.Failed(
-                f"{self._device} has {size(active_size)} on {self.node.name}, but "
+                f"{self._device} is {size(active_size)} on {self.node.name}, but "
                 f"{size(standby_size)} on {self._nodes[1].name}, which could not mount a larger "
                 "file system",
                 remedy="run 'mailha grow' again")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Defer Ctrl-C and a closed terminal while a step of setup has a service stopped.
+"""Defer Ctrl-C and terminal hangups while a setup step keeps a service stopped.
 
 The commands of a step run in separate sessions, so the terminal's signals reach only this process.
 """

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The node timeout: the seconds for which a node may not respond before its peer fences it.
+"""The node timeout: how many seconds a node can be unresponsive before its peer fences it.
 
-It is Corosync's token. Corosync then waits for a consensus on the new membership, by default even
-longer than for the token. corosync.conf(5) allows a short consensus for two nodes. With only that
-change, a node that stalls for little more than half of the token would be lost: knet has marked its
-links as down by then, and needs two pings to use them again. So the ping interval is shortened to
-fit into the consensus. bench/stalls measures this.
+This is Corosync's token timeout. After it expires, Corosync waits for a consensus on the new
+membership, by default for even longer. corosync.conf(5) allows a short consensus timeout for two
+nodes. With that change alone, a node that stalls for little more than half the token timeout would
+be lost: knet has marked its links as down by then, and needs two pings before it uses them again.
+So the ping interval is shortened to fit within the consensus timeout. bench/stalls measures this.
 """
 
 from __future__ import annotations
@@ -20,16 +20,22 @@ from mailha.steps import corosync
 from mailha.steps.step import Step
 
 PHYSICAL, VIRTUAL = 3, 10
-"""The default in seconds. A busy host stops a virtual machine for seconds."""
+"""The defaults, in seconds. A busy host can stall a virtual machine for several seconds."""
 
 MAXIMUM = 20
-"""The maximum in seconds. The two sides of a network split notice it up to a fifth of the token
-apart. The fencing delay of 8 s and the watchdog's reserve of 5 s must cover that."""
+"""The maximum, in seconds.
+
+The two sides of a network split notice it at different times, up to a fifth of the token timeout
+apart. The fencing delay of 8 s and the watchdog's reserve of 5 s must cover that difference.
+"""
 
 CONSENSUS, PING_INTERVAL, PING_TIMEOUT = 600, 200, 500
-"""Milliseconds. The ping timeout is a sixth of the token, and at least PING_TIMEOUT. For some
-seconds after a link was down, knet waits up to ten times as long. With the default, half of the
-token, knet would not leave a flapping link before the node is lost."""
+"""Corosync settings, in milliseconds.
+
+The ping timeout is a sixth of the token timeout, and at least PING_TIMEOUT. For a few seconds after
+a link was down, knet waits up to ten times as long. With the default of half the token timeout,
+knet would not abandon a flapping link before the node is lost.
+"""
 
 RELOAD = 30.0
 
@@ -37,11 +43,11 @@ _COMMENT = "# The node timeout; 'mailha setup --change' changes it."
 
 _REPLACED = re.compile(rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stops .*"
                        r"|(?:token|consensus|knet_ping_interval|knet_ping_timeout) *:.*)\n")
-"""The lines of an earlier timeout. Earlier releases wrote the second comment."""
+"""Matches the lines that set the previous timeout. Earlier releases wrote the second comment."""
 
 
 def timeout_error(text: str) -> str:
-    """Return why a text is not a valid node timeout, or "" if it is valid."""
+    """Return why a string is not a valid node timeout, or "" if it is valid."""
     return "" if text.isdecimal() and 1 <= int(text) <= MAXIMUM \
         else f"'{text}' is not a whole number of seconds from 1 to {MAXIMUM}"
 
@@ -52,7 +58,7 @@ def default(nodes: Sequence[SiteNode]) -> int:
 
 
 def configured(node: SiteNode) -> int:
-    """Return the token of a node, in whole seconds."""
+    """Return a node's token timeout, in whole seconds."""
     token = corosync.settings(node).get("totem.token", "")
     return round((int(token) if token.isdecimal() else boot.TOKEN) / 1000)
 
@@ -79,7 +85,7 @@ def with_timeout(text: str, seconds: int) -> str:
 
 
 def is_set(node: SiteNode, seconds: int) -> bool:
-    """Return True if a node has a timeout, in its file and in the running Corosync."""
+    """Return True if a node has this timeout, both in its file and in the running Corosync."""
     expected = {"token": seconds * 1000, "consensus": CONSENSUS}
     written, running = corosync.settings(node), node.query("corosync-cmapctl runtime.config.totem.")
     return all(written.get(f"totem.{name}") == str(value)
@@ -105,5 +111,5 @@ class SetNodeTimeout(Step):
         corosync.require_both(self._nodes)
         corosync.edit(self._nodes, lambda text: with_timeout(text, self._seconds))
         if not wait_until(RELOAD, self.done):
-            raise errors.Failed(f"Corosync has not applied the new settings of {corosync.FILE}",
+            raise errors.Failed(f"Corosync has not applied the new settings in {corosync.FILE}",
                                 remedy="see 'journalctl -u corosync' on both nodes")

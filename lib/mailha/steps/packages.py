@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Install the site's packages on the standby, in the versions of the source.
+"""Install the site's packages on the standby, in the same versions as on the source node.
 
 This module decides what to install. steps/apt.py and steps/rpm.py run the package manager.
 """
@@ -20,7 +20,7 @@ from mailha.steps.step import Step
 
 MTA = "mail-transport-agent"
 FIREWALLS = ("nftables", "iptables")
-"""These belong to the machine, but fail2ban needs them to ban, although it only recommends them."""
+"""Machine packages that fail2ban needs for banning, although it only recommends them."""
 TIMEOUT = 4 * 3600.0
 
 _is_kernel = matcher(["linux-image*", "linux-modules*", "linux-generic*", "linux-virtual*",
@@ -31,7 +31,8 @@ _is_kernel = matcher(["linux-image*", "linux-modules*", "linux-generic*", "linux
 class InstalledPackage:
     """A package on one node.
 
-    depends, recommends: lists of alternatives. strict: the dependencies on one exact version.
+    depends, recommends: lists of alternatives.
+    strict: the dependencies that require an exact version.
     configured: False if its installation was interrupted.
     """
 
@@ -47,7 +48,10 @@ class InstalledPackage:
 
 
 class NodeSoftware:
-    """The packages of one node. system: its distribution, release and architecture."""
+    """The packages on one node.
+
+    system: the node's distribution, release and architecture.
+    """
 
     def __init__(self, system: str, manager: str, packages: dict[str, dict[str, Any]]) -> None:
         self.system = system
@@ -89,7 +93,7 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
 
 
 def _required(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
-    """Return the packages of the source that the standby must have."""
+    """Return the source node's packages that the standby must have."""
     pending = [name for name, package in source.packages.items()
                if package.kind != MACHINE and (name in needed or not package.automatic)]
     required: set[str] = set()
@@ -115,7 +119,7 @@ def _required(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> 
 def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dict[str, str]:
     """Return the packages to install, each with its version, or with "" if any version will do."""
     requests = {}
-    aligned = set()     # source packages of which all binary packages get the source's version
+    aligned = set()     # source packages whose binary packages must all match the source node
     for name in _required(source, standby, needed):
         package, present = source.packages[name], standby.packages.get(name)
         is_needed = name in needed and package.kind != MACHINE
@@ -199,7 +203,7 @@ class _Comparison:
                                     remedy=remedy)
         if outcome["error"]:
             raise errors.Failed(f"apt cannot install the packages on {standby}: {outcome['error']}",
-                                remedy=f"update both machines: apt update && apt upgrade on "
+                                remedy="update both machines: apt update && apt upgrade on "
                                        f"{source} and {standby}")
 
     def _check_changes(self, install: dict[str, str], remove: list[str]) -> None:
@@ -211,28 +215,30 @@ class _Comparison:
                 if name not in present or present[name].source not in replaced]
         if lost:
             raise errors.Failed(
-                f"the packages of {source} would remove {errors.join_names(lost)} from {standby}",
+                f"the packages from {source} would remove {errors.join_names(lost)} from {standby}",
                 remedy=f"if {standby} does not need them: apt remove {' '.join(lost)}")
         newer = [name for name, version in install.items() if name in self._needed
                  and name in self.model.packages and self.model.packages[name].kind != MACHINE
                  and self.model.packages[name].version != version]
         if newer:
             raise errors.Failed(
-                f"apt would give {standby} another version of {errors.join_names(newer)}",
+                f"apt would give {standby} a different version of {errors.join_names(newer)}",
                 remedy=f"update the first machine: apt update && apt upgrade on {source}")
         kernels = [name for name in install if _is_kernel(name)]
         if kernels:
             raise errors.Failed(
-                f"the packages of {source} would install {errors.join_names(kernels)} on {standby}",
-                remedy=f"install the kernel on {standby} yourself")
+                f"the packages from {source} would install {errors.join_names(kernels)} "
+                f"on {standby}", remedy=f"install the kernel on {standby} yourself")
 
 
 def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
          machine_sources: Sequence[str]) -> PackagePlan:
-    """Return what InstallPackages will do. Raises errors.Failed if it cannot work.
+    """Return what InstallPackages will do. Only scratch files are written.
 
-    needed: the packages that must have the same version on both nodes. machine_sources: the source
-    packages that the administrator has assigned to the machine. Writes only scratch files.
+    needed: the packages that must have the same version on both nodes.
+    machine_sources: the source packages that the administrator has assigned to the machine.
+
+    Raises errors.Failed if the installation cannot work.
     """
     return _Comparison(source, standby, needed, machine_sources).simulate()
 
@@ -250,7 +256,7 @@ def install_named(machine: Machine, names: list[str]) -> None:
 class InstallPackages(Step):
     """Install the missing packages on the standby without starting the site's services."""
 
-    title = "install the packages in the same versions"
+    title = "install the same package versions"
     interruptible = False
 
     def __init__(self, standby: SiteNode, source: SiteNode, needed: Sequence[str],

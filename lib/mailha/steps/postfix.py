@@ -49,13 +49,13 @@ for part in maildrop hold; do
 -exec mv -t {DEFAULT_QUEUE}/$part {{{{}}}} +
 done
 fi"""
-"""Returns the messages that a start has moved to the mail disk to the node's local queue."""
+"""Moves messages back to the node's local queue after a start moved them to the mail disk."""
 
 FSTAB = "/etc/fstab"
 
 BINDS = f"""awk -v queue={DEFAULT_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
     (index($1, queue) == 1 || index($2, queue) == 1) {{ print $1, $2, $4 }}' {FSTAB}"""
-"""Prints source, target and options of the bind mounts into and out of the queue directory."""
+"""Prints the source, target and options of the bind mounts into and out of the queue directory."""
 
 
 def require_movable_queue(pair: Pair) -> None:
@@ -85,7 +85,7 @@ class CopyQueueMounts(Step):
         return not self._missing()
 
     def apply(self) -> str | None:
-        """Add each mount, also to /etc/fstab. Return a warning for the mounts that fail."""
+        """Make each mount, and add it to /etc/fstab. Return a warning for those that fail."""
         warnings = []
         for source, target, options in self._missing():
             try:
@@ -96,14 +96,14 @@ class CopyQueueMounts(Step):
         return "\n".join(warnings) or None
 
     def _missing(self) -> list[list[str]]:
-        """Return source, target and options of each mount that only the active node has."""
+        """Return the source, target and options of each mount that only the active node has."""
         on_active, on_standby = ([line.split() for line in node.query(BINDS).splitlines()]
                                  for node in (self._active, self.node))
         return [row for row in on_active if row[1] not in [target for _, target, _ in on_standby]
                 and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")]
 
     def _add(self, source: str, target: str, options: str) -> None:
-        """Add one mount. A missing directory gets the owner and mode of the active node's."""
+        """Add one mount. A missing directory gets the same owner and mode as on the active node."""
         paths = f"source={shlex.quote(source)}; target={shlex.quote(target)}\n"
         owner = self._active.query(
             paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """)
@@ -125,7 +125,7 @@ class AddPostfix(Step):
     The step cannot be interrupted, because a later run would not recognise a half-migrated Postfix.
     """
 
-    title = "add Postfix to the cluster; it accepts no mail for some seconds"
+    title = "add Postfix to the cluster; it will not accept mail for a few seconds"
     interruptible = False
 
     def __init__(self, pair: Pair) -> None:
@@ -213,13 +213,14 @@ class AddPostfix(Step):
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""
         pair = self._pair
-        # With an earlier profile, config-sync skips a file that contains the node's address.
+        # With a profile from an earlier release, config-sync skips a file that contains the node's
+        # address.
         table = programs.POSTFIX.files[-1]
         pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
         self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION_TIMEOUT)
         cluster.wait_until_idle(self.node)
         if model.locate(self.node, PRODUCT.resource) != self.node.name:
-            raise errors.Failed("Postfix does not run in the cluster",
+            raise errors.Failed("Postfix is not running in the cluster",
                                 remedy="'crm_mon -1rf' shows why")
         for node in pair.nodes:
             node.run(f"mailha guards on {PRODUCT.resource}\n"

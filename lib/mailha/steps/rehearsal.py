@@ -6,7 +6,7 @@ cluster has no resources yet, and a rollback does not need the cluster. Apart fr
 rehearsal only writes to /run and adds mounts, so a power cut undoes it.
 
 Clients are locked out by IPAddressDeny= on each unit. That works in both directions, so no message
-leaves either, and it does not affect SSH, Corosync or the firewall.
+can leave either. SSH, Corosync and the firewall are not affected.
 """
 
 from __future__ import annotations
@@ -31,21 +31,22 @@ from mailha.steps.state import Uncommitted
 LOCKOUT = "zz-mailha-lockout.conf"
 
 LISTEN_TIMEOUT = 60.0
-"""Seconds after the start until all services must listen."""
+"""Seconds to wait after the start for all services to listen."""
 
 REACH_TIMEOUT = 15.0
-"""Seconds for the other node to learn where the floating address is."""
+"""Seconds to wait for the other node to learn where the floating address is."""
 
 
 @dataclass
 class RehearsalResults:
     """The results that the steps of one rehearsal share.
 
-    reached: the standard ports at which the standby reaches the single server. allowed: the
-    addresses that are not locked out. recipients: addresses that the single server accepts; empty
-    if no test message may be sent. single: the banners and certificates of the single server.
-    observed: the values to compare, by node. counts: the number of messages of each user at the end
-    of the last rehearsal.
+    reached: the standard ports on which the standby can reach the single server.
+    allowed: the addresses that are not locked out.
+    recipients: addresses that the single server accepts; empty if no test message is to be sent.
+    single: the banners and certificates of the single server.
+    observed: the values to compare, by node.
+    counts: each user's message count at the end of the last rehearsal.
     """
 
     reached: list[int] = field(default_factory=list)
@@ -64,8 +65,9 @@ def queues(site: Site) -> list[str]:
 def require_lockout(node: SiteNode, peer: SiteNode, address: str) -> None:
     """Raise errors.Failed unless systemd can cut a unit off the network.
 
-    Without kernel support, systemd accepts IPAddressDeny= and does nothing. address: the peer's
-    address.
+    Without kernel support, systemd accepts IPAddressDeny= and does nothing.
+
+    address: the peer's address.
     """
     connect = shlex.quote(f"import socket; socket.create_connection(('{address}', 22), 1)")
     if node.test(f"systemd-run --quiet --wait --collect -p IPAddressDeny=any /usr/bin/python3 -c "
@@ -73,13 +75,14 @@ def require_lockout(node: SiteNode, peer: SiteNode, address: str) -> None:
         raise errors.Failed(
             f"systemd on {node.name} cannot lock clients out: a unit with IPAddressDeny=any still "
             f"reaches {peer.name}", remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
-            "cgroup v2, such as the standard kernels of the distributions")
+            "cgroup v2, such as the distribution's standard kernel")
 
 
 class Baseline(Uncommitted):
     """Record how the single server behaves, as the reference for the rehearsal.
 
-    address: the address of the original node. network: its network mounts.
+    address: the address of the original node.
+    network: that node's network mounts.
     """
 
     title = "probe the single server"
@@ -94,7 +97,7 @@ class Baseline(Uncommitted):
     def apply(self) -> str | None:
         """Read the listeners again, and find the hosts that the rehearsal may connect to."""
         site, findings = self.site, self._findings
-        # A slow service may not have listened yet when the inventory was taken after a boot.
+        # If the inventory was taken just after a boot, it may have missed a slow service's ports.
         listening = self.node.call(observation.listeners)
         site.contents = listed = site.contents._replace(units=[
             unit._replace(listens=listening.get(unit.name, unit.listens)) if unit.daemon else unit
@@ -132,7 +135,7 @@ class Baseline(Uncommitted):
 
 
 class LockoutBreached(errors.Failed):
-    """A client has delivered a message to the copy, which the original lacks."""
+    """A client has delivered a message to the copy, so it is missing from the original."""
 
 
 class Rehearse(Uncommitted):
@@ -202,11 +205,12 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
         inside = self.node.call(observation.reachable, address=ip, ports=closed)
         target = f"port {errors.join_names(list(map(str, closed)))} of {ip} on {self.node.name}"
         if not inside:
-            raise errors.Failed(f"nothing listens on {target}",
+            raise errors.Failed(f"nothing is listening on {target}",
                                 remedy="configure the services to listen on all addresses")
-        network = "; or the network does not allow a floating address, as in most clouds"
+        network = "; if they are open, the network might not allow a floating address, as in " \
+            "most clouds"
         raise errors.Failed(f"{self._peer.name} cannot reach {target}",
-                            remedy=f"open the ports in the firewall of {self.node.name}"
+                            remedy=f"open the ports in the firewall on {self.node.name}"
                                    f"{'' if reached else network}")
 
     def _count(self) -> dict[str, int]:
@@ -260,9 +264,10 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
             places.append("the queue")
         if places:
             raise LockoutBreached(
-                f"a message has reached {errors.join_names(places)} on {self.node.name} during the "
-                "rehearsal, and is only in the copy", remedy=f"mount {self.site.volumes[0].device} "
-                "and save it; the next 'mailha setup' asks before it erases the disk")
+                f"a message reached {errors.join_names(places)} on {self.node.name} during the "
+                "rehearsal, and exists only in the copy",
+                remedy=f"mount {self.site.volumes[0].device} and save it; the next 'mailha setup' "
+                       "asks before it erases the disk")
         return after
 
     def _compare(self) -> None:
@@ -303,18 +308,18 @@ def require_listeners(node: SiteNode, listed: Contents) -> None:
         ports = ports_of(listening)
         missing.clear()
         for unit in listed.units:
-            lacking = [f"port {port}" for port in sorted(ports_of(unit.listens) - ports)]
+            absent = [f"port {port}" for port in sorted(ports_of(unit.listens) - ports)]
             # Unix sockets may have a process id in their name, so one of them is enough.
             if not ports_of(unit.listens) and listening.isdisjoint(unit.listens):
-                lacking = list(unit.listens[:1])
-            if lacking and unit.part != JOBS:
-                missing[unit.name] = lacking[0]
+                absent = list(unit.listens[:1])
+            if absent and unit.part != JOBS:
+                missing[unit.name] = absent[0]
         return not missing
 
     if not wait_until(LISTEN_TIMEOUT, all_listen):
         name, socket = next(iter(missing.items()))
-        raise errors.Failed(f"{name} does not listen on {socket} on {node.name}, as it "
-                            f"did before{_last_error(node, name)}",
+        raise errors.Failed(f"{name} is not listening on {socket} on {node.name}, although it "
+                            f"was before{_last_error(node, name)}",
                             remedy=f"see 'journalctl -u {shlex.quote(name)}' there")
 
 
@@ -352,7 +357,7 @@ def call_agent(node: SiteNode, resource: Primitive, action: str) -> None:
 
 
 def _ports(site: Site) -> set[int]:
-    """Return the ports on which the site listens for other machines."""
+    """Return the ports on which the site accepts connections from other machines."""
     return ports_of(socket for unit in site.contents.units for socket in unit.listens
                     if not socket.startswith(("127.", "[::1]")))
 
@@ -365,7 +370,7 @@ def _is_local_only(pair: Pair, name: str) -> bool:
 
 
 def _last_error(node: SiteNode, unit: str) -> str:
-    """Return the last line that a unit itself has logged, for the end of a message."""
+    """Return the last line that a unit itself has logged, for appending to an error message."""
     line = node.query("journalctl --quiet --no-pager --lines=1 --output=cat --since=-10min "
                       f"_SYSTEMD_UNIT={shlex.quote(unit)}")
     return f"; its last log line: {line[:200]}" if line else ""

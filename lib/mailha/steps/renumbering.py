@@ -40,7 +40,10 @@ _must_not_stop = matcher(["ssh.*", "ssh@*", "sshd*", "dbus*", "systemd-*"])
 
 
 class FileOwner(NamedTuple):
-    """The final state of one file. capability: in hexadecimal; chown clears it."""
+    """The final state of one file.
+
+    capability: the file's capabilities in hexadecimal, saved because chown clears them.
+    """
 
     path: str
     inode: int
@@ -54,8 +57,11 @@ class FileOwner(NamedTuple):
 class RenumberingJournal:
     """A renumbering that has begun.
 
-    uids, gids: the new ids by name. restart: the services to restart at the end. primary: the new
-    primary gids by user. statoverride: the new text of that file. files: None before the scan.
+    uids, gids: the new ids, by name.
+    restart: the services to restart at the end.
+    primary: the new primary gids, by user.
+    statoverride: the new text of dpkg's statoverride file.
+    files: the affected files, or None before the scan.
     """
 
     uids: dict[str, int]
@@ -91,15 +97,16 @@ def resume(machine: Machine) -> list[str]:
 
 
 def _run(machine: Machine, journal: RenumberingJournal) -> list[str]:
-    lock = machine.files.lock("/etc/.pwd.lock")     # the lock of lckpwdf(3)
+    lock = machine.files.lock("/etc/.pwd.lock")     # the lock that lckpwdf(3) uses
     if lock is None:
         raise errors.Failed(f"another program is changing {PASSWD}", remedy="try again")
     try:
         stopped = _stop_services(machine, journal)
-        # Files change only after the ids. Until then an older scan may have missed new files.
+        # Files are changed only after the ids. If the ids are still unchanged, scan again, because
+        # an earlier scan may have missed new files.
         if journal.files is None or all(
-                int(row[2]) != ids[row[0]] for path, ids in ((PASSWD, journal.uids),
-                                                             (GROUP, journal.gids))
+                int(row[2]) != ids[row[0]]
+                for path, ids in ((PASSWD, journal.uids), (GROUP, journal.gids))
                 for row in _rows(machine, path) if row[0] in ids):
             _scan(machine, journal)
             journal.save(machine)
@@ -127,7 +134,7 @@ def _rows(machine: Machine, path: str) -> list[list[str]]:
 
 
 def _set_columns(machine: Machine, path: str, columns: dict[int, dict[str, int]]) -> None:
-    """Change all ids at once; usermod and groupmod would mix up two accounts that swap."""
+    """Change all ids at once; usermod and groupmod would mix up two accounts that swap ids."""
     rows = _rows(machine, path)
     for column, ids in columns.items():
         for row in rows:
@@ -137,7 +144,7 @@ def _set_columns(machine: Machine, path: str, columns: dict[int, dict[str, int]]
 
 
 def _mapping(machine: Machine, path: str, ids: dict[str, int]) -> dict[int, int]:
-    """Return the new id for each old one. An id that another name keeps, such as 0, stays."""
+    """Return the new id for each old one. Ids that another name keeps, such as 0, are left out."""
     rows = [row for row in _rows(machine, path) if len(row) > 3 and row[2].isdigit()]
     kept = {row[2] for row in rows if row[0] not in ids}
     return {int(row[2]): ids[row[0]] for row in rows if row[2] not in kept}
@@ -176,7 +183,7 @@ def _systemctl(machine: Machine, *arguments: str) -> str:
 
 
 def _stop_services(machine: Machine, journal: RenumberingJournal) -> list[str]:
-    """Stop the services of the accounts, and return them. The site's services stay stopped."""
+    """Stop and return the services that use the accounts. The site's services stay stopped."""
     services = _processes(machine, journal.uids, journal.gids)[0]
     if services:
         database = PackageDatabase(machine)
@@ -207,7 +214,7 @@ def _restart_services(machine: Machine, units: list[str]) -> list[str]:
 
 
 def _local_files(machine: Machine) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield every file of the writable local file systems."""
+    """Yield every file on the writable local file systems."""
     visible = {mount.mount_point: mount for mount in mounts.mounts(machine)}
     pending = [point for point, mount in visible.items() if point == "/" or (
         mounts.kind_of(mount.fstype) in (mounts.DISK, mounts.POOL, mounts.MEMORY)
@@ -254,8 +261,8 @@ def _set_owner(machine: Machine, entry: FileOwner) -> None:
         descriptor = os.open(machine.root + entry.path, os.O_PATH | os.O_NOFOLLOW)
         try:
             status = os.fstat(descriptor)
-            if (status.st_ino, stat.S_IFMT(status.st_mode)) != (entry.inode,
-                                                                stat.S_IFMT(entry.mode)):
+            if (status.st_ino, stat.S_IFMT(status.st_mode)) \
+                    != (entry.inode, stat.S_IFMT(entry.mode)):
                 return
             # This path names the checked file itself, even if it is a symbolic link.
             path = f"/proc/self/fd/{descriptor}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps that a replacement node needs in addition to the steps of setup."""
+"""The steps that a replacement node needs in addition to the usual setup steps."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from mailha.sync import peers
 
 
 def digests(node: SiteNode) -> list[str]:
-    """Return the hashes of Corosync's key and of DRBD's secret; "" for one that is missing."""
+    """Return the hashes of the Corosync key and the DRBD secret, with "" for a missing one."""
     return [node.query(f"sha256sum <{corosync.KEY}"), node.query(
         f"""secret=$(grep -o 'shared-secret *"[^"]*"' {drbd.FILE}); echo "$secret" | sha256sum""")]
 
@@ -30,7 +30,8 @@ class RevokeSecrets(Step):
     """Change all secrets with which the old machine could join the pair, or log in.
 
     If the old machine came back, it could start the mail server, and no device could fence it.
-    old: digests() before the change.
+
+    old: the result of digests() before the change.
     """
 
     def __init__(self, pair: Pair, old: Sequence[str]) -> None:
@@ -44,7 +45,7 @@ class RevokeSecrets(Step):
         return digests(self.node)[0] != self._old[0] and has_key(self._pair)
 
     def apply(self) -> None:
-        """Write new secrets unless an earlier run has, and load them without downtime."""
+        """Write new secrets unless an earlier run did so, and load them without downtime."""
         key, secret = digests(self.node)
         if key == self._old[0]:
             name = self._pair.site.standby
@@ -73,7 +74,7 @@ def has_key(pair: Pair) -> bool:
 class CopyMailhaFiles(Step):
     """Copy the site list and the passwords. config-sync never copies these files."""
 
-    title = "copy the list of the site, the settings for alerts and the fencing passwords"
+    title = "copy the site list, the alert settings and the fencing passwords"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.standby)
@@ -99,7 +100,7 @@ class CopyMailhaFiles(Step):
 class CopySite(Step):
     """Copy the configuration and the accounts, and start the services that run on both nodes.
 
-    disabled: the units that the cluster starts as resources of the class systemd.
+    disabled: the units that the cluster starts as systemd-class resources.
     """
 
     title = configuration.CopyConfiguration.title
@@ -110,7 +111,7 @@ class CopySite(Step):
         self._disabled = disabled
 
     def done(self) -> bool:
-        """Return True if the machine has joined. From then on config-sync copies."""
+        """Return True if the machine has joined. After that, config-sync does the copying."""
         return has_key(self._pair) and self.node.exists(f"{peers.PEERS}/{self._pair.site.active}")
 
     def apply(self) -> str:
@@ -168,7 +169,8 @@ def backing_sizes(pair: Pair) -> list[int]:
 def require_other_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed if a disk of the new machine is a backing disk of the active node.
 
-    The check only reads. DRBD has written a random number into the last block of a backing disk.
+    The check writes nothing. DRBD has written a random number into the last block of a backing
+    disk.
     """
     def last_block(node: SiteNode, path: str) -> str:
         return node.run(f"""disk={shlex.quote(path)}
@@ -179,7 +181,7 @@ dd if=$disk bs=4096 count=1 skip=$(($(blockdev --getsize64 $disk) / 4096 - 1)) i
                                             for backing in pair.site.backing[pair.site.active]]:
         raise errors.Failed(f"{device} on {pair.standby.name} is the disk on which "
                             f"{pair.active.name} has the only copy of the mail",
-                            remedy="name a disk of the new machine with --disk")
+                            remedy="specify a disk on the new machine with --disk")
 
 
 class JoinCorosync(Step):
@@ -224,7 +226,7 @@ class WaitForNode(ClusterStep):
 
 
 class RequireConfiguration(configuration.PushConfiguration):
-    """Compare the nodes with config-sync. The new node must not serve until they are equal."""
+    """Compare the nodes with config-sync. The new node must not be used until they match."""
 
     def apply(self) -> None:
         """Send the differences."""
@@ -261,6 +263,6 @@ class WaitForCopy(ClusterStep):
         while not self.done():
             if not wait_until(drbd.CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
                 raise errors.Failed(
-                    f"DRBD does not copy the disk to {self._name}: {drbd.behind(self.node)}",
+                    f"DRBD is not copying the disk to {self._name}: {drbd.behind(self.node)}",
                     remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}")
             wait_until(TIMEOUT, lambda: not is_copying())

@@ -20,7 +20,7 @@ _OTHERS = ("/etc/apt/trusted.gpg", "/etc/apt/trusted.gpg.d/*", "/etc/apt/auth.co
            "/etc/apt/auth.conf.d/*", "/etc/apt/preferences", "/etc/apt/preferences.d/*")
 _PARTS = {"/etc/apt/sources.list": "mailha.list", "/etc/apt/trusted.gpg": "mailha.gpg",
           "/etc/apt/auth.conf": "mailha.conf", "/etc/apt/preferences": "mailha.pref"}
-"""The source's main files become parts in the standby's *.d directories."""
+"""The source's main files are stored as fragments in the standby's *.d directories."""
 
 
 def read(machine: Machine, patterns: Iterable[str]) -> dict[str, Any]:
@@ -87,10 +87,12 @@ def _is_usable(machine: Machine, uri: str) -> bool:
 
 
 def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Return the files to add here for the repositories of the source that this machine lacks.
+    """Return the files that would add the source's missing repositories to this machine.
 
-    files: the source's read_apt(). prefix: where write() will put the keys. The source lists come
-    last, so an interrupted write() is completed by the next one.
+    The source lists come last, so that an interrupted write() is completed by the next one.
+
+    files: the result of read_apt() on the source.
+    prefix: where write() will put the keys.
     """
     local_files = read_apt(machine)
     configured = {pair for path, (_, text) in local_files.items() if _is_source_list(path)

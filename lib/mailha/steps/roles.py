@@ -18,7 +18,7 @@ from mailha.sync import ssh
 
 QUERY_TIMEOUT = 30.0
 PUSH_TIMEOUT = 120.0
-"""Seconds for a query to Pacemaker, and for config-sync to compare the nodes."""
+"""Timeouts for a Pacemaker query and for a config-sync comparison of the nodes, in seconds."""
 
 CONFIG_SYNC = "config-sync"
 """The value of --ignore that allows a task to start although the configuration differs."""
@@ -93,8 +93,8 @@ class SwitchOverTo(ClusterStep):
                      "Pacemaker does not place it there; 'crm_simulate -sL' shows the scores")
         node = service.node(status)
         raise errors.Failed(
-            f"the mail services do not start on {self._target}: {cause}",
-            remedy=f"they run on {node} again" if node and node != self._target
+            f"the mail services did not start on {self._target}: {cause}",
+            remedy=f"they are running on {node} again" if node and node != self._target
             else "'mailha status' shows what to do")
 
 
@@ -107,7 +107,7 @@ def pending_switchover(configuration: cib.Cib, service: MailService) -> str:
 
 
 class SetService(ClusterStep):
-    """Take a node out of service, or put it back, with Pacemaker's attribute "standby"."""
+    """Take a node out of service, or put it back, with Pacemaker's "standby" attribute."""
 
     def __init__(self, machine: Machine, name: str, *, in_service: bool) -> None:
         super().__init__(machine)

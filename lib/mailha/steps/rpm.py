@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""dnf and zypper for steps/packages.py, in the simplest form. Only apt is tested on real machines.
+"""Minimal dnf and zypper support for steps/packages.py. Only apt is tested on real machines.
 
-rpm packages do not start their services, and neither tool removes a package without a request.
+rpm packages do not start their services, and neither tool removes a package unless asked to.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
         result = machine.children.run(command, timeout=TIMEOUT, accept=range(256))
     finally:
         shutil.rmtree(machine.root + SCRATCH, ignore_errors=True)
-    # dnf also fails after a good simulation, because the answer was "no".
+    # dnf also fails after a successful simulation, because the answer was "no".
     if result.code and b"Operation aborted" not in result.stdout + result.stderr:
         raise errors.Failed(
             f"{tool} cannot install the packages: {_cause(result.stdout + result.stderr)}",

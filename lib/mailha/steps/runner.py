@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Show and apply a list of steps. An interrupted run resumes at the first open step."""
+"""Show and apply a list of steps. An interrupted run resumes at the first pending step."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Reporter = Callable[[str], None]
 
 
 def run(steps: Iterable[Step], report: Reporter) -> None:
-    """Apply each step that is not done. Raises errors.Failed and KeyboardInterrupt."""
+    """Apply each step that is not done. Raises errors.Failed or KeyboardInterrupt."""
     for step in steps:
         if not step.done():
             report(f"{step.node.name}: {step.title}")
@@ -27,7 +27,7 @@ def run(steps: Iterable[Step], report: Reporter) -> None:
 
 
 def show(steps: Sequence[Step], report: Reporter) -> None:
-    """Show each step and whether it is done. Changes nothing. Raises Unreachable."""
+    """Show each step and whether it is done. Changes nothing. Raises NodeUnreachable."""
     for step in steps:
         try:
             is_done = step.done()

@@ -29,7 +29,7 @@ SCRIPT = "/usr/local/sbin/mail-site"
 DROP_IN = "mail-site.conf"
 
 BACKUP_DIRECTORY = "/var/backups/mailha"
-"""Where each machine keeps the last configuration of the cluster."""
+"""Where each machine keeps the last cluster configuration."""
 
 LISTEN_TIMEOUT = 300.0
 
@@ -86,13 +86,19 @@ queue() {    # the same for Postfix; mail that was submitted before the mount is
 
 @dataclass
 class SingleMachine:
-    """The site as the active node will run it alone. It is read while the cluster still runs.
+    """The site as the active node will run it alone. It is read while the cluster is still running.
 
-    node: the name of that node. title: the name of the mail server. script: the text of SCRIPT.
-    units: the units that start at boot. guarded: the services that need the mail disk. places: the
-    mount points of the disks. address: the floating address. nodes: the names of both nodes. ports:
-    the mail ports on which the site listens. mirrors: the DRBD resources; the node will mount their
-    backing disks directly. has_watchdog: True if the nodes run sbd.
+    node: the name of that node.
+    title: the name of the mail server.
+    script: the text of SCRIPT.
+    address: the floating address.
+    nodes: the names of both nodes.
+    units: the units that start at boot.
+    guarded: the services that need the mail disk.
+    places: the mount points of the disks.
+    ports: the mail ports on which the site listens.
+    mirrors: the DRBD resources. The node will mount their backing disks directly.
+    has_watchdog: True if the nodes run sbd.
     """
 
     node: str
@@ -148,7 +154,7 @@ class VerifyCopy(Step):
 class StopTimer(Step):
     """Stop the probes and alerts of a node."""
 
-    title = "stop the timer that probes the mail and sends alerts"
+    title = "stop the timer that checks mail flow and sends alerts"
 
     def done(self) -> bool:
         """Return True if the timer is disabled."""
@@ -168,7 +174,7 @@ class LeaveCluster(Step):
         self._single = single
         self._is_active = node.name == single.node
         self.title = "stop and disable the cluster; " + (
-            "the mail services stop for a moment" if self._is_active else "the guards stay")
+            "the mail services stop for a moment" if self._is_active else "the guards are kept")
 
     def done(self) -> bool:
         """Return True if the node has no corosync.conf."""
@@ -177,7 +183,7 @@ class LeaveCluster(Step):
     def apply(self) -> None:
         """Stop the cluster and archive its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
-            # The stop of the MTA's resource would start the relay, which has another queue.
+            # Stopping the MTA resource would start the relay, which uses a different queue.
             self.node.run(programs.REMOVE_RELAY)
         self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP_TIMEOUT)
         for place in self._single.places:
@@ -204,7 +210,7 @@ class RemoveMirror(Step):
     def __init__(self, node: SiteNode, resource: str) -> None:
         super().__init__(node)
         self._resource = resource
-        self.title = f"remove the DRBD resource '{resource}' and its metadata; the data stay"
+        self.title = f"remove the DRBD resource '{resource}' and its metadata; the data is kept"
 
     def done(self) -> bool:
         """Return True if the node has no configuration of the resource."""
@@ -274,15 +280,16 @@ for unit in {shlex.join(single.units)}; do
 done
 sync; systemctl daemon-reload""", timeout=units.STOP_TIMEOUT)
         if units.start(self.node, [SINGLE_UNIT]):
-            raise errors.Failed(f"the mail is down: {SINGLE_UNIT} fails on {self.node.name}",
+            raise errors.Failed(f"the mail service is down: {SINGLE_UNIT} failed on "
+                                f"{self.node.name}",
                                 remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup "
                                        "--undo' again")
         failed = units.start(self.node, single.units)
         if not wait_until(LISTEN_TIMEOUT, lambda: not self._closed()):
             raise errors.Failed(
-                f"nothing listens on port {self._closed()[0]} of {self.node.name}",
+                f"nothing is listening on port {self._closed()[0]} of {self.node.name}",
                 remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again")
-        return "\n".join(f"warning: {name} does not start; see 'journalctl -u {name}'"
+        return "\n".join(f"warning: {name} did not start; see 'journalctl -u {name}'"
                          for name in failed) or None
 
     def _closed(self) -> list[int]:
@@ -290,5 +297,5 @@ sync; systemctl daemon-reload""", timeout=units.STOP_TIMEOUT)
 
 
 def listening(node: SiteNode) -> set[int]:
-    """Return the TCP ports on which anything listens."""
+    """Return the TCP ports on which any process is listening."""
     return {int(row.split()[3].rpartition(":")[2]) for row in node.run("ss -Hltn").splitlines()}

@@ -11,7 +11,7 @@ PLAN = f"{DIRECTORY}/plan.json"
 """The site that is being moved. Exists as long as the move is under way."""
 
 PAUSED = f"{DIRECTORY}/paused"
-"""The units that were stopped for the test of the original node's fencing."""
+"""The units that were stopped in order to test the original node's fencing."""
 
 BEGUN = f"{DIRECTORY}/begun"
 """The copy has begun. A move that is interrupted now is rolled back, not resumed."""
@@ -20,7 +20,7 @@ STOPPED = f"{DIRECTORY}/stopped"
 """The single server is being changed and stopped. Lists the units that a rollback starts."""
 
 COMMITTED = f"{DIRECTORY}/committed"
-"""The point of no return: from now on the data on the mail disk are the valid copy."""
+"""The point of no return: from now on the data on the mail disk is the valid copy."""
 
 REPLACED = f"{DIRECTORY}/replaced"
 """A directory with the configuration files as they were before the move changed them."""

@@ -9,10 +9,11 @@ from mailha.site.node import SiteNode
 class Step:
     """One change.
 
-    node: where it takes effect. title: what it does, as an imperative without the node's name.
+    node: where it takes effect.
+    title: what it does, as an imperative without the node's name.
 
-    Both methods raise errors.Failed, and mailha.site.node.NodeUnreachable if a node does not
-    answer.
+    Both methods can raise errors.Failed. They raise mailha.site.node.NodeUnreachable if a node
+    does not respond.
     """
 
     title = ""
@@ -24,7 +25,7 @@ class Step:
         self.node = node
 
     def done(self) -> bool:
-        """Return True if the node is already as apply() leaves it. Changes nothing."""
+        """Return True if the node is already in the state apply() produces. Changes nothing."""
         raise NotImplementedError
 
     def apply(self) -> str | None:

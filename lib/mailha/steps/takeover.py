@@ -16,14 +16,14 @@ from mailha.steps import cluster
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
 
 FENCING_TIMEOUT = 60
-"""Seconds for the fencing devices."""
+"""Timeout for the fencing devices, in seconds."""
 
 
 class FencePeer(ClusterStep):
     """Fence the other node.
 
     confirm: called if no device can power the node off. It raises errors.Failed unless the
-    administrator has verified that the node is off.
+        administrator has verified that the node is off.
     """
 
     def __init__(self, machine: Machine, peer: str, confirm: Callable[[], None]) -> None:
@@ -106,28 +106,29 @@ class ContinueAlone(ClusterStep):
     title = "stop waiting for the other node"
 
     def done(self) -> bool:
-        """Return True if this node has the quorum."""
+        """Return True if this node has quorum."""
         return self._status().quorate
 
     def apply(self) -> None:
         """Cancel wait_for_all."""
         self.node.run("corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
         if not wait_until(QUERY_TIMEOUT, self.done):
-            raise errors.Failed("this node has no quorum alone", remedy="'corosync-quorumtool' "
-                                "shows the votes; a pair needs 'two_node: 1' or a quorum device")
+            raise errors.Failed("this node does not have quorum on its own",
+                                remedy="'corosync-quorumtool' shows the votes; a pair needs "
+                                       "'two_node: 1' or a quorum device")
 
 
 class WaitForMail(ClusterStep):
     """Wait until Pacemaker has started the mail services."""
 
-    title = "wait until the mail services run"
+    title = "wait until the mail services are running"
 
     def __init__(self, machine: Machine, service: MailService) -> None:
         super().__init__(machine)
         self._service = service
 
     def done(self) -> bool:
-        """Return True if the mail server runs, and none of its resources is still starting."""
+        """Return True if the mail server is running and none of its resources is still starting."""
         status = self._status()
         return self._service.node(status) is not None and not self._service.is_changing(status)
 

@@ -17,7 +17,7 @@ from mailha.steps.state import PAUSED, STOPPED, Uncommitted
 from mailha.steps.step import Step
 
 STOP_TIMEOUT = 900.0
-"""Seconds for a database to write what it has in memory."""
+"""Stop timeout, in seconds. A database needs time to write out what it holds in memory."""
 
 RELOAD_TIMEOUT = 120.0
 
@@ -81,7 +81,7 @@ class DistributeContents(Uncommitted):
 class GuardStandby(Step):
     """Stop the site's units on the standby, and allow only the cluster to start them.
 
-    conflicts: other units of the standby that listen on a port of the site.
+    conflicts: other units on the standby that listen on one of the site's ports.
     """
 
     title = "stop the site's services, and allow only the cluster to start them"
@@ -106,7 +106,7 @@ class GuardStandby(Step):
 
 
 class StartOnBoth(Uncommitted):
-    """Start the services that run on both nodes on the standby, with the copied configuration."""
+    """On the standby, start the services that run on both nodes, with the copied configuration."""
 
     title = "start the services that run on both nodes"
 
@@ -152,7 +152,7 @@ def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
 
 
 def resume(node: SiteNode) -> None:
-    """Start the units that paused() has stopped. A boot starts only the enabled ones."""
+    """Start the units that paused() stopped. A boot starts only the enabled ones."""
     if node.exists(PAUSED):
         start(node, node.run(f"cat {PAUSED}").split())
         node.run(f"rm {PAUSED}; systemctl stop mailha-resume.timer 2>/dev/null || :")
@@ -164,7 +164,7 @@ class StopSingleServer(Uncommitted):
     title = "stop the site; clients are locked out from now on"
 
     def apply(self) -> None:
-        """Stop the schedulers of jobs first, then the MTA, then the mail server and the rest."""
+        """Stop the job schedulers first, then the MTA, then the mail server and the rest."""
         listed = self.site.contents
         active = running(self.node, listed.guarded)
         guard(self.node, listed)

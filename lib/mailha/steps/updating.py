@@ -2,7 +2,7 @@
 """The steps of an update other than apt: pause config-sync, take the standby out, and reboot.
 
 An update marks its temporary changes with its name. So a second run can distinguish them from the
-administrator's maintenance or pause, and needs no record.
+administrator's maintenance or pause, and no separate record is needed.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ REASON = "mailha update has not ended"
 SYNC_MONITOR = 90.0
 
 BOOT = 1200.0
-"""Promise: a node has these seconds to reboot, and as many to join the cluster."""
+"""Promise: a node has this many seconds to reboot, and as long again to join the cluster."""
 
 
 def _mark(node: str) -> str:
-    """Return the id of the attribute "standby" if an update has set it."""
+    """Return the id of the "standby" attribute when it is set by an update."""
     return f"mailha-update-{node}"
 
 
@@ -49,7 +49,7 @@ def is_sync_paused(node: SiteNode, resource: str) -> bool:
 
 
 class PauseSync(Step):
-    """Pause config-sync, so that it does not undo package changes on the standby, or resume it.
+    """Pause or resume config-sync, so that it does not undo package changes on the standby.
 
     config-sync pauses automatically only for the packages that setup has found, not for a file such
     as /etc/logrotate.conf.
@@ -77,7 +77,7 @@ class PauseSync(Step):
 class WaitForSync(ClusterStep):
     """Wait for config-sync's next monitor, so that the status no longer shows an old warning."""
 
-    title = "wait for the monitor of config-sync"
+    title = "wait for the config-sync monitor"
 
     def __init__(self, machine: Machine, resource: str) -> None:
         super().__init__(machine)
@@ -89,7 +89,7 @@ class WaitForSync(ClusterStep):
                        for failure in self._status().failures)
 
     def apply(self) -> None:
-        """Wait. If config-sync stays degraded, it has another reason, which the status shows."""
+        """Wait. If config-sync stays degraded, there is another cause, which the status shows."""
         wait_until(SYNC_MONITOR, self.done)
 
 
@@ -116,17 +116,17 @@ def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -
 
 
 def require_spare_vote(node: SiteNode) -> None:
-    """Raise errors.Failed if the cluster would lose its quorum with one node."""
+    """Raise errors.Failed if the cluster would lose quorum when one node leaves."""
     votes = quorum.parse_votes(node.run("corosync-quorumtool -s || :"))
     if votes.total <= votes.needed:
-        raise errors.Failed("the reboot of a node would lose the quorum, and stop the mail server",
+        raise errors.Failed("rebooting a node would lose quorum and stop the mail server",
                             remedy="'corosync-quorumtool -s' shows the votes")
 
 
 class RequireMail(ClusterStep):
-    """Stop the update unless mail flows."""
+    """Stop the update unless mail is flowing."""
 
-    title = "probe the mail"
+    title = "check mail flow"
 
     def done(self) -> bool:
         """Return False: the probe always runs."""
@@ -135,11 +135,14 @@ class RequireMail(ClusterStep):
     def apply(self) -> None:
         """Probe for up to two minutes. Raises errors.Failed."""
         if remote.when_mail_flows(self._machine).is_mail_down:
-            raise errors.Failed("mail does not flow", remedy="'mailha status' shows the cause")
+            raise errors.Failed("mail is not flowing", remedy="'mailha status' shows the cause")
 
 
 class Reboot(Step):
-    """Reboot the other node, and wait until it rejoins. name: its name in the cluster."""
+    """Reboot the other node, and wait until it rejoins.
+
+    name: its name in the cluster.
+    """
 
     title = "reboot"
 
@@ -162,7 +165,11 @@ class Reboot(Step):
             return ""
 
     def apply(self) -> None:
-        """Reboot the node. Raises errors.Failed if this node cannot serve alone, or after BOOT."""
+        """Reboot the node.
+
+        Raises errors.Failed if this node cannot serve alone, or if the other node is not back
+        within BOOT seconds.
+        """
         node = self.node
         _require_mail_elsewhere(self._machine, self._service, self._name)
         require_spare_vote(local(self._machine))        # only this node's votes count afterwards
@@ -174,7 +181,7 @@ class Reboot(Step):
                                 remedy="check its console")
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.query("systemctl start --no-block corosync pacemaker")
-        if not wait_until(BOOT, lambda: self._name in pacemaker.status(self._machine,
-                                                                       QUERY_TIMEOUT).online):
-            raise errors.Failed(f"{node.name} has booted, but does not join the cluster",
+        if not wait_until(
+                BOOT, lambda: self._name in pacemaker.status(self._machine, QUERY_TIMEOUT).online):
+            raise errors.Failed(f"{node.name} has booted, but has not joined the cluster",
                                 remedy="see 'journalctl -b -u corosync -u pacemaker' there")

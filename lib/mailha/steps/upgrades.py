@@ -61,7 +61,7 @@ if [ -d /etc/dbconfig-common ]; then
     find /etc/dbconfig-common -name '*.conf' -exec \\
         sed -i "s/^dbc_upgrade=.*/dbc_upgrade='false'/" {{}} + || exit
 fi"""
-"""The scripts of dbconfig-common would find no database, or the live one on another host."""
+"""On the standby, the dbconfig-common scripts would find no database, or a live remote one."""
 
 _IN_PLACE = f"""\
 finish() {{
@@ -77,7 +77,10 @@ touch -d '{UNCHECKED} seconds' {ANNOUNCEMENT} || exit"""
 
 
 class InstalledVersion(NamedTuple):
-    """A package on a node. is_complete: False if its installation failed or was interrupted."""
+    """A package on a node.
+
+    is_complete: False if its installation failed or was interrupted.
+    """
 
     source: str
     version: str
@@ -88,8 +91,9 @@ class InstalledVersion(NamedTuple):
 class UpgradeOffer:
     """The packages of one node, and what `apt upgrade` would do there.
 
-    pending: the version of each package to upgrade, to add or to finish. kept_back: upgrades that
-    apt leaves out. system: the newest version of base-files, which names the distribution.
+    pending: the version of each package to upgrade, add or finish installing.
+    kept_back: upgrades that apt leaves out.
+    system: the newest version of base-files, which identifies the distribution.
     """
 
     installed: dict[str, InstalledVersion]
@@ -109,7 +113,7 @@ class UpgradeOffer:
 
 
 def refresh(node: SiteNode) -> None:
-    """Fetch the package lists. Raises errors.Failed, also if only one repository fails."""
+    """Fetch the package lists. Raises errors.Failed, even if only one repository fails."""
     _apt(node, "read its repositories", "apt-get -o APT::Update::Error-Mode=any update")
 
 
@@ -123,8 +127,8 @@ def installed(node: SiteNode) -> dict[str, InstalledVersion]:
     architecture, *lines = node.run("dpkg --print-architecture; dpkg-query --show --showformat "
                                     f"'{_FORMAT}'").splitlines()
     rows = [line.split(" ") for line in lines]
-    return {name.removesuffix(f":{architecture}"): InstalledVersion(source, version,
-                                                                    state == "installed")
+    return {name.removesuffix(f":{architecture}"):
+            InstalledVersion(source, version, state == "installed")
             for state, name, source, version in rows
             if state not in ("not-installed", "config-files")}
 
@@ -202,13 +206,13 @@ class Install(Step):
                  needs_reboot: bool) -> None:
         super().__init__(node)
         self.title = f"install {_counted(versions)}" + (
-            " on the active node" if in_place else "; no service of the site starts")
+            " on the active node" if in_place else "; none of the site's services will start")
         self._versions = versions
         self._in_place = in_place
         self._needs_reboot = needs_reboot
 
     def done(self) -> bool:
-        """Return True if each package is fully installed in its version. New ones are ignored."""
+        """Return True if each package is fully installed at the right version. Ignores new ones."""
         return not self._missing()
 
     def _missing(self) -> list[str]:
@@ -229,7 +233,7 @@ class Install(Step):
             *[f"touch {REBOOT_FLAG}"] * self._needs_reboot,
             "dpkg --force-confold --configure --pending >/dev/null 2>&1",
             f"{_command(self._versions)} || exit",
-            # Otherwise the sender of config-sync would keep running the old release.
+            # Otherwise the config-sync sender would keep running the old release.
             *["systemctl try-restart 'mailha-sync@*.service'"] * ("mailha" in self._versions),
             "exit 0\n"])
 
@@ -245,6 +249,6 @@ class Install(Step):
         if missing or not has_passed:
             cause = apt.cause(node.query(f"cat {LOG}"))
             raise errors.Failed(
-                f"apt has failed on {node.name}"
+                f"apt failed on {node.name}"
                 f"{f' at {errors.join_names(missing)}' if missing else ''}: {cause}",
                 remedy=f"see {LOG} on that node")

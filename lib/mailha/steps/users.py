@@ -24,10 +24,10 @@ _is_os_account = matcher("""
     pollinate lxd docker rdma plocate mlocate sssd cockpit-* setroubleshoot libstoragemgmt
 """.split())
 
-FIRST_HUMAN = 1000
+FIRST_REGULAR_UID = 1000
 RESERVED = (0, 65534)
 """The ids of the users "root" and "nobody", which never change."""
-SPARE_SYSTEM, SPARE_HUMAN = 500, 50000
+FIRST_SPARE_SYSTEM_ID, FIRST_SPARE_REGULAR_ID = 500, 50000
 """Where the search for a free id starts: far from the ids that the source will assign next."""
 TIMEOUT = 3600.0
 
@@ -48,8 +48,8 @@ class PasswdEntry(NamedTuple):
 
     @property
     def is_system(self) -> bool:
-        """True for the account of a service."""
-        return self.uid < FIRST_HUMAN or self.shell.endswith(("/nologin", "/false"))
+        """True for a service account."""
+        return self.uid < FIRST_REGULAR_UID or self.shell.endswith(("/nologin", "/false"))
 
 
 class AccountFiles:
@@ -76,8 +76,9 @@ def _read(node: SiteNode) -> AccountFiles:
 class UserPlan:
     """The changes on the standby.
 
-    create, renumber: for the confirmation screen. uids, gids: the new ids of existing accounts.
-    commands: create users, groups and memberships, after the renumbering.
+    create, renumber: the changes as shown on the confirmation screen.
+    uids, gids: the new ids of existing accounts.
+    commands: the commands that create users, groups and memberships after the renumbering.
     """
 
     create: list[str] = field(default_factory=list)
@@ -98,7 +99,7 @@ def _new_ids(source: dict[str, int], standby: dict[str, int]) -> dict[str, int]:
             if source_ids[name] != number:
                 changes[name] = source_ids[name]
         elif number in claimed and source.get(name) != number:
-            start = SPARE_SYSTEM if number < FIRST_HUMAN else SPARE_HUMAN
+            start = FIRST_SPARE_SYSTEM_ID if number < FIRST_REGULAR_UID else FIRST_SPARE_REGULAR_ID
             changes[name] = next(spare for spare in itertools.count(start) if spare not in used)
             used.add(changes[name])
     return changes
@@ -123,7 +124,7 @@ def compare(source: AccountFiles, standby: AccountFiles) -> UserPlan:
             changes.create.append(name)
             # Without --password the account is locked.
             changes.commands.append([
-                "useradd", *(["--system"] if user.uid < FIRST_HUMAN else []), "--non-unique",
+                "useradd", *(["--system"] if user.uid < FIRST_REGULAR_UID else []), "--non-unique",
                 "--no-create-home", "--no-user-group", "--no-log-init", "--uid", str(user.uid),
                 "--gid", group_names.get(user.gid, "65534"), "--comment", user.comment,
                 "--home-dir", user.home or "/", "--shell", user.shell, name])
@@ -142,8 +143,8 @@ def plan(source: SiteNode, standby: SiteNode) -> UserPlan:
         blockers = standby.call(renumbering.blockers, uids=changes.uids, gids=changes.gids)
         if blockers:
             raise errors.Failed(
-                f"accounts on {standby.name} need another uid or gid, but have processes outside "
-                f"any service: {errors.join_names(blockers)}",
+                f"accounts on {standby.name} need a different uid or gid, but have processes "
+                f"outside any service: {errors.join_names(blockers)}",
                 remedy=f"on {standby.name}: end these processes and their login sessions, and log "
                        "in directly as root if you need a shell there")
     return changes
@@ -174,7 +175,7 @@ class CreateUsers(Step):
             remarks += self.node.call(renumbering.renumber, timeout=TIMEOUT,
                                       uids=changes.uids, gids=changes.gids)
         if changes.commands:
-            # On stdin, because thousands of users exceed the size of an argument.
+            # Use stdin, because the commands for thousands of users exceed the argument size limit.
             self.node.run("sh -eu; sync", timeout=TIMEOUT,
                           stdin="".join(f"{shlex.join(argv)}\n" for argv in changes.commands))
         return "; ".join(remarks) or None

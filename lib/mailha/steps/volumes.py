@@ -16,7 +16,7 @@ from mailha.steps.step import Step
 class CreateMirror(Step):
     """Prepare the disks of one node for DRBD.
 
-    resource: returns the text of the DRBD resource.
+    resource: a function that returns the text of the DRBD resource.
     """
 
     title = "erase the disk for the mirror, and write the DRBD metadata"
@@ -45,10 +45,10 @@ class CreateMirror(Step):
             disk.require_free([self.node], names[0])
             # Erase an empty file system, too, or it would reappear on the mirrored disk.
             disk.erase(self.node, names[0])
-            if is_first and disk.exists(peer, names[1]) and disk.is_same_disk([self.node, peer],
-                                                                              names):
+            if is_first and disk.exists(peer, names[1]) \
+                    and disk.is_same_disk([self.node, peer], names):
                 raise errors.Failed(f"{names[0]} is a shared disk that both machines see",
-                                    remedy="it needs no DRBD: enter its name as the mail disk")
+                                    remedy="it does not need DRBD: enter its name as the mail disk")
         drbd.create_metadata(self.node, self._resource())
 
     def _disks(self, node: SiteNode) -> list[str]:
@@ -76,8 +76,8 @@ class StartMirror(Step):
 class FormatDisk(Step):
     """Create the file system of a mail disk.
 
-    mark: the id that distinguishes this setup from earlier ones. journal_data: see
-    disk.make_file_system().
+    mark: the id that distinguishes this setup from earlier ones.
+    journal_data: see disk.make_file_system().
     """
 
     def __init__(self, pair: Pair, volume: Volume, mark: str, *, journal_data: bool) -> None:
@@ -99,6 +99,6 @@ class FormatDisk(Step):
         disk.erase(self.node, self._device)
         if not disk.is_same_disk(self._nodes, [self._device] * len(self._nodes)):
             raise errors.Failed(f"{self._device} is not the same disk on both machines",
-                                remedy="name a disk of the SAN; or answer 'drbd' to mirror a "
-                                       "local disk of each machine")
+                                remedy="specify a SAN disk, or answer 'drbd' to mirror a "
+                                       "local disk on each machine")
         disk.make_file_system(self.node, self._device, journal_data=self._journal_data)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The timer that probes the mail and sends alerts, its settings, and the test mailbox."""
+"""The timer that checks mail flow and sends alerts, its settings, and the test mailbox."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mailha.steps.step import Step
 SERVICE = TIMER.replace(".timer", ".service")
 
 FIRST_RUN = 90.0
-"""Seconds for which setup waits for the first probe."""
+"""How long setup waits for the first probe, in seconds."""
 
 
 def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
@@ -40,7 +40,8 @@ def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
 class WriteWatchSettings(Step):
     """Write the answers into the settings file of a node, and keep its other settings.
 
-    peer: its file is copied if this node has none. answers: by the field names of WatchSettings.
+    peer: the node whose file is copied if this node has none.
+    answers: the new values, keyed by the field names of WatchSettings.
     """
 
     title = f"write the settings for alerts and the test mailbox to {FILE}"
@@ -55,7 +56,7 @@ class WriteWatchSettings(Step):
         return read([self.node]) == replace(read(self._nodes), **self._answers)
 
     def apply(self) -> None:
-        """Keep the file for --undo, and write it."""
+        """Save the old file for --undo, and write the new one."""
         settings = replace(read(self._nodes, strict=True), **self._answers)
         self.node.run(f"umask 077; mkdir -p {os.path.dirname(WATCH_BEFORE)}\n"
                       f"[ -e {WATCH_BEFORE} ] || [ ! -e {FILE} ] || cp {FILE} {WATCH_BEFORE}\n"
@@ -64,9 +65,12 @@ class WriteWatchSettings(Step):
 
 
 class StartTimer(Step):
-    """Enable and start the timer. wait: run the first probe at once, and wait for it."""
+    """Enable and start the timer.
 
-    title = "start the timer that probes the mail each minute"
+    wait: run the first probe at once, and wait for it.
+    """
+
+    title = "start the timer that checks mail flow every minute"
 
     def __init__(self, node: SiteNode, *, wait: bool = False) -> None:
         super().__init__(node)
@@ -101,12 +105,13 @@ def timers(pair: Pair) -> list[Step]:
 def try_login(machine: Machine, address: str, user: str, password: str) -> str:
     """Log in to the IMAP server of this machine. Return the error, or "" on success.
 
-    address: the floating address, which a single server does not have yet. The password is sent
-    only once, because fail2ban counts each failed login.
+    The password is sent only once, because fail2ban counts each failed login.
+
+    address: the floating address, which a single server does not have yet.
     """
     server = address if address in machine.sockets.local_addresses() else "127.0.0.1"
     try:
         mailbox.close(mailbox.log_in(server, user, password))
     except (mailbox.PasswordRefused, *REFUSED) as error:
-        return f"the login of {user} by IMAP at {server} failed: {reply_of(error)}"
+        return f"the IMAP login of {user} at {server} failed: {reply_of(error)}"
     return ""

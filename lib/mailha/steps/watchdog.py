@@ -34,15 +34,15 @@ TRIAL = "/var/lib/mailha/watchdog-test"
 """The uptime, recorded several times a second from the start of the test until the reset."""
 
 ARMED = "/run/mailha-watchdog-test"
-"""The script of the test. It is gone after a boot."""
+"""The test script. It disappears when the node reboots."""
 
 TRIAL_UNIT, RESTART_UNIT = "mailha-watchdog-test", "mailha-restart-pacemaker"
 
 EARLIEST, LATEST = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
-"""Promise: a watchdog passes if it resets its node between these seconds after it was last fed."""
+"""Promise: a watchdog passes if the reset comes EARLIEST to LATEST seconds after its last feed."""
 
 READY = 900.0
-"""Seconds until a node that has joined can take over."""
+"""Seconds to wait until a node that has joined can take over."""
 
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync"
 DISABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd 2>/dev/null || :; sync"
@@ -82,19 +82,19 @@ Guard = Callable[[SiteNode], None]
 
 
 def file_of(node: SiteNode) -> str:
-    """Return the file with the settings of sbd."""
+    """Return the path of the sbd settings file."""
     debian, sysconfig = watchdog.FILES
     return sysconfig if node.exists(sysconfig) or not node.exists("/etc/debian_version") else debian
 
 
 def settings(node: SiteNode) -> SbdSettings | None:
-    """Return the settings of sbd if setup has written them."""
+    """Return the sbd settings if setup has written them."""
     text = node.query(f"cat {shlex.join(watchdog.FILES)} 2>/dev/null || :")
     return watchdog.parse(text) if MARKER in text else None
 
 
 def is_running(node: SiteNode) -> bool:
-    """Return True if sbd runs on a node."""
+    """Return True if sbd is running on a node."""
     return node.test("systemctl is-active --quiet sbd")
 
 
@@ -117,7 +117,7 @@ def require_usable(node: SiteNode) -> None:
     if node.query("cat /sys/class/watchdog/watchdog0/nowayout") == "1":
         raise errors.Failed(f"the watchdog of {node.name} cannot be disarmed, so each stop of the "
                             "cluster would reset the node",
-                            remedy="load its driver with the option nowayout=0")
+                            remedy="load its driver with the nowayout=0 option")
     if others := [name for name in holders(node) if name != "sbd" or not settings(node)]:
         raise errors.Failed(
             f"{errors.join_names(others)} holds the watchdog of {node.name}, and would keep "
@@ -154,7 +154,7 @@ class InstallSbd(Step):
         return self.node.test("\n".join(f"command -v {name}" for name in self._names))
 
     def done(self) -> bool:
-        """Return True if the packages are installed, and sbd is disabled or set up by setup."""
+        """Return True if the packages are installed, and sbd is disabled or configured by setup."""
         return self._is_installed() and not self.node.exists(PRESET) and (
             settings(self.node) is not None or not self.node.exists(watchdog.LINK))
 
@@ -197,7 +197,7 @@ class CreateSbdDisk(Step):
         self._device = device
 
     def done(self) -> bool:
-        """Return True if a node has the disk in its settings, which the next step writes."""
+        """Return True if a node's settings name the disk. The next step writes them."""
         return any((sbd := settings(node)) and sbd.disks == (self._device,)
                    for node in self._nodes)
 
@@ -207,16 +207,20 @@ class CreateSbdDisk(Step):
         disk.erase(self.node, self._device)
         if not disk.is_same_disk(self._nodes, [self._device] * 2):
             raise errors.Failed(f"{self._device} is not the same disk on both nodes",
-                                remedy="name a disk that both nodes see, such as one in "
+                                remedy="specify a disk that both nodes see, such as one in "
                                        "/dev/disk/by-id")
         self.node.run(f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
                       f"-4 {watchdog.MESSAGE_WAIT} create >&2")
 
 
 class WriteSbdSettings(Step):
-    """Write the settings of sbd. name: the node's name in the cluster. device: the disk, or ""."""
+    """Write the sbd settings.
 
-    title = "write the settings of sbd"
+    name: the node's name in the cluster.
+    device: the sbd disk, or "".
+    """
+
+    title = "write the sbd settings"
 
     def __init__(self, node: SiteNode, name: str, device: str) -> None:
         super().__init__(node)
@@ -228,7 +232,7 @@ class WriteSbdSettings(Step):
         return settings(self.node) == self._settings
 
     def apply(self) -> None:
-        """Write the file. It names the node, because the cluster may not use its host name."""
+        """Write the file. It names the node, because the cluster might not use the host name."""
         path = file_of(self.node)
         if settings(self.node) is None:
             self.node.back_up(path)
@@ -236,7 +240,10 @@ class WriteSbdSettings(Step):
 
 
 class VerifyWatchdog(Step):
-    """Test the watchdog by a reset. listed: the site list if the site runs there unclustered."""
+    """Test the watchdog by letting it reset the node.
+
+    listed: the site list, if the site is running on that node outside the cluster.
+    """
 
     title = "stop the cluster here, and test that the watchdog resets this node"
 
@@ -272,7 +279,7 @@ class VerifyWatchdog(Step):
                 node.run(f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
                          f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}")
             if not wait_until(corosync.STOP_TIMEOUT + fencing.RESTART_TIMEOUT, self._has_ended):
-                raise errors.Failed(f"{node.name} is not back after the test of its watchdog",
+                raise errors.Failed(f"{node.name} has not come back after the watchdog test",
                                     remedy="check its console, and run 'mailha setup' again")
         record = self._record()
         if error := trial_error(record):
@@ -283,7 +290,7 @@ class VerifyWatchdog(Step):
                        "run this command again; 'watchdog: none' undoes the changes so far")
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.query("systemctl start --no-block corosync pacemaker")
-        return f"The watchdog has reset {node.name} in time."
+        return f"The watchdog reset {node.name} in time."
 
 
 class _RestartPacemaker(Step):
@@ -312,7 +319,7 @@ class _RestartPacemaker(Step):
 
 
 def is_armed(node: SiteNode) -> bool:
-    """Return True if sbd holds the watchdog, and will after a boot."""
+    """Return True if sbd holds the watchdog, and will do so again after a boot."""
     return node.exists(watchdog.LINK) and is_running(node) and holders(node) == ["sbd"]
 
 
@@ -334,7 +341,7 @@ class StopSbd(_RestartPacemaker):
     script = _STOP
 
     def done(self) -> bool:
-        """Return True if sbd neither runs nor is enabled."""
+        """Return True if sbd is neither running nor enabled."""
         return not self.node.exists(watchdog.LINK) and not is_running(self.node)
 
 
@@ -353,7 +360,10 @@ class EnableSbd(Step):
 
 
 class WaitForBoth(Step):
-    """Wait until both nodes are in the cluster. mirror: the DRBD resource, or ""."""
+    """Wait until both nodes are in the cluster.
+
+    mirror: the DRBD resource, or "".
+    """
 
     def __init__(self, nodes: Sequence[SiteNode], mirror: str = "") -> None:
         super().__init__(nodes[0])
@@ -385,12 +395,15 @@ def require_armed(nodes: Sequence[SiteNode], *, with_witness: bool) -> None:
     for node in nodes:
         if not is_armed(node) or with_witness and not wait_until(
                 witness.VOTE_TIMEOUT, lambda: witness.has_vote(node)):
-            raise errors.Failed(f"{node.name} has lost sbd or the vote of the witness, so its "
+            raise errors.Failed(f"{node.name} has lost sbd or the witness's vote, so its "
                                 "watchdog cannot be used", remedy="run 'mailha setup' again")
 
 
 class EnableWatchdogFencing(Step):
-    """Make Pacemaker treat a lost node as off after the watchdog timeout. site: the new state."""
+    """Make Pacemaker treat a lost node as off after the watchdog timeout.
+
+    site: the site with the new watchdog settings.
+    """
 
     title = "enable watchdog fencing in Pacemaker, as the last resort"
 
@@ -421,14 +434,14 @@ class EnableWatchdogFencing(Step):
 class DisableWatchdogFencing(Step):
     """Disable watchdog fencing in Pacemaker. This step comes before sbd stops on any node."""
 
-    title = "disable watchdog fencing in Pacemaker; the fencing devices stay"
+    title = "disable watchdog fencing in Pacemaker; the fencing devices are kept"
 
     def done(self) -> bool:
         """Return True if the cluster has no watchdog."""
         return not model.watchdog_of(model.configuration(self.node))[0]
 
     def apply(self) -> None:
-        """Delete in one transaction what EnableWatchdogFencing has added."""
+        """Delete everything that EnableWatchdogFencing added, in one transaction."""
         self.node.run(removal(model.configuration(self.node)), timeout=cluster.SIMULATION_TIMEOUT)
         cluster.wait_until_idle(self.node)
 
@@ -448,7 +461,7 @@ def removal(running: Cib) -> str:
 class RemoveSbdSettings(Step):
     """Remove the files that setup wrote for sbd. The packages stay, and sbd is disabled."""
 
-    title = "remove the settings of sbd, and the result of the test"
+    title = "remove the sbd settings and the test result"
 
     def done(self) -> bool:
         """Return True if the files are gone."""
@@ -466,7 +479,7 @@ fi; sync""")
 
 
 def remove(node: SiteNode) -> None:
-    """Stop the cluster and remove sbd, if setup configured it. The node must run no resource."""
+    """Stop the cluster and remove sbd, if setup configured it. The node must hold no resources."""
     if settings(node):
         node.run(f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
                  timeout=corosync.STOP_TIMEOUT)
@@ -484,6 +497,6 @@ class StopPacemaker(Step):
             "systemctl is-active --quiet pacemaker")
 
     def apply(self) -> None:
-        """Stop and disable both."""
+        """Stop and disable Pacemaker and sbd."""
         self.node.run("SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
                       f"systemctl stop pacemaker; {DISABLE}", timeout=corosync.STOP_TIMEOUT)

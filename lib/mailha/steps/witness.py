@@ -36,7 +36,7 @@ AUTHORITY, SIGN = "ca", "sign"
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 VOTE_TIMEOUT = 90.0
-"""Seconds until both nodes have the vote."""
+"""Seconds to wait until the witness votes for both nodes."""
 
 DISABLE = f"""systemctl stop {UNIT} 2>/dev/null || :
 SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet {UNIT} 2>/dev/null || :; sync"""
@@ -71,7 +71,7 @@ def command(machine: Machine, node: SiteNode) -> str:
 def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
     """Send a request to the witness, and return its reply. Raises errors.Failed.
 
-    Only setup's key is offered. With another key of root, the verb would run as a shell command.
+    Only setup's key is offered. With any other root key, the verb would run as a shell command.
     """
     try:
         return machine.children.run(
@@ -97,7 +97,7 @@ def port_error(machine: Machine, host: str) -> str:
 
 
 def with_quorum(text: str, section: str) -> str:
-    """Return a corosync.conf with another section "quorum". Raises errors.Failed without one."""
+    """Return corosync.conf with its "quorum" section replaced. Raises errors.Failed if missing."""
     before, _, after = corosync.split_section(text, "quorum")
     return before + section + after
 
@@ -113,18 +113,21 @@ def _disconnect(nodes: Sequence[SiteNode]) -> None:
 
 
 def _reload(nodes: Sequence[SiteNode], section: str) -> None:
-    """Disable corosync-qdevice, and write the section "quorum" on both nodes."""
+    """Disable corosync-qdevice, and write the "quorum" section on both nodes."""
     _disconnect(nodes)
     corosync.edit(nodes, lambda text: with_quorum(text, section))
 
 
 class GetCertificate(Step):
-    """Get a certificate from the witness, and install it on both nodes. authority: the CA."""
+    """Get a certificate from the witness, and install it on both nodes.
+
+    authority: the witness's CA certificate.
+    """
 
     def __init__(self, machine: Machine, nodes: Sequence[SiteNode], host: str, authority: str
                  ) -> None:
         super().__init__(nodes[0])
-        self.title = f"get the certificate of the pair from the witness {host}"
+        self.title = f"get the pair's certificate from the witness {host}"
         self._machine = machine
         self._nodes = nodes
         self._host = host
@@ -132,7 +135,7 @@ class GetCertificate(Step):
         self._digest = hashlib.sha256(authority.encode()).hexdigest()
 
     def done(self) -> bool:
-        """Return True if both nodes have a certificate of this CA."""
+        """Return True if both nodes have a certificate from this CA."""
         return all(node.query(f"cat {SIGNED_BY}") == self._digest for node in self._nodes)
 
     def apply(self) -> None:
@@ -153,7 +156,7 @@ base64 {DATABASE}/qdevice-net-node.crq""", stdin=self._authority, timeout=5 * TI
 
 
 def copy_certificate(source: SiteNode, target: SiteNode) -> None:
-    """Give a node the certificate of the other one."""
+    """Copy the certificate from one node to the other."""
     target.run(f"mkdir -p {DATABASE}")
     rsync(source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/",
           f"{DATABASE}/")
@@ -161,10 +164,12 @@ def copy_certificate(source: SiteNode, target: SiteNode) -> None:
 
 
 class AddVote(Step):
-    """Add the vote of the witness. directory: the mount point of the mail disk.
+    """Add the witness's vote.
 
     This step comes before sbd starts, because sbd resets its node if a quorum device is added while
-    it runs.
+    it is running.
+
+    directory: the mount point of the mail disk.
     """
 
     def __init__(self, nodes: Sequence[SiteNode], host: str, directory: str) -> None:
@@ -175,11 +180,15 @@ class AddVote(Step):
         self._section = watchdog.quorum_section(host, directory)
 
     def done(self) -> bool:
-        """Return True if both nodes have this witness, and its vote."""
+        """Return True if both nodes use this witness and have its vote."""
         return all(address(node) == self._host and has_vote(node) for node in self._nodes)
 
     def apply(self) -> None:
-        """Reload Corosync. Without a vote, remove a first witness and raise errors.Failed."""
+        """Reload Corosync.
+
+        Raises errors.Failed if the witness does not vote. In that case the witness is removed
+        again, unless sbd is already running.
+        """
         _reload(self._nodes, self._section)
         for node in self._nodes:
             node.query(f"{ENABLE}\nsystemctl start {UNIT}")
@@ -188,7 +197,7 @@ class AddVote(Step):
         if not any(node.test("systemctl is-active --quiet sbd") for node in self._nodes):
             _reload(self._nodes, corosync.TWO_NODES)
         raise errors.Failed(
-            f"the witness {self._host} does not vote within {VOTE_TIMEOUT:.0f} s",
+            f"the witness {self._host} did not vote within {VOTE_TIMEOUT:.0f} s",
             remedy=f"see 'journalctl -u {UNIT}' on the nodes, and 'journalctl -u corosync-qnetd' "
                    "on the witness")
 
@@ -207,7 +216,7 @@ class RemoveVote(Step):
         self._nodes = nodes
 
     def done(self) -> bool:
-        """Return True if no node has the witness, in its file or in the running Corosync."""
+        """Return True if no node has the witness, either in its file or in the running Corosync."""
         return not any(address(node) or watchdog.HEURISTIC in node.query(
             "corosync-cmapctl quorum.device.heuristics") for node in self._nodes)
 
