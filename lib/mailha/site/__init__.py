@@ -5,11 +5,11 @@ One rule defines the site: everything except the operating system moves with the
 
 packages            which packages belong to the operating system
 units, places       the services and the files of the site, found on the running machine
-inventory           both together
+inventory           the packages, units and places combined
 survey              which resource runs which unit; the result is mailha.services.contents
 mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
-unit_guards         the guards of all their units
+unit_guards         the guards of all the site's units
 devices             a fencing device, and the parameters of its agent
 disks               the layers below a mail disk, and their sizes
 model               the pair, as setup's questions describe it and as it is read from the cluster
@@ -17,9 +17,9 @@ service             the mail service of any cluster: its address, disks and acti
 render              the cluster's configuration for a site, as XML
 addresses           the files that contain the floating address
 observation         the listeners, banners and certificates of a running site
-messages            its mailboxes and test messages
+messages            the site's mailboxes and test messages
 backup              the paths and databases to back up
 history             the last failover and the last drill
-watch_settings      the settings of the timer that probes the mail flow and sends alerts
+watch_settings      the settings of the timer that checks mail flow and sends alerts
 node, access        run commands on either node; get a temporary root login for that
 """

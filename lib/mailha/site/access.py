@@ -27,7 +27,7 @@ ATTRIBUTE = "mailha-join"
 COMMENT = "mailha-task"
 
 OFFER, LIFETIME = 600, 24 * 3600
-"""Seconds for which a hash stays valid if the task dies, and for which an accepted key is valid."""
+"""Validity periods in seconds: of the hash if the task dies, and of an accepted key."""
 
 TIMEOUT = 60.0
 
@@ -39,8 +39,8 @@ REFUSED = "Permission denied"
 def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
     """Yield another node of the cluster with a root login. Raises errors.Failed.
 
-    If the nodes are not paired, or the other node has an earlier release, the login needs a key of
-    root or `setup --join`.
+    If the nodes are not paired, or the other node runs an earlier release, the login needs one of
+    root's own keys or `setup --join`.
     """
     address = name
     with contextlib.suppress(errors.Failed):
@@ -62,7 +62,10 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
 
 @contextlib.contextmanager
 def temporary_key(machine: Machine, address: str) -> Iterator[None]:
-    """Provide a temporary key that the paired node accepts, if possible. address: of that node."""
+    """Provide a temporary key that the paired node accepts, if possible.
+
+    address: the address of that node.
+    """
     machine.files.make_directory(DIRECTORY, 0o700)
     key, accepted = task_key(), ""
     try:
@@ -85,7 +88,10 @@ def temporary_key(machine: Machine, address: str) -> Iterator[None]:
 
 
 def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
-    """Replace the host keys that are known for an address. keys: each as "type base64"."""
+    """Replace the known host keys for an address.
+
+    keys: the new keys, each as "type base64".
+    """
     local(machine).run(
         f"umask 077; mkdir -p {DIRECTORY}; touch {KNOWN_HOSTS}\n"
         f"ssh-keygen -q -R {shlex.quote(address)} -f {KNOWN_HOSTS} >/dev/null 2>&1 || :\n"
@@ -129,7 +135,7 @@ def accept(machine: Machine, offered: str) -> None:
 
 
 def key_expiry(moment: float) -> str:
-    """Return the option of authorized_keys that makes a key expire. sshd reads local time."""
+    """Return the authorized_keys option that makes a key expire. sshd reads local time."""
     return time.strftime('expiry-time="%Y%m%d%H%M"', time.localtime(moment))
 
 

@@ -24,11 +24,11 @@ _GENERATED = {programs.TRUSTED_TABLE: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
               f"{programs.STANDBY_POSTFIX}/main.cf": postfix.RELAY_HOST,
               programs.STANDBY_EXIM: re.compile(r"^( *route_list = \* )([\d.]+)", re.MULTILINE),
               contents.FILE: re.compile(r'^( "address": ")([\d.]+)', re.MULTILINE)}
-"""The files that setup writes as a whole. The second group of each pattern is the address."""
+"""The files that setup generates in full. The second group of each pattern is the address."""
 
 
 def leftovers(machine: Machine, floating: Collection[str], *, is_active: bool) -> dict[str, str]:
-    """Return the files that contain an address that the cluster lacks, with that address.
+    """Return the files that contain an address the cluster does not have, each with that address.
 
     An MTA may send from a fixed address of the machine on purpose. Only the active node can check
     that.
@@ -43,9 +43,9 @@ def leftovers(machine: Machine, floating: Collection[str], *, is_active: bool) -
 
 
 def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> dict[str, str]:
-    """Return the new text of each file that has an old address, or lacks the IPv6 address.
+    """Return the new text of each file that contains an old address, or lacks the IPv6 address.
 
-    ip, ip6: the floating addresses, "" for no IPv6 address.
+    ip, ip6: the floating addresses. ip6 is "" if there is no IPv6 address.
     """
     def replace(match: re.Match[str], new: str) -> str:
         return match[1] + new if canonical(match[2]) in old else match[0]
@@ -72,7 +72,7 @@ def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> di
 
 
 def _sources(text: str) -> Iterator[str]:
-    """Yield the addresses from which the settings of an MTA send mail."""
+    """Yield the source addresses for outgoing mail in an MTA's settings."""
     for pattern in (postfix.BIND_ADDRESS, postfix.BIND_ADDRESS6, _EXIM):
         for match in pattern.finditer(text):
             yield from (canonical(word) for word in match.groups()[1:]

@@ -42,9 +42,10 @@ _TIME = "%Y-%m-%d %H:%M:%SZ"
 class BackupResources(NamedTuple):
     """The resources that matter for a backup.
 
-    members: the mail server, its dependencies, and the resources colocated with them. disks: the
-    resources that mount its data. services: the resources that --stop stops. jobs: cron and timers.
-    They are not stopped, because one of them may have started the backup.
+    members: the mail server, its dependencies, and the resources colocated with them.
+    disks: the resources that mount its data.
+    services: the resources that --stop stops.
+    jobs: cron and timers. They are not stopped, because one of them may have started the backup.
     """
 
     members: list[Resource]
@@ -54,7 +55,11 @@ class BackupResources(NamedTuple):
 
 
 class DatabaseDump(NamedTuple):
-    """A database to dump. name: the name of its unit or resource. script: writes the file."""
+    """A database to dump.
+
+    name: the name of its unit or resource.
+    script: the shell script that writes the dump file.
+    """
 
     name: str
     file: str
@@ -72,7 +77,7 @@ def resources(cib: Cib, server: str) -> BackupResources:
     members = [resource for resource in single if resource.identifier in colocated]
     if any(resource.identifier not in colocated for resource in mail_servers(cib)):
         raise errors.Failed("this cluster has several mail servers, which move separately",
-                            remedy="back up each with 'mailha here RESOURCE && PROGRAM'")
+                            remedy="back up each one with 'mailha here RESOURCE && PROGRAM'")
     local = {resource.identifier for resource in filesystems(cib)}
     disks = [resource for resource in members
              if resource.identifier in local or resource.agent == MOUNTS_AGENT]
@@ -95,8 +100,8 @@ def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
               for disk in disks if not disk.is_stopped}
     for name, nodes in places.items():
         if not nodes or name in status.changing:
-            raise errors.Failed(f"'{name}' is {'moving' if nodes else 'mounted on no node'}, so "
-                                "no backup was made", remedy="'mailha status' shows why")
+            raise errors.Failed(f"'{name}' is {'moving' if nodes else 'not mounted on any node'}, "
+                                "so no backup was made", remedy="'mailha status' shows why")
     nodes = set().union(*places.values())
     if len(nodes) != 1:
         where = ", ".join(f"'{name}' on {min(place)}" for name, place in places.items())
@@ -129,7 +134,7 @@ def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) ->
 
 
 def data(machine: Machine, points: dict[str, str]) -> list[str]:
-    """Return paths that cover the disks once, with each directory at its usual path."""
+    """Return paths that cover the disks exactly once, with each directory at its usual path."""
     sources = set(filter(None, points.values()))
 
     def without_sources(path: str) -> Iterator[str]:
@@ -158,14 +163,14 @@ def configuration(machine: Machine, members: Sequence[Resource], site: Contents)
 
 def paths(machine: Machine, members: Sequence[Resource], site: Contents, points: dict[str, str]
           ) -> list[str]:
-    """Return all paths that the backup program gets."""
+    """Return all paths that are passed to the backup program."""
     moving = data(machine, points)
     return [*moving, *(path for path in configuration(machine, members, site)
                        if not is_within(path, moving)), DIRECTORY]
 
 
 def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[DatabaseDump]:
-    """Return the databases that run here, and the site's databases that should be running."""
+    """Return the databases running here, and the site's databases that should be running."""
     running = machine.children.run(
         ["systemctl", "list-units", "--plain", "--no-legend", "--full", "--state=running", "--",
          *(pattern for dump in DUMPS for pattern in dump.units)],
@@ -186,7 +191,7 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
 
 
 def ban(services: Collection[str], until: float) -> str:
-    """Return the constraint that bans these resources from all nodes until a time.
+    """Return the constraint that bans these resources from all nodes until the given time.
 
     Unlike target-role it expires, so the mail services start again if this node dies.
     """
@@ -205,7 +210,7 @@ def ban_end(until: float) -> str:
 def banned(cib: Cib, now: float) -> set[str]:
     """Return the resources that a backup keeps stopped at this time."""
     end, services = cib.by_id(f"{UNIT}-end"), cib.by_id(f"{UNIT}-services")
-    if end is None or services is None or end.get("end", "") <= time.strftime(_TIME,
-                                                                              time.gmtime(now)):
+    if end is None or services is None \
+            or end.get("end", "") <= time.strftime(_TIME, time.gmtime(now)):
         return set()
     return {reference.get("id", "") for reference in services}

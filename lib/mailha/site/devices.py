@@ -20,18 +20,18 @@ PASSWORD = "/etc/mailha/fencing-password"
 out of the CIB."""
 
 TIMEOUT = 90.0
-"""Seconds for one action of an agent."""
+"""Timeout for one fence agent action, in seconds."""
 
 _SECRET = re.compile(r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)",
                      re.IGNORECASE)
 """Matches the parameters that hold a secret, but not those that name a file with a secret."""
 
-_USUAL = ("username", "auth_url", "cloud", "project", "project_name", "region", "zone",
-          "resourceGroup", "subscriptionId", "tenantId", "namespace", "kubeconfig",
-          "serviceaccount", "credentials_file", "lanplus")
-"""Parameters that agents declare as optional, and that most sites need."""
+_COMMONLY_NEEDED = ("username", "auth_url", "cloud", "project", "project_name", "region", "zone",
+                    "resourceGroup", "subscriptionId", "tenantId", "namespace", "kubeconfig",
+                    "serviceaccount", "credentials_file", "lanplus")
+"""Parameters that agents declare as optional but that most sites need."""
 
-_BY_PACEMAKER = ("action", "nodename", *PLUG)
+_SET_BY_PACEMAKER = ("action", "nodename", *PLUG)
 
 _ENCRYPTED = (("ssl_secure", "1"), ("ssh", "1"))
 """Without these parameters some agents send the password in clear text."""
@@ -45,8 +45,9 @@ class ReportsOff(errors.Failed):
 class FencingDevice:
     """A device that powers off one machine, or one of its power supplies.
 
-    agent: such as "fence_pve". parameters: those of the agent. plug: the device's name for the
-    machine, or "" if it controls only one.
+    agent: the fence agent, such as "fence_pve".
+    parameters: the agent's parameters.
+    plug: the device's name for the machine, or "" if it controls only one.
     """
 
     agent: str
@@ -56,7 +57,7 @@ class FencingDevice:
 
     @property
     def place(self) -> str:
-        """The address and plug, which distinguish it from the device of another machine."""
+        """The address and plug, which distinguish this device from that of another machine."""
         return " ".join(filter(None, (self.parameters.get("ip", ""),
                                       self.parameters.get("systems_uri", ""), self.plug)))
 
@@ -73,7 +74,7 @@ class FencingDevice:
 
 def _call(device: FencingDevice, action: str) -> str:
     """Return a shell script that prints "on" or "off" for "status", or fails with one reason."""
-    # The last line of ClusterLabs' agents is often "Please use '-h' for usage".
+    # The last line from the ClusterLabs agents is often "Please use '-h' for usage".
     return f"""said=$({device.command(action)} 2>&1 >/dev/null) && code=0 || code=$?
 case {action}$code in
     status0) echo on ;;
@@ -103,7 +104,7 @@ def require_on(peer: SiteNode, device: FencingDevice) -> None:
 
 
 def write_password(host: SiteNode, program: str, password: str) -> None:
-    """Write the password script of the fence agents, readable only by root."""
+    """Write the fence agents' password script, readable only by root."""
     host.write(program, "#!/bin/sh\n# The password for the fencing devices.\n"
                f"printf '%s\\n' {shlex.quote(password)}\n", 0o700)
 
@@ -122,7 +123,11 @@ def share_key(hosts: Sequence[SiteNode]) -> str:
 # The metadata of an agent
 
 class AgentParameter(NamedTuple):
-    """A parameter that setup asks for. text: its description. default: "" for none."""
+    """A parameter that setup asks for.
+
+    text: its description.
+    default: its default value, or "" if it has none.
+    """
 
     text: str
     default: str
@@ -132,8 +137,10 @@ class AgentParameter(NamedTuple):
 class AgentParameters(NamedTuple):
     """The parameters of an agent.
 
-    prompted: setup asks for these. preset: setup sets these without a question. optional: an
-    answers file may also set these. secrets: these must not be in the cluster's configuration.
+    prompted: the parameters that setup asks for.
+    preset: the parameters that setup sets without asking.
+    optional: further parameters that an answers file can set.
+    secrets: the parameters that must not appear in the cluster configuration.
     """
 
     prompted: dict[str, AgentParameter]
@@ -152,8 +159,8 @@ def read_parameters(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentParame
         if not host.query(f"[ -x /usr/sbin/{agent} ] && echo yes"):
             package = agent.replace("fence_", "fence-agents-").replace("_", "-")
             raise errors.Failed(f"{agent} is not installed on {host.name}",
-                                remedy=f"install the package {package} there, or fence-agents "
-                                       "if one package has all agents")
+                                remedy=f"install the {package} package there, or fence-agents "
+                                       "if one package contains all agents")
     return parse(hosts[0].run(f"/usr/sbin/{agent} -o metadata 2>/dev/null"), offer)
 
 
@@ -165,17 +172,17 @@ def parse(metadata: str, offer: SetupOffer) -> AgentParameters:
                     if element.get("deprecated") != "1"}
     except ElementTree.ParseError as error:
         raise errors.Failed(f"cannot read the metadata of {offer.agent}: {error}",
-                            remedy="name another fence agent") from None
+                            remedy="specify a different fence agent") from None
     if "snmp_version" in declared:
         raise errors.Failed(f"{offer.agent} shows its password to every user of the machine, in "
                             "the command line of snmpget",
-                            remedy="name an agent for SSH or HTTPS, if the device has one")
+                            remedy="specify an SSH or HTTPS agent, if the device has one")
     preset = {name: value
               for name, value in (*_ENCRYPTED, *offer.fixed_parameters) if name in declared}
     if offer.agent == "fence_pve":
         # Pacemaker passes the node in "nodename", which the agent otherwise treats as the host.
         if "pve_node_auto" not in declared:
-            raise errors.Failed("this fence_pve looks for a Proxmox host with the name of the "
+            raise errors.Failed("this fence_pve looks for a Proxmox host named after the "
                                 "cluster node, and so finds no virtual machine",
                                 remedy="install fence-agents 4.11 or later on both machines")
         preset["pve_node_auto"] = "1"
@@ -183,16 +190,16 @@ def parse(metadata: str, offer: SetupOffer) -> AgentParameters:
         preset["password_script"] = PASSWORD
     result = AgentParameters({}, preset, [], [])
     for name, parameter in declared.items():
-        if name in (*_BY_PACEMAKER, *preset):
+        if name in (*_SET_BY_PACEMAKER, *preset):
             continue
         is_required = parameter.get("required") == "1" or name == "ip"
         content = parameter.find("content")
         if _SECRET.match(name):
             if is_required:
                 raise errors.Failed(f"{offer.agent} requires the secret '{name}' in the cluster's "
-                                    "configuration", remedy="name another fence agent")
+                                    "configuration", remedy="specify a different fence agent")
             result.secrets.append(name)
-        elif is_required or name in _USUAL:
+        elif is_required or name in _COMMONLY_NEEDED:
             result.prompted[name] = AgentParameter(
                 (parameter.findtext("shortdesc") or name).strip().rstrip("."),
                 "" if content is None else content.get("default", ""), is_required)

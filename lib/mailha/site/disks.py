@@ -15,7 +15,12 @@ LVM = "--noheadings --nosuffix --units b"
 
 
 class BlockDevice(NamedTuple):
-    """A block device. kind: its type in lsblk. size: in bytes. parents: the devices below it."""
+    """A block device.
+
+    kind: its type in lsblk.
+    size: in bytes.
+    parents: the devices below it.
+    """
 
     name: str
     kind: str
@@ -24,20 +29,27 @@ class BlockDevice(NamedTuple):
 
     @property
     def limit(self) -> int:
-        """Its possible size in bytes. A multipath map keeps its size when its paths grow."""
+        """The size it can reach, in bytes. A multipath map keeps its size when its paths grow."""
         paths = [path.size for path in self.parents if self.kind == "mpath"]
         return max(self.size, min(paths, default=0))
 
 
 class PhysicalVolume(NamedTuple):
-    """A disk of a volume group. unused: the bytes that pvresize would add to the group."""
+    """A disk in a volume group.
+
+    unused: the number of bytes that pvresize would add to the group.
+    """
 
     device: BlockDevice
     unused: int
 
 
 class VolumeGroup(NamedTuple):
-    """A volume group of LVM. extent, free: bytes."""
+    """An LVM volume group.
+
+    extent: the extent size, in bytes.
+    free: the free space, in bytes.
+    """
 
     name: str
     extent: int
@@ -46,12 +58,15 @@ class VolumeGroup(NamedTuple):
 
     @property
     def room(self) -> int:
-        """The bytes that are free after pvresize."""
+        """The free space after pvresize, in bytes."""
         return self.free + sum(disk.unused for disk in self.disks)
 
 
 class DrbdVolume(NamedTuple):
-    """A DRBD device. disk: its backing disk."""
+    """A DRBD device.
+
+    disk: its backing disk.
+    """
 
     minor: int
     resource: str
@@ -59,7 +74,10 @@ class DrbdVolume(NamedTuple):
 
 
 class FileSystem(NamedTuple):
-    """A mounted file system. size: in bytes including metadata, 0 for an unknown type."""
+    """A mounted file system.
+
+    size: in bytes, including metadata; 0 if the file system type is unknown.
+    """
 
     source: str
     kind: str
@@ -67,7 +85,7 @@ class FileSystem(NamedTuple):
 
 
 def path_of(device: str) -> str:
-    """Return the path for the parameter "device" of Filesystem, which may be a label or UUID."""
+    """Return the path for the "device" parameter of Filesystem, which may be a label or UUID."""
     spelled = re.sub(r"^-([LU]) *", lambda option: "LABEL=" if option[1] == "L" else "UUID=",
                      device)
     tag = re.fullmatch(r"((?:PART)?(?:UUID|LABEL))=(.+)", spelled)

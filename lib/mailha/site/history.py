@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The last failover and the last drill, as far as this node has seen them.
 
-Pacemaker forgets a fencing when both nodes have restarted, and `mailha why` takes too long.
+Pacemaker forgets a fencing action once both nodes have restarted, and `mailha why` takes too long.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from mailha.site.watch_settings import STATE_DIRECTORY
 
 DRILLS = "/var/lib/mailha/drill"
 DRILL_PAGE = "%Y-%m-%d-%H%M.html"
-"""Where each drill leaves a page, and its name for strftime(3)."""
+"""The directory where each drill leaves a page, and the strftime(3) format of the page name."""
 
 FAILOVER = f"{STATE_DIRECTORY}/failover.json"
 
 
 @dataclass(order=True)
 class Failover:
-    """A failover to the node "target" after a fault of the node "source"."""
+    """A failover to the "target" node after a fault on the "source" node."""
 
     time: float
     source: str

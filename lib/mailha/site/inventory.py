@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find everything on this machine that is not the operating system.
 
-No configuration of a mail program is parsed. There are countless settings that name a path, but
+No mail program's configuration is parsed. There are countless settings that name a path, but
 only a few places where data can be.
 """
 
@@ -30,7 +30,7 @@ _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp"
 _JOBS = ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/root", "/var/spool/cron/*/root",
          "/etc/systemd/system/*.service", "/etc/aliases")
 _IN_ROOT = re.compile(r"""(?<![\w/.-])/root"?/([\w.@+-]+)""")
-_OF_ROOT = (".my.cnf", ".pgpass")
+_IMPLICIT_ROOT_FILES = (".my.cnf", ".pgpass")
 """Files in /root that jobs use without naming them."""
 
 _CONTAINER = re.compile(r"(?:docker|libpod|crio|cri-containerd)[-/]([0-9a-f]{12})[0-9a-f]{52}|"
@@ -41,14 +41,18 @@ _CONTAINER = re.compile(r"(?:docker|libpod|crio|cri-containerd)[-/]([0-9a-f]{12}
 class Inventory:
     """The site on one machine.
 
-    units: the site's units. staying: the machine's units. related: the site's units and all other
-    units of their packages. directories, files: see SitePaths. volumes: separate disks at or below
-    these directories. network: network mounts, which must be the same on both nodes. kept: the
-    paths that stay on the machine although they could belong to the site. excluded, owned,
-    packages: see Contents. reassigned: the source packages that are assigned to the machine.
-
-    strays: listeners that no unit would start again. containers: the running containers. selinux:
-    True if SELinux is enforcing.
+    units: the site's units.
+    staying: the machine's units.
+    related: the site's units and all other units in their packages.
+    directories, files: see SitePaths.
+    volumes: separate disks at or below these directories.
+    network: network mounts, which must be the same on both nodes.
+    kept: the paths that stay on the machine although they could belong to the site.
+    excluded, owned, packages: see Contents.
+    reassigned: the source packages that are assigned to the machine.
+    strays: listeners that no unit would start again.
+    containers: the running containers.
+    selinux: True if SELinux is enforcing.
     """
 
     units: list[InventoryUnit] = field(default_factory=list)
@@ -69,7 +73,7 @@ class Inventory:
 
     @classmethod
     def of(cls, members: dict[str, Any]) -> Inventory:
-        """Return the inventory for the result of dataclasses.asdict()."""
+        """Rebuild an inventory from the result of dataclasses.asdict()."""
         return cls(**{**members, **{name: [InventoryUnit(**unit) for unit in members[name]]
                                     for name in ("units", "staying")}})
 
@@ -77,12 +81,16 @@ class Inventory:
 def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit], *,
             stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
             taken: Sequence[str] = (), system_users: bool = False) -> Inventory:
-    """Return the inventory of this machine. Raises errors.Failed.
+    """Return the inventory of this machine.
 
-    all_units: the units of the machine. stays: units, packages and paths that belong to the
-    machine. both: units that run on both nodes. moves: further directories that move. taken:
-    directories that the cluster already mounts. system_users: True if the mail users are system
-    accounts.
+    all_units: all units on the machine.
+    stays: units, packages and paths that belong to the machine.
+    both: units that run on both nodes.
+    moves: additional directories that move.
+    taken: directories that the cluster already mounts.
+    system_users: True if the mail users are system accounts.
+
+    Raises errors.Failed.
     """
     result = Inventory(selinux=_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
     _sort_units(machine, database, all_units, result, stays, both)
@@ -105,16 +113,16 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
                and path not in PARENTS | WHOLE and database.kinds(path) <= {SITE}]
     result.directories = sorted(topmost([*places.directories, *written, *(
         path for path in moves if not is_within(path, taken))]))
-    # A program of the machine below a moving directory must stay visible, and keep running.
+    # The machine's own programs below a moving directory must stay visible and keep running.
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
                     for directory in WHOLE.intersection(result.directories) for path in programs
                     if path.startswith(f"{directory}/")}
     result.files = [path for path in [*places.files, *_in_root(machine)]
                     if not is_within(path.rstrip("/"), [*result.directories, *result.kept])]
-    below = [mount for mount in table if is_within(mount.mount_point, result.directories)
-             and not is_within(mount.mount_point, result.kept)]
-    result.volumes = sorted({mount.mount_point for mount in below if is_volume(mount)})
-    result.kept += topmost(mount.mount_point for mount in below if not is_volume(mount))
+    nested_mounts = [mount for mount in table if is_within(mount.mount_point, result.directories)
+                     and not is_within(mount.mount_point, result.kept)]
+    result.volumes = sorted({mount.mount_point for mount in nested_mounts if is_volume(mount)})
+    result.kept += topmost(mount.mount_point for mount in nested_mounts if not is_volume(mount))
     _sort_configuration(database, result)
     _find_outsiders(machine, result)
     return result
@@ -157,7 +165,7 @@ def is_named(unit: InventoryUnit, names: Sequence[str]) -> bool:
 
 
 def _sort_configuration(database: PackageDatabase, result: Inventory) -> None:
-    """Assign the paths in /etc to the machine or the site, and list the packages to align."""
+    """Assign the paths in /etc to the machine or the site. List the packages that must match."""
     excluded, owned, packages = [], [], set(result.packages)
     copied = {*result.directories, *result.files}
     for path, names in database.owners.items():
@@ -207,7 +215,7 @@ def _in_root(machine: Machine) -> list[str]:
     names = {name for pattern in _JOBS for path in _glob(machine, pattern)
              for name in _IN_ROOT.findall(_text(machine, path))}
     return [f"/root/{name}/" if os.path.isdir(f"{machine.root}/root/{name}") else f"/root/{name}"
-            for name in sorted({*names, *_OF_ROOT} - {".ssh", ".", ".."})
+            for name in sorted({*names, *_IMPLICIT_ROOT_FILES} - {".ssh", ".", ".."})
             if machine.files.exists(f"/root/{name}")]
 
 

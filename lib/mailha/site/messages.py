@@ -25,11 +25,11 @@ SUBJECT = "mailha-rehearsal"
 """The prefix of the subject of each test message."""
 
 LISTING = doveadm.TIMEOUT
-"""Seconds to count all messages."""
+"""Timeout for counting all messages, in seconds."""
 
 SMTP_TIMEOUT = 90.0
 ARRIVAL = 60.0
-"""Seconds for a message to pass the filters. Without DNS some of them wait for their timeouts."""
+"""Seconds to wait for a message to pass the filters. Without DNS, some filters time out first."""
 
 STORED, LEFT, QUEUED = "is stored in the mailbox", "has left the queue", "stays in the queue"
 
@@ -37,14 +37,14 @@ _DBOX_OR_CYRUS = re.compile(r"[um]\.\d+|\d+\.")
 
 
 def walk(machine: Machine, directories: Sequence[str]) -> Iterator[tuple[str, list[str]]]:
-    """Yield each directory below these with the names of its files."""
+    """Yield each directory below the given ones, with the names of its files."""
     for top in directories:
         for directory, _, names in os.walk(machine.root + top):
             yield directory[len(machine.root):], names
 
 
 def message_files(directory: str, names: Sequence[str]) -> Sequence[str]:
-    """Return the files of a directory that hold messages: Maildir, dbox, Cyrus and mbox."""
+    """Return the files in a directory that hold messages: Maildir, dbox, Cyrus and mbox."""
     if directory.endswith(("/cur", "/new")) or directory in ("/var/mail", "/var/spool/mail"):
         return names
     return [name for name in names if _DBOX_OR_CYRUS.fullmatch(name)]
@@ -63,7 +63,7 @@ def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str
 
 @remote
 def count_tests(machine: Machine, mailbox: str) -> int:
-    """Return how many test messages a user or folder of count() has."""
+    """Return the number of test messages for a user or folder that count() returned."""
     return len(_headers(machine, mailbox, SUBJECT))
 
 
@@ -84,9 +84,9 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
     if server == "cyrus":
         users = cyrus.mailbox_owners(walk(machine, directories))
     users = users or postfix.virtual_mailboxes(machine)
-    homes = machine.files.names("/home")
+    home_names = machine.files.names("/home")
     # Dovecot also lists system accounts, which have no mailbox.
-    users = sorted(users or homes, key=lambda user: "@" not in user and user not in homes)
+    users = sorted(users or home_names, key=lambda user: "@" not in user and user not in home_names)
     candidates = [candidate for user in [*users[:10], "postmaster"]
                   for candidate in addresses(machine, user)[:3]]
     accepted: dict[str, str] = {}
@@ -159,7 +159,7 @@ def _connect(address: str) -> smtplib.SMTP:
 
 
 def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -> list[str]:
-    """Return the header of each message with a subject, for a user or a folder."""
+    """Return the header of each message with the given subject, for a user or a folder."""
     if not mailbox.startswith("/"):
         return doveadm.fetch_headers(machine, mailbox, subject)
     paths = [f"{mailbox}/{name}" for name in message_files(mailbox, os.listdir(mailbox))]

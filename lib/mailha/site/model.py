@@ -41,24 +41,32 @@ _FENCER_PARAMETERS = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "pcm
 class Site:
     """A mail site on two nodes.
 
-    title: the name of the mail server. nodes: the names of the nodes. active: the active node, or
-    "" while the site is stopped. address: the resource of the floating address. address_last: True
-    if the address starts after the mail server. address6: the resource of an additional IPv6
-    address. volumes: the mail disks.
+    title: the name of the mail server.
+    nodes: the names of the nodes.
+    active: the active node, or "" while the site is stopped.
+    address: the floating address resource.
+    address_last: True if the address starts after the mail server.
+    address6: the resource for an additional IPv6 address.
+    volumes: the mail disks.
 
-    server: the resources of the mail server in start order, the server itself last. database: the
-    resource of MariaDB. needs_database: True if the mail server depends on MariaDB; only then may a
-    database failure restart the mail server. mta: the resource of the MTA. sync: the name of
-    config-sync's resource.
+    server: the mail server's resources in start order, the server itself last.
+    database: the MariaDB resource.
+    needs_database: True if the mail server depends on MariaDB. Only then may a database failure
+        restart the mail server.
+    mta: the MTA resource.
+    sync: the name of the config-sync resource.
 
-    mirror: the DRBD resource, or "" for a shared disk. backing: the DRBD backing disks of each
-    node. fencing: for each node, the devices that must all be off. gateway: the host that the nodes
-    ping, or "". recipient: the email address for alerts, or "". watchdog: WITNESS or DISK if
-    Pacemaker relies on the watchdogs, else "". sbd_disk: the disk for sbd, with DISK.
+    mirror: the DRBD resource, or "" for a shared disk.
+    backing: the DRBD backing disks of each node.
+    fencing: for each node, the devices that must all be off.
+    gateway: the host that the nodes ping, or "".
+    recipient: the email address for alerts, or "".
+    watchdog: WITNESS or DISK if Pacemaker relies on the watchdogs, otherwise "".
+    sbd_disk: the disk for sbd, if watchdog is DISK.
 
-    contents: the site list of what moves with the mail. It has no group in a pair that an earlier
-    release or the administrator has created. In such a pair only services with their own resource
-    move.
+    contents: the site list, which says what moves with the mail. It names no group if the pair was
+        created by an earlier release or by hand. In such a pair, only services with their own
+        resource move.
     """
 
     title: str
@@ -103,7 +111,7 @@ class Site:
 
     @classmethod
     def from_json(cls, text: str) -> Site:
-        """Return the site for the result of to_json()."""
+        """Rebuild a site from the result of to_json()."""
         members: dict[str, Any] = json.loads(text)
         members.update(
             {name: members.get(name) and Primitive(**members[name])
@@ -134,18 +142,19 @@ def configuration(node: SiteNode) -> Cib:
     try:
         return cib.parse(node.run("cibadmin --query --local --scope configuration").encode())
     except CommandFailed as error:
-        raise CommandFailed(f"Pacemaker does not answer {error.reason}", remedy="if it does not "
-                            "run there: systemctl start corosync pacemaker") from None
+        raise CommandFailed(
+            f"Pacemaker does not answer {error.reason}",
+            remedy="if it is not running there: systemctl start corosync pacemaker") from None
 
 
 def locate(node: SiteNode, resource: str) -> str:
-    """Return the node on which a resource runs, "" if it runs on none or on several."""
+    """Return the node that is running a resource, or "" unless exactly one node is."""
     places = node.query(f"crm_resource --quiet --locate --resource {resource} 2>/dev/null").split()
     return places[0] if len(places) == 1 else ""
 
 
 def read(node: SiteNode) -> Site:
-    """Return the site that the cluster of a node runs. Raises errors.Failed."""
+    """Return the site that a node's cluster runs. Raises errors.Failed."""
     running = configuration(node)
     listed = node.query(f"cat {contents.FILE}")
     site = of_configuration(running, contents.parse(listed) if listed else Contents())
@@ -163,12 +172,12 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
     """
     servers, nodes = mail_servers(running), [node.name for node in running.members()]
     if not servers:
-        raise errors.Failed("this cluster runs no mail server", remedy="run 'mailha setup'")
+        raise errors.Failed("this cluster has no mail server", remedy="run 'mailha setup'")
     server, colocated = servers[-1], on_same_node(running, servers[-1].identifier)
     # A database may have a disk and an address of its own on the same node.
-    members = sorted((resource
-                      for resource in all_resources(running) if resource.identifier in colocated),
-                     key=lambda resource: resource.containers != server.containers)
+    members = sorted(
+        (resource for resource in all_resources(running) if resource.identifier in colocated),
+        key=lambda resource: resource.containers != server.containers)
     addresses = sorted((resource for resource in members if resource.agent == ADDRESS),
                        key=lambda resource: ":" in resource.value("ip"))
     mounts = [resource for resource in filesystems(running) if resource.identifier in colocated]
@@ -188,9 +197,8 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         database=_primitive(database) if database else None,
         needs_database=database is not None and database.containers == server.containers,
         mta=_primitive(mta) if mta else None,
-        sync=next((resource.identifier
-                   for resource in all_resources(running) if resource.agent == SYNC),
-                  ""),
+        sync=next((resource.identifier for resource in all_resources(running)
+                   if resource.agent == SYNC), ""),
         mirror=_parameter(running, mirrors.AGENT, "drbd_resource"), fencing=_fencing(running),
         gateway=_parameter(running, PING, "host_list"),
         recipient=next((element.get("value", "") for alert in running.section("alerts")
@@ -245,13 +253,12 @@ def _primitive(resource: Resource) -> Primitive:
 
 
 def _parameter(running: Cib, agent: str, name: str) -> str:
-    return next((resource.value(name)
-                 for resource in all_resources(running) if resource.agent == agent),
-                "")
+    return next((resource.value(name) for resource in all_resources(running)
+                 if resource.agent == agent), "")
 
 
 def fence_target(resource: Resource) -> str:
-    """Return the nodes of a fencing device, each with its plug if it has one: "NODE:PLUG"."""
+    """Return a fencing device's target nodes, each with its plug if it has one: "NODE:PLUG"."""
     return resource.value("pcmk_host_map") or resource.value("pcmk_host_list")
 
 
@@ -265,7 +272,6 @@ def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
                 and not re.search(r"[ ,;]", target):
             node, _, plug = target.partition(":")
             devices.setdefault(node, []).append(FencingDevice(resource.type, node, {
-                name: value
-                for name, value in parameters.items() if name not in _FENCER_PARAMETERS},
-                plug))
+                name: value for name, value in parameters.items()
+                if name not in _FENCER_PARAMETERS}, plug))
     return devices

@@ -21,7 +21,7 @@ from mailha.node.mounts import MountTable, is_at_or_below
 from mailha.services import contents
 
 DIRECTORY = "/run/mailha/site-mounts"
-"""One file for each resource, with the directories that its start has mounted."""
+"""One file for each resource, listing the directories that its start action mounted."""
 
 KILL_AFTER = 5.0
 """Seconds between SIGTERM and SIGKILL for a process that keeps a directory busy."""
@@ -40,7 +40,7 @@ def start(call: Call, machine: Machine) -> None:
         if not _is_on_separate_disk(table, source):
             raise errors.Failed(f"{source} is on the node's local disk, not on the mail disk",
                                 remedy="start the Filesystem resource of the mail disk first")
-    # The record comes first, so that a stop finds all mounts of a failed start.
+    # Write the record first, so that a stop finds every mount left by a failed start.
     machine.files.make_directory(DIRECTORY)
     machine.files.write_atomic(resource_path(DIRECTORY, call.resource), pack(
         path for pair in {**_recorded(call, machine), **site.mounts}.items() for path in pair))
@@ -64,7 +64,7 @@ def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequ
             place = source + path[len(directory):]
             if not mounts.is_mountpoint(machine, place):
                 run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
-                # As a slave it gets later mounts there, and its unmount leaves the original alone.
+                # A slave mount receives later mounts, and unmounting it spares the original.
                 run("mount", "--rbind", "--make-rslave", path, place)
     if directory in SPOOLS:
         # No process can hold a lock before the mount. A file of this size holds no message.
@@ -105,17 +105,17 @@ def stop(call: Call, machine: Machine) -> None:
 
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Check that all directories that the start has mounted are still mounted."""
+    """Check that all directories that the start action mounted are still mounted."""
     table = mounts.mounts(machine)
     is_started = machine.files.exists(resource_path(DIRECTORY, call.resource))
     sources = _recorded(call, machine) if is_started else _possible_mounts(call, machine)
     missing = [directory for directory, source in sources.items()
                if not _is_mounted(table, directory, source)]
     if len(missing) == len(sources) and (sources or not is_started):
-        raise errors.NotRunning("no directory of the site is mounted")
+        raise errors.NotRunning("none of the site's directories is mounted")
     if missing:
         raise errors.Failed(f"{errors.join_names(missing)} is not mounted from the mail disk",
-                            remedy="Pacemaker mounts it again")
+                            remedy="Pacemaker will mount it again")
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
@@ -145,7 +145,7 @@ def _possible_mounts(call: Call, machine: Machine) -> dict[str, str]:
 
 
 def _is_on_separate_disk(table: MountTable, source: str) -> bool:
-    """Return True if a source is on another disk than the operating system."""
+    """Return True if a source is on a different disk from the operating system."""
     return table.find(source).mount_point not in ("/", "/var", "/var/lib", "/srv")
 
 
@@ -160,8 +160,9 @@ def _to_unmount(table: MountTable, sources: Mapping[str, str]) -> list[str]:
     """Return the mount points of these directories and all below them, the deepest first."""
     tops = [directory for directory, source in sources.items()
             if _is_mounted(table, directory, source)]
-    below = [mount.mount_point for top in (*tops, *sources.values()) for mount in table.below(top)]
-    return sorted({*tops, *below}, reverse=True)
+    nested_points = [mount.mount_point for top in (*tops, *sources.values())
+                     for mount in table.below(top)]
+    return sorted({*tops, *nested_points}, reverse=True)
 
 
 def _signal_users(call: Call, machine: Machine, points: Sequence[str], number: int) -> None:
@@ -177,8 +178,8 @@ def _signal_users(call: Call, machine: Machine, points: Sequence[str], number: i
         except OSError:
             continue        # the process has ended, or it is a kernel thread
         if path and process.pid not in (1, os.getpid()):
-            call.log.warning(f"process {process.pid} ({process.executable}) uses {path} and gets "
-                             f"{signal.Signals(number).name}")
+            call.log.warning(f"process {process.pid} ({process.executable}) is using {path}; "
+                             f"sending {signal.Signals(number).name}")
             machine.processes.signal(process, number)
 
 
@@ -187,18 +188,18 @@ AGENT = Agent(
     short="Mounts the directories of a mail site from the mail disk",
     long=f"""\
 Mounts every directory that moves with the mail from the mail disk to its usual place, as a bind
-mount. Put it into the group after the Filesystem resource of the disk. 'mailha setup' does that,
+mount. Put it in the group after the disk's Filesystem resource. 'mailha setup' does that,
 and writes the list of directories to {contents.FILE} on both nodes. The list is not a
-parameter, so a new directory restarts nothing.
+parameter, so adding a directory does not restart anything.
 
 start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
-the machine stay visible below a directory that moves. Stale locks of mbox files in /var/mail are
+the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
 removed.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
-and after five seconds SIGKILL. Nothing is unmounted lazily.""",
+and, five seconds later, SIGKILL. Nothing is unmounted lazily.""",
     parameters=(),
     actions=(Action("start", start, timeout=60), Action("stop", stop, timeout=60),
              Action("monitor", monitor, timeout=40, interval=30)),

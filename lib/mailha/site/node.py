@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run commands on either node of the pair: directly on this one, by SSH as root on the other."""
+"""Run commands on either node of the pair: directly on this one, over SSH as root on the other."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ KEY = f"{DIRECTORY}/key"
 MIRRORED = f"{DIRECTORY}/drbd"
 """A copy of the DRBD resource file, written when the machine's disks have their metadata."""
 WATCH_BEFORE = f"{DIRECTORY}/watch.conf"
-"""The settings of the timer as they were before this setup wrote them; empty for none."""
+"""The timer's settings from before this setup changed them; empty if there were none."""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 AUTHORIZED = "/root/.ssh/authorized_keys"
 
 COMMENT = "mailha-setup"
-"""The comment of setup's key in authorized_keys, by which the key is removed again."""
+"""The comment on setup's key in authorized_keys. It identifies the key for removal."""
 
 BEFORE = ".before-mailha"
 """The suffix of a file or directory that setup has replaced."""
@@ -50,7 +50,7 @@ PACKAGES = {
     "dnf": {"pacemaker-cli-utils": "pacemaker-cli", "openssh-client": "openssh-clients",
             "iproute2": "iproute", "crmsh": "pcs", "drbd-utils": "drbd9x-utils",
             "iputils-ping": "iputils"}}
-"""By package manager, the packages that have another name than on Debian."""
+"""For each package manager, the packages whose names differ from those on Debian."""
 
 
 class NodeUnreachable(errors.Failed):
@@ -62,7 +62,11 @@ class CommandFailed(errors.Failed):
 
 
 class SiteNode:
-    """One of the two nodes. name: its host name. address: for SSH, "" for this machine."""
+    """One of the two nodes.
+
+    name: its host name.
+    address: its SSH address, or "" for this machine.
+    """
 
     def __init__(self, machine: Machine, name: str, address: str = "") -> None:
         self._machine = machine
@@ -72,14 +76,17 @@ class SiteNode:
     def run(self, script: str, *, stdin: str = "", timeout: float = TIMEOUT) -> str:
         """Run a shell script and return its output. The script ends at the first failing command.
 
-        Pass secrets on stdin, which --debug does not show. Raises CommandFailed, or Unreachable if
-        SSH fails or the script times out.
+        Pass secrets on stdin, which --debug does not show.
+
+        Raises CommandFailed if the script fails, or NodeUnreachable if SSH fails or the script
+        times out.
         """
         LOG.debug("%s: %s", self.name, script)
         argv = ["sh", "-euc", script]
         environment = None
         if self.address:
-            # The script gets the same environment on both nodes, whatever their profiles set.
+            # The script gets the same environment on both nodes, regardless of what their profiles
+            # set.
             variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
             argv = [*login(self.address), shlex.join(["env", *variables, *argv])]
             environment = {**ENVIRONMENT, **{name: os.environ[name] for name in
@@ -102,14 +109,14 @@ class SiteNode:
             raise CommandFailed(f"on {self.name}: {reason}", remedy=error.remedy) from None
 
     def query(self, script: str, *, timeout: float = TIMEOUT) -> str:
-        """Return the output of a shell script, or "" if the script fails. Raises Unreachable."""
+        """Return the output of a shell script, or "" if it fails. Raises NodeUnreachable."""
         try:
             return self.run(script, timeout=timeout)
         except CommandFailed:
             return ""
 
     def test(self, script: str, *, timeout: float = TIMEOUT) -> bool:
-        """Return True if a shell script succeeds. Raises Unreachable."""
+        """Return True if a shell script succeeds. Raises NodeUnreachable."""
         try:
             self.run(script, timeout=timeout)
         except CommandFailed:
@@ -117,7 +124,7 @@ class SiteNode:
         return True
 
     def exists(self, path: str) -> bool:
-        """Return True if a path exists. Raises Unreachable."""
+        """Return True if a path exists. Raises NodeUnreachable."""
         return self.test(f"[ -e {shlex.quote(path)} ]")
 
     def call(self, function: Callable[..., T], *, timeout: float = TIMEOUT, **arguments: Any) -> T:
@@ -132,7 +139,7 @@ class SiteNode:
         return result
 
     def write(self, path: str, text: str, mode: int = 0o644) -> None:
-        """Write a file atomically; its directory is created. Raises errors.Failed."""
+        """Write a file atomically, creating its directory if needed. Raises errors.Failed."""
         quoted, directory = shlex.quote(path), shlex.quote(os.path.dirname(path))
         self.run(f"umask 022; mkdir -p {directory}; umask 077\n"
                  f"cat >{quoted}.new; chmod {mode:o} {quoted}.new; sync {quoted}.new\n"
@@ -154,7 +161,7 @@ def remote(function: Function) -> Function:
 
 
 def serve_request(machine: Machine, request: str) -> str:
-    """Run the function that a request of SiteNode.call() names. Raises errors.MailhaError."""
+    """Run the function that a request from SiteNode.call() names. Raises errors.MailhaError."""
     try:
         members = json.loads(request)
         module, _, name = members["function"].partition(":")
@@ -164,7 +171,7 @@ def serve_request(machine: Machine, request: str) -> str:
     except (ValueError, KeyError, TypeError, AttributeError, ImportError):
         function = None
     if function not in _REMOTE or function is None:
-        raise errors.Failed("this is not a valid request of 'mailha setup'",
+        raise errors.Failed("this is not a valid request from 'mailha setup'",
                             remedy="install the same release of mailha on both machines")
     return json.dumps(function(machine, **arguments))
 
@@ -175,14 +182,13 @@ def local(machine: Machine) -> SiteNode:
 
 
 def rsync(source: SiteNode, target: SiteNode, options: Sequence[str], path: str, destination: str,
-          *,
-          stdin: str = "", timeout: float = TIMEOUT) -> None:
+          *, stdin: str = "", timeout: float = TIMEOUT) -> None:
     """Copy a path from one node to the other one, and flush it to the disk there."""
     local_node, remote_node = (target, source) if source.address else (source, target)
     host = f"[{remote_node.address}]:" if ":" in remote_node.address else f"{remote_node.address}:"
     paths = [host + path, destination] if source is remote_node else [path, host + destination]
     shell = shlex.join(login(remote_node.address)[:-2])
-    # 24: files have vanished meanwhile. The first line of rsync's errors has the cause.
+    # Exit code 24 means that files have vanished. rsync's first error line gives the cause.
     local_node.run(f"said=$({shlex.join(['rsync', '-e', shell, *options, '--', *paths])} 2>&1) "
                    '|| [ $? = 24 ] || { echo "$said" | head -n 1 >&2; exit 1; }',
                    stdin=stdin, timeout=timeout)
@@ -190,7 +196,10 @@ def rsync(source: SiteNode, target: SiteNode, options: Sequence[str], path: str,
 
 
 def install_hint(host: SiteNode, *packages: str) -> str:
-    """Return the remedy for missing packages. packages: their names on Debian."""
+    """Return the remedy for missing packages.
+
+    packages: their names on Debian.
+    """
     tool = next((name for name in ("apt", *PACKAGES) if host.query(f"command -v {name}")), "apt")
     names = [PACKAGES.get(tool, {}).get(name, name) for name in packages]
     return f"on {host.name}: {tool} install {' '.join(names)}"
@@ -207,16 +216,16 @@ def wait_until(seconds: float, condition: Callable[[], object]) -> bool:
 
 
 def task_key() -> str:
-    """Return the path of the key that this process may have: see mailha.site.access."""
+    """Return the path of this process's temporary key, if any: see mailha.site.access."""
     return f"/run/mailha/task/key-{os.getpid()}"
 
 
 def login(address: str) -> list[str]:
     """Return the ssh command that logs in as root, with mailha's key or the administrator's."""
     # If one key is named, ssh no longer tries the default keys.
-    usual = [path for name in ("id_ed25519", "id_ecdsa", "id_rsa")
-             for path in [os.path.expanduser(f"~/.ssh/{name}")] if os.path.exists(path)]
-    keys = [*filter(os.path.exists, [task_key()]), KEY, *usual]
+    default_keys = [path for name in ("id_ed25519", "id_ecdsa", "id_rsa")
+                    for path in [os.path.expanduser(f"~/.ssh/{name}")] if os.path.exists(path)]
+    keys = [*filter(os.path.exists, [task_key()]), KEY, *default_keys]
     return ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10",
             *(word for path in keys for word in ("-o", f"IdentityFile={path}")),
             "-o", "StrictHostKeyChecking=accept-new",
@@ -235,12 +244,12 @@ def make_key(path: str, comment: str) -> str:
 
 
 def _key_of(host: SiteNode) -> str:
-    """Return the public key of setup on a machine. The key is created if it is missing."""
+    """Return setup's public key on a machine. The key is created if it is missing."""
     return host.run(f"umask 077; mkdir -p {DIRECTORY}\n{make_key(KEY, COMMENT)}\ncat {KEY}.pub")
 
 
 def public_key(machine: Machine) -> str:
-    """Return the public key of setup on this machine. Raises errors.Failed."""
+    """Return setup's public key on this machine. Raises errors.Failed."""
     return _key_of(SiteNode(machine, "this machine"))
 
 
@@ -278,7 +287,7 @@ def host_fingerprints(machine: Machine) -> str:
 
 
 def authorize_peer(guest: SiteNode, host: SiteNode) -> None:
-    """Authorize setup's key of one machine on the other one. Raises errors.Failed.
+    """Authorize one machine's setup key on the other machine. Raises errors.Failed.
 
     The administrator's keys may be in an SSH agent, which a service cannot reach.
     """

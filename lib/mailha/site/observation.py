@@ -30,7 +30,7 @@ _LAST_LINE = {SMTP: r"\d{3}(?!-)", IMAP: r"\* (OK|BYE|PREAUTH)|a ", POP3: r"[+-]
 _START_TLS = {SMTP: ("EHLO localhost.localdomain", "STARTTLS"), IMAP: ("a STARTTLS",),
               POP3: ("STLS",), SIEVE: ("STARTTLS",)}
 _CHANGING = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
-"""The challenge of APOP, and the date."""
+"""Matches the APOP challenge and the date."""
 
 CONNECT_TIMEOUT, REPLY_TIMEOUT = 3.0, 30.0
 """Timeouts in seconds. postscreen sends its banner after 6 s."""
@@ -59,7 +59,10 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
 @remote
 def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequence[str]
             ) -> dict[str, str]:
-    """Return the banner and the certificate of each port, by description. nodes: both names."""
+    """Return the banner and the certificate of each port, keyed by a description.
+
+    nodes: the names of both nodes.
+    """
     probed = [port for port in ports if port in PROTOCOLS]
     with ThreadPoolExecutor(len(PROTOCOLS)) as pool:
         answers = list(pool.map(lambda port: _probe(address, port, nodes), probed))
@@ -107,10 +110,10 @@ def _normalize(banner: str, protocol: str, nodes: Sequence[str]) -> str:
     The host name of an MTA stays, because it determines the local domains.
     """
     if protocol != SMTP:
-        # A server may keep the name of the original node on both.
+        # A server may keep the name of the original node on both nodes.
         names = "|".join(re.escape(node.partition(".")[0]) for node in nodes)
         banner = re.sub(rf"\b({names})\b[\w.-]*", "NODE", banner)
-    # SASL lists its mechanisms in the order in which a directory has their plugins.
+    # SASL lists its mechanisms in the order in which their plugins appear in a directory.
     banner = re.sub(r"(?<=\[CAPABILITY )[^]]*", lambda match: " ".join(sorted(match[0].split())),
                     banner)
     return " ".join(_CHANGING.sub("", banner).split())

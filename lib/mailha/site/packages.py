@@ -20,8 +20,12 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 
 MACHINE, BASE, SITE = "machine", "base", "site"
-"""The kinds of packages. MACHINE: its units, data and configuration stay on each node. BASE: its
-units and data stay, and its configuration is copied. SITE: all of it moves."""
+"""The kinds of packages.
+
+MACHINE: the package's units, data and configuration stay on each node.
+BASE: its units and data stay, and its configuration is copied.
+SITE: everything in it moves.
+"""
 
 _MACHINE = """
     linux linux-* kernel* grub* shim* efibootmgr mokutil os-prober initramfs-tools* dracut* kmod
@@ -48,7 +52,7 @@ _MACHINE = """
     fence-agents* cluster-glue* openipmi ipmitool freeipmi* openhpi* srvadmin* hp-health mailha*
 """.split()
 """Patterns for the name of a package or of its source. Monitoring agents are listed, because the
-standby needs them, too. Backup agents are not listed, because they must follow the data."""
+standby needs them too. Backup agents are not listed, because they must follow the data."""
 
 _BASE = """
     systemd* dbus* init-system-helpers sysvinit* insserv glibc util-linux* shadow* pam e2fsprogs
@@ -72,7 +76,7 @@ _RPM_FORMAT = ("%{NAME}\\t%{SOURCERPM}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\\t%{I
 
 
 def matcher(patterns: Iterable[str]) -> Callable[[str], object]:
-    """Return a function that tests whether a text matches one of these fnmatch(3) patterns."""
+    """Return a function that tests whether a string matches one of these fnmatch(3) patterns."""
     return re.compile("|".join(map(fnmatch.translate, patterns)) or "(?!)").match
 
 
@@ -80,7 +84,11 @@ _is_machine, _is_base = matcher(_MACHINE), matcher(_BASE)
 
 
 class Package(NamedTuple):
-    """An installed package. kind: MACHINE, BASE or SITE. installed: seconds since 1970."""
+    """An installed package.
+
+    kind: MACHINE, BASE or SITE.
+    installed: the installation time, in seconds since 1970.
+    """
 
     name: str
     source: str
@@ -100,7 +108,8 @@ def kind_of(name: str, source: str, *, essential: bool = False) -> str:
 class PackageDatabase:
     """The database of dpkg or rpm. Raises errors.Failed on a machine with neither.
 
-    packages: by name. owners: for each path, the names of the packages that own it.
+    packages: the installed packages, by name.
+    owners: for each path, the names of the packages that own it.
     """
 
     def __init__(self, machine: Machine) -> None:
@@ -116,7 +125,7 @@ class PackageDatabase:
         self.owners = dict(self.owners)
 
     def canonical(self, path: str) -> str:
-        """Return a path as it is on the disk: packages still name /lib where it is /usr/lib."""
+        """Return a path as it is on disk: packages still say /lib when that is now /usr/lib."""
         return f"/usr{path}" if self._is_merged and _MERGED.match(path) else path
 
     def kinds(self, path: str) -> set[str]:

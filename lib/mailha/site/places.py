@@ -2,8 +2,8 @@
 """The directories and files of the site.
 
 The location decides, not the content. A directory in /, /var, /var/lib, /var/spool, /opt or /mnt
-moves as a whole unless a package of the operating system owns it. The search does not enter it, so
-its duration does not depend on the amount of mail.
+moves as a whole unless a package of the operating system owns it. The search does not descend into
+it, so the search time does not depend on the amount of mail.
 """
 
 from __future__ import annotations
@@ -49,12 +49,16 @@ MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
 class SitePaths:
     """The result of one search. Raises OSError.
 
-    taken: directories that the cluster already mounts. kept: paths that belong to the machine.
-    programs: paths that the machine's services execute; unmounting a moving directory would kill
-    these services.
+    The arguments:
+    taken: directories that the cluster already mounts.
+    kept: paths that belong to the machine.
+    programs: paths that the machine's services execute. Unmounting a moving directory that
+        contains one would kill the service.
 
-    directories: the directories that move to the mail disk. files: the paths that config-sync
-    copies in addition to /etc and /usr/local; a directory ends with "/".
+    The results:
+    directories: the directories that move to the mail disk.
+    files: the paths that config-sync copies in addition to /etc and /usr/local. Directory names
+        end with "/".
     """
 
     def __init__(self, machine: Machine, database: PackageDatabase, *, taken: Collection[str],
@@ -94,12 +98,12 @@ class SitePaths:
             elif path == "/usr":
                 self._search_software(path)
             elif path == "/var/cache":
-                self.directories += [below for below, below_status in self._entries(path)
-                                     if self._is_service_directory(below, below_status)]
+                self.directories += [child for child, child_status in self._entries(path)
+                                     if self._is_service_directory(child, child_status)]
             elif path in PARENTS or _contains(path, self._taken):
                 self._search(path)
-            elif path in WHOLE or self._belongs_to_site(path) and not _contains(path,
-                                                                                self._programs):
+            elif path in WHOLE \
+                    or self._belongs_to_site(path) and not _contains(path, self._programs):
                 self.directories.append(path)
 
     def _search_software(self, directory: str) -> None:
@@ -109,9 +113,9 @@ class SitePaths:
                 self._add_file(path, status)
             elif path == "/usr/local":
                 self.directories += [
-                    below for below, below_status in self._entries(path)
-                    if below == "/usr/local/var" or os.path.basename(below) not in _PROGRAMS
-                    and self._is_service_directory(below, below_status)]
+                    child for child, child_status in self._entries(path)
+                    if child == "/usr/local/var" or os.path.basename(child) not in _PROGRAMS
+                    and self._is_service_directory(child, child_status)]
             elif path in self._site_directories or self._database.kinds(path) == {SITE}:
                 self._search_software(path)
             elif self._is_service_directory(path, status):
@@ -132,7 +136,7 @@ class SitePaths:
                 self.files.append(path)
 
     def _belongs_to_site(self, path: str) -> bool:
-        """Return True unless a package of the operating system owns a path, or has its name."""
+        """Return True unless an operating system package owns the path or has the same name."""
         kinds = self._database.kinds(path)
         if kinds or not path.startswith("/var/"):
             return kinds <= {SITE}
@@ -141,7 +145,7 @@ class SitePaths:
         return (package.kind if package else kind_of(name, name)) == SITE
 
     def _is_service_directory(self, path: str, status: os.stat_result) -> bool:
-        """Return True if the administrator has given a directory to the user of a service."""
+        """Return True if the administrator has made a service account the directory's owner."""
         return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
             and path not in self._database.owners and self._belongs_to_site(path) \
             and not _contains(path, self._programs)
@@ -159,14 +163,14 @@ def is_volume(mount: Mount) -> bool:
 
 
 def has_users(machine: Machine, administrators: Collection[str]) -> bool:
-    """Return True if /home holds mail, or anything except the homes of the administrators."""
+    """Return True if /home holds mail, or anything except the administrators' homes."""
     return any(name not in administrators
                or any(machine.files.exists(f"/home/{name}/{box}") for box in MAILBOXES)
                for name in machine.files.names("/home") if not _IGNORED(f"/home/{name}"))
 
 
 def topmost(paths: Iterable[str]) -> list[str]:
-    """Return the paths that are not below another one of them."""
+    """Return the paths that are not below any other path in the list."""
     unique = list(dict.fromkeys(paths))
     return [path for path in unique
             if not any(path != top and is_at_or_below(path, top) for top in unique)]

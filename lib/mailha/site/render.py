@@ -33,13 +33,15 @@ GUARD = "ocf:mailha:fencing-guard"
 
 PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
 PRIORITY_DELAY = {"priority-fencing-delay": "8s"}
-"""Decides which node wins if both run but have lost contact. The fence agents of mailha use
-race_delay instead, and do not wait for a node without power."""
+"""Decides which node wins if both are running but have lost contact.
+
+mailha's fence agents use race_delay instead, and do not wait for a node that has no power.
+"""
 DEFAULTS = {"resource-stickiness": "200", "migration-threshold": "3", "failure-timeout": "10min",
             "multiple-active": "stop_unexpected"}
 CLONE = {"promotable": "true", "promoted-max": "1", "promoted-node-max": "1", "clone-max": "2",
          "clone-node-max": "1", "notify": "true", "interleave": "true"}
-"""One of the two disks that DRBD mirrors is primary."""
+"""Clone settings that make exactly one side of the DRBD mirror primary."""
 
 LAST_RESORT = "9"
 """The level of the watchdog in the fencing topology."""
@@ -55,7 +57,7 @@ _OPERATION_ATTRIBUTES = ("interval", "timeout", "role", "on-fail")
 class Patch:
     """Resources, constraints and options to be added to a CIB. Raises errors.Failed without lxml.
 
-    old: True for Pacemaker 2.0, which has other names for roles and no "critical".
+    old: True for Pacemaker 2.0, which uses different role names and has no "critical" attribute.
     """
 
     def __init__(self, *, old: bool) -> None:
@@ -134,7 +136,7 @@ class Patch:
                  then=then, **actions)
 
     def follow(self, resource: str, target: str) -> None:
-        """Run a resource on the node of the target, and only while the target runs."""
+        """Run a resource on the node of the target, and only while the target is running."""
         self.colocate(resource, target)
         self.order(target, resource)
 
@@ -142,17 +144,20 @@ class Patch:
 # The resources that every site has
 
 def address(group: str, ip: str, prefix: int, card: str) -> Primitive:
-    """Return the floating address. card: the interface, "" if its name differs between nodes."""
+    """Return the floating address resource.
+
+    card: the interface, or "" if its name differs between the nodes.
+    """
     return Primitive(f"{group}_ip", ADDRESS,
                      ["start timeout=20s", "stop timeout=20s", "monitor interval=10s timeout=20s"],
                      {"cidr_netmask": str(prefix), "ip": ip, **({"nic": card} if card else {})})
 
 
 def address6(name: str, ip: str, prefix: int, card: str) -> Primitive:
-    """Return the floating IPv6 address.
+    """Return the floating IPv6 address resource.
 
-    It is marked as deprecated. Otherwise the kernel would use it as the source of all connections
-    of the node, and a switchover would cut them.
+    The address is marked as deprecated. Otherwise the kernel would use it as the source address
+    for all of the node's connections, and a switchover would cut them.
     """
     plain = address("", ip, prefix, card)
     return Primitive(name, ADDRESS, plain.operations, {**plain.parameters, "preferred_lft": "0"})
@@ -174,7 +179,7 @@ def mounts(listed: Contents) -> Primitive:
 def part(listed: Contents, name: str) -> Primitive:
     """Return the resource that runs one part of the site."""
     # The mail server follows the services in the group, and would be restarted with them. Their
-    # monitor restarts a dead service itself, so even a timeout of the monitor is ignored.
+    # monitor restarts a dead service itself, so even a monitor timeout is ignored.
     return Primitive(listed.resource(name), SERVICES_AGENT, [
         f"{words} on-fail=ignore" if name == SERVICES and words.startswith("monitor") else words
         for words in operations(services_agent.AGENT)], {"part": name})
@@ -256,8 +261,8 @@ def conversion(site: Site, *, old: bool) -> Patch:
 def mount_constraints(site: Site, *, old: bool) -> Patch:
     """Return the constraints that start the mail services of a converted pair after the mounts.
 
-    They are applied after conversion(). Before the mounts have started, they would restart the mail
-    services.
+    They are applied after conversion(). If they were added before the mounts have started, they
+    would restart the mail services.
     """
     patch = Patch(old=old)
     for resource in filter(None, [site.database, site.server[-1], site.mta]):
@@ -266,7 +271,10 @@ def mount_constraints(site: Site, *, old: bool) -> Patch:
 
 
 def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
-    """Return the patch that enables watchdog fencing in a running pair. site: the new state."""
+    """Return the patch that enables watchdog fencing in a running pair.
+
+    site: the site with the new watchdog settings.
+    """
     patch = Patch(old=old)
     patch.pairs("crm_config", "cluster_property_set", _watchdog_properties(site, is_alone=not any(
         power_devices(running, node) for node in running.members())), "cib-bootstrap-options")
@@ -296,7 +304,10 @@ def _watchdog_properties(site: Site, *, is_alone: bool) -> dict[str, str]:
 
 
 def _watchdog(patch: Patch, site: Site, node: str, first: Sequence[str], *, is_alone: bool) -> None:
-    """Add the watchdog of one node. first: its other devices that have no level yet."""
+    """Add the watchdog of one node.
+
+    first: the node's other devices that have no fencing level yet.
+    """
     last = watchdog.LEVEL
     if site.watchdog == DISK:
         last = f"sbd_{node}"
@@ -331,7 +342,7 @@ def _enclosed(patch: Patch, running: Cib, resource: Resource) -> Any:
 
 
 def add_alert(patch: Patch, site: Site, recipient: str) -> None:
-    """Add the alerts by email."""
+    """Add the email alerts."""
     alert = patch.add("alerts", "alert", ALERT, path=ALERT_PROGRAM)
     patch.pairs(alert, "instance_attributes", {"service": site.server[-1].name})
     patch.add(alert, "recipient", f"{ALERT}-recipient-1", value=recipient)
@@ -369,7 +380,7 @@ def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, s
 
 
 def add_database(patch: Patch, site: Site) -> None:
-    """Add a MariaDB that the mail server does not need, such as the database of a webmail."""
+    """Add a MariaDB instance that the mail server does not need, such as a webmail database."""
     assert site.database is not None
     patch.companion(site.database)
     patch.follow(site.database.name, site.contents.resource("mounts"))
@@ -377,7 +388,7 @@ def add_database(patch: Patch, site: Site) -> None:
 
 
 def first_start(patch: Patch, site: Site, until: str) -> None:
-    """Keep the site on the original node until a time in ISO 8601.
+    """Keep the site on the original node until the given time (ISO 8601).
 
     DNS still points to that node, and the other node may report its DRBD disk first.
     """
@@ -392,12 +403,12 @@ def first_start(patch: Patch, site: Site, until: str) -> None:
 
 
 def first_start_name(site: Site) -> str:
-    """Return the name of the constraint of first_start()."""
+    """Return the name of the constraint that first_start() adds."""
     return f"{site.contents.group}_begins_at_home"
 
 
 def validate(document: str) -> None:
-    """Raise errors.Failed unless a whole CIB is valid by the schema that it names."""
+    """Raise errors.Failed unless a whole CIB is valid against the schema that it names."""
     root = etree.fromstring(document.encode())
     name = root.get("validate-with", "")
     if not re.fullmatch(r"pacemaker-[\d.]+", name):
@@ -432,9 +443,11 @@ def _device(patch: Patch, name: str, agent: str, parameters: dict[str, str]) -> 
 
 
 def _fencing(patch: Patch, node: str, node_devices: Sequence[FencingDevice],
-             delay: Mapping[str, str]
-             ) -> None:
-    """Add the devices of one node. delay: the parameters for the first of them, if any."""
+             delay: Mapping[str, str]) -> None:
+    """Add the fencing devices of one node.
+
+    delay: extra parameters for the first device, if there is one.
+    """
     names = [f"fence_{node}{f'_{number + 1}' if number else ''}"
              for number in range(len(node_devices))]
     for name, device in zip(names, node_devices):

@@ -17,9 +17,12 @@ from mailha.site.model import ADDRESS, is_mta
 class MailService(NamedTuple):
     """A mail server and the resources that move with it.
 
-    server: its resource. title: its name. members: the resources on the same node. address: the
-    floating address, or "". directories: the mount points of its disks. has_mta: True if the
-    cluster runs an MTA.
+    server: the mail server's resource.
+    title: the mail server's name.
+    members: the resources on the same node.
+    address: the floating address, or "".
+    directories: the mount points of its disks.
+    has_mta: True if the cluster runs an MTA.
     """
 
     server: str
@@ -30,7 +33,7 @@ class MailService(NamedTuple):
     has_mta: bool
 
     def node(self, status: Status) -> str | None:
-        """Return the active node; None if the mail server runs on no node that is online."""
+        """Return the active node, or None if no online node is running the mail server."""
         return min(status.places.get(self.server, set()).intersection(status.online), default=None)
 
     def is_changing(self, status: Status) -> bool:

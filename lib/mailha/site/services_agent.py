@@ -4,7 +4,7 @@
 The agent knows nothing about the programs. A unit counts as started when it listens on a socket
 that it had on the single server, and as dead when it has no process.
 
-A systemd target is not enough: its start succeeds although a member has failed, and its stop
+A systemd target is not enough: its start succeeds even if a member has failed, and its stop
 returns while a member still has files open on the mail disk.
 """
 
@@ -28,10 +28,11 @@ from mailha.site import mounts_agent, unit_guards
 from mailha.sync import accounts
 
 READY = 60.0
-"""Promise: a slow or dead service delays the start of the mail server by these seconds at most."""
+"""Promise: a slow or dead service delays the start of the mail server by at most this many
+seconds."""
 
 RESTART = 15.0
-"""Seconds that the monitor waits for a service that it has started again."""
+"""Seconds that the monitor waits for a service that it has restarted."""
 
 STOPPED = 60.0
 """Seconds for which the monitor neither starts nor reports a service that was stopped. Backups and
@@ -41,10 +42,10 @@ RECOVER = 120.0
 """Seconds for which a mail server or MTA may be down before Pacemaker must recover it."""
 
 KILL_AFTER = 90.0
-"""Seconds that the units have to stop, as in systemd."""
+"""How long the units are given to stop, in seconds. This matches systemd's default."""
 
 DOWN_DIRECTORY = "/run/mailha/site-down"
-"""One file for each unit that is down, with the time since when."""
+"""One file for each unit that is down, recording when it went down."""
 
 
 def start(call: Call, machine: Machine) -> None:
@@ -61,7 +62,7 @@ def start(call: Call, machine: Machine) -> None:
         except errors.MailhaError as error:
             call.log.warning(f"the accounts may be out of date: {error}")
     units = _units_to_run(machine, site, part)
-    # Generators, such as that of PostgreSQL, read files that config-sync may have changed.
+    # Generators, such as PostgreSQL's, read files that config-sync may have changed.
     if unit_guards.install(machine, site) or part == SERVICES and units:
         machine.systemd.reload(timeout=call.time_left() / 4)
     records.write(machine, Group(call.resource, SYSTEMD, [
@@ -96,7 +97,7 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
                 given_up[unit.name] = _state(state)
             elif unit.listens and state.active == "active" \
                     and sockets.isdisjoint(map(_socket, unit.listens)):
-                late[unit.name] = f"does not listen on {unit.listens[0]}"
+                late[unit.name] = f"is not listening on {unit.listens[0]}"
         waited = machine.clock.monotonic() - begin
         if waited >= seconds:
             return {**given_up, **late}
@@ -106,7 +107,7 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
 
 
 def stop(call: Call, machine: Machine) -> None:
-    """Stop the units of one part and all other units of their packages. Kill the remainder."""
+    """Stop the units of one part and all other units in their packages. Kill what remains."""
     patterns = _to_stop(call, machine)
     records.remove_or_warn(call, machine)
     begin = machine.clock.monotonic()
@@ -114,10 +115,10 @@ def stop(call: Call, machine: Machine) -> None:
     is_requested = False
     while running := _running(call, machine, patterns):
         if call.time_left() < 1:
-            raise errors.Failed(f"{errors.join_names(running)} does not stop, even after SIGKILL",
+            raise errors.Failed(f"{errors.join_names(running)} did not stop, even after SIGKILL",
                                 remedy=f"see 'systemctl status {shlex.quote(running[0])}'")
         if machine.clock.monotonic() >= kill_at:
-            call.log.warning(f"{errors.join_names(running)} does not stop, and is killed")
+            call.log.warning(f"{errors.join_names(running)} did not stop, and is being killed")
             _systemctl(call, machine, "kill", running, "--signal=SIGKILL")
             _systemctl(call, machine, "stop", running, "--job-mode=ignore-dependencies")
             machine.clock.sleep(1)
@@ -136,8 +137,8 @@ def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
     """Return True if systemd is stopping the machine or Pacemaker."""
     unit = "pacemaker.service"
     return machine.systemd.state(timeout=call.time_left() / 4) == "stopping" \
-        or machine.systemd.units([unit],
-                                 timeout=call.time_left() / 4)[unit].active == "deactivating"
+        or machine.systemd.units(
+            [unit], timeout=call.time_left() / 4)[unit].active == "deactivating"
 
 
 def _to_stop(call: Call, machine: Machine) -> list[str]:
@@ -177,11 +178,11 @@ def monitor(call: Call, machine: Machine) -> None:
 def _monitor(call: Call, machine: Machine) -> None:
     if not records.is_active(machine, call.resource):
         # A process counts only where it can touch the mail disk: a failed probe on the standby
-        # would restart the mail on the active node.
+        # would restart the mail service on the active node.
         if call.is_probe and machine.files.names(mounts_agent.DIRECTORY) and (
                 running := [name for name in _to_stop(call, machine)
                             if machine.cgroups.populated(default_path(name))]):
-            raise errors.Failed(f"{errors.join_names(running)} runs outside of the cluster")
+            raise errors.Failed(f"{errors.join_names(running)} is running outside the cluster")
         raise errors.NotRunning("it is stopped")
     if call.is_probe:
         return
@@ -203,9 +204,8 @@ def _monitor(call: Call, machine: Machine) -> None:
 def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
     """Restart the units that are down, and return the state of those that stay down."""
     suspects = [unit for unit in units if not machine.cgroups.populated(default_path(unit.name))]
-    active = machine.systemd.active([unit.name for unit in suspects],
-                                    timeout=call.time_left() / 4) \
-        if suspects else {}
+    active = machine.systemd.active(
+        [unit.name for unit in suspects], timeout=call.time_left() / 4) if suspects else {}
     suspects = [unit for unit in suspects if unit.daemon or unit.name not in active]
     states = machine.systemd.units([unit.name for unit in suspects], timeout=call.time_left() / 4)
     dead = [unit for unit in suspects
@@ -269,7 +269,7 @@ def _is_updating(machine: Machine) -> bool:
 
 
 def _sockets(machine: Machine) -> set[str]:
-    """Return the TCP ports and unix sockets on which anything listens."""
+    """Return the TCP ports and unix sockets on which any process is listening."""
     return {*(str(listener.port) for listener in machine.sockets.listeners()),
             *machine.sockets.unix_listeners()}
 
@@ -304,26 +304,26 @@ AGENT = Agent(
     long=f"""\
 Runs systemd units that move with the mail and have no dedicated agent: databases, directory
 servers, filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
-{contents.FILE} on both nodes. The list is not a parameter, so a new service restarts
-nothing. A guard keeps each unit from starting on the standby.
+{contents.FILE} on both nodes. The list is not a parameter, so adding a service does
+not restart anything. A guard keeps each unit from starting on the standby.
 
-start starts all units of its part together, and waits until each listens on a socket that it had on
-the single server, for one minute at most. A service that does not come up causes only a warning.
+start starts all units of its part together, and waits up to one minute until each listens on a
+socket that it had on the single server. A service that does not come up causes only a warning.
 
-monitor restarts only a dead service, and reports "degraded" (190) if it stays down. A service that
-the administrator has stopped is started again after a minute. While dpkg or rpm runs, nothing is
-started. A dead service never causes a restart of the mail server or a failover.
+monitor restarts only the dead services, and reports "degraded" (190) if one stays down. A service
+that the administrator has stopped is started again after a minute. While dpkg or rpm is running,
+nothing is started. A dead service never causes a restart of the mail server or a failover.
 
-The parts mailserver and mta are the exception: they fail if a listening unit does not start, or is
+The mailserver and mta parts are the exception: they fail if a listening unit does not start, or is
 down for two minutes. Pacemaker then restarts the resource or fails over.
 
-stop stops the units, and all other units of their packages. Processes that still run after 90
-seconds are killed.
+stop stops the units, and all other units in their packages. Processes that are still running after
+90 seconds are killed.
 
 The agent does not connect to a service, so it does not notice one that hangs.""",
     parameters=(
         Parameter("part", Choice(*PARTS), default=SERVICES, unique_group="part",
-                  short="which units of the site it runs",
+                  short="which of the site's units to run",
                   long="""\
 services: all units that start before the mail server. mailserver, mta: the units of an IMAP server
 or an MTA for which mailha has no agent. jobs: cron, timers and path units, which start last."""),

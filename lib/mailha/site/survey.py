@@ -35,10 +35,10 @@ _SCHEDULERS = re.compile(r"(crond?|cronie|anacron|atd|incron|fcron)\.service")
 
 TIMEOUT = 30.0
 INVENTORY_TIMEOUT = 600.0
-"""Seconds for the inventory of a busy machine with a cold cache."""
+"""Timeout for the inventory, in seconds. It allows for a busy machine with a cold cache."""
 
 COUNT_FOR = 10.0
-"""Seconds for which messages are counted to see which machine has the mail."""
+"""How many seconds to spend counting messages to see which machine has the mail."""
 
 
 @dataclass
@@ -46,10 +46,11 @@ class SiteSurvey:
     """The survey of a machine with a mail server.
 
     products: the names of the mailha agents that run a part of the site. The first is the mail
-    server's agent, or "" if it has none. title: the name of the mail server, or "" if the machine
-    runs none. claimed: the resource of each unit that one of these agents runs.
-
-    needs_database: True if the mail server depends on MariaDB. address: see Product.address.
+        server's agent, or "" if it has none.
+    title: the name of the mail server, or "" if the machine runs none.
+    claimed: the resource of each unit that one of these agents runs.
+    needs_database: True if the mail server depends on MariaDB.
+    address: see Product.address.
     databases: see Product.databases.
     """
 
@@ -68,7 +69,7 @@ def product(agent: str) -> Product | None:
 
 
 def existing_decisions(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
-    """Return the arguments of collect() for the decisions that a running pair has made."""
+    """Return the collect() arguments that reflect the choices made for a running pair."""
     disks = [mount.value("directory").rstrip("/") for mount in filesystems(running)]
     return {"taken": [*listed.mounts, *disks], "both": listed.both,
             "stays": [*listed.machine, *listed.local.get(node, ())]}
@@ -82,20 +83,25 @@ def standby_only_units(site: Inventory, standby: Inventory) -> list[InventoryUni
 
 
 def conflicts(site: Inventory, standby: Inventory) -> list[str]:
-    """Return the standby's extra units that listen on a port of the site."""
+    """Return the standby's extra units that listen on one of the site's ports."""
     ports = {port for unit in site.units for port in unit.ports}
     return [unit.name for unit in standby_only_units(site, standby) if unit.ports & ports]
 
 
 def of_node(node: SiteNode, **arguments: Any) -> SiteSurvey:
-    """Return the survey of a node. arguments: those of collect(). Raises errors.Failed."""
+    """Return the survey of a node.
+
+    arguments: passed to collect().
+
+    Raises errors.Failed.
+    """
     members = node.call(describe, timeout=INVENTORY_TIMEOUT, **arguments)
     return SiteSurvey(Inventory.of(members.pop("inventory")), **members)
 
 
 @remote
 def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
-    """Return collect() as JSON."""
+    """Return the result of collect() as JSON."""
     return asdict(collect(machine, **arguments))
 
 
@@ -104,8 +110,9 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
             strict: bool = False) -> SiteSurvey:
     """Return the survey of this machine. Raises errors.Failed.
 
-    strict: refuse settings with which a failover would lose mail. The other arguments are those of
-    inventory.collect().
+    strict: refuse settings with which a failover would lose mail.
+
+    The other arguments are the same as for inventory.collect().
     """
     database = PackageDatabase(machine)
     all_units = units.find(machine, database)
@@ -131,9 +138,9 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         address=server.address(machine) if server else "", databases=databases)
 
 
-def _mail_server(machine: Machine, units_of_site: Sequence[InventoryUnit]) -> tuple[Product | None,
-                                                                                    str]:
-    """Return the product of the mail server and its name. Without an agent the product is None."""
+def _mail_server(machine: Machine,
+                 units_of_site: Sequence[InventoryUnit]) -> tuple[Product | None, str]:
+    """Return the mail server's product and name. The product is None if it has no agent."""
     holders = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
     servers = independent([server for server in MAIL_SERVERS if _is_installed(machine, server)
                            and any(server.runs_unit(unit.name) for unit in units_of_site)])
@@ -156,7 +163,7 @@ def _is_installed(machine: Machine, server: Product) -> bool:
 
 
 def _runs(helper: Product, all_units: Sequence[InventoryUnit], stays: Sequence[str]) -> bool:
-    """Return True if the agent for MariaDB or Postfix can run the machine's units of it."""
+    """Return True if the MariaDB or Postfix agent can run that product's units on this machine."""
     helper_units = [unit for unit in all_units if helper.runs_unit(unit.name)]
     if not helper_units or any(inventory.is_named(unit, stays) for unit in helper_units):
         return False
@@ -167,7 +174,7 @@ def _runs(helper: Product, all_units: Sequence[InventoryUnit], stays: Sequence[s
 
 
 def _needs_database(machine: Machine, server: Product | None, strict: bool) -> bool:
-    """Return True if the mail server has its users or its mail in the local MariaDB."""
+    """Return True if the mail server keeps its users or its mail in the local MariaDB."""
     return strict and server is not None and MARIADB in (*server.needs, *server.needed(machine))
 
 
@@ -196,7 +203,10 @@ def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
 @remote
 def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
                names: Sequence[str]) -> list[dict[str, Any]]:
-    """Return the resources of a product. names: the units of the site."""
+    """Return the resources of a product.
+
+    names: the site's units.
+    """
     selected = product(agent)
     assert selected is not None
     resources = selected.resources(machine, [Volume(**volume) for volume in volumes], names)
@@ -215,10 +225,11 @@ def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: Sit
 
 def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
              parts: Collection[str] = (MAILSERVER, MTA)) -> Contents:
-    """Return the site list of what moves with the mail.
+    """Return the site list, which says what moves with the mail.
 
-    before: provides the names, the address and the administrator's answers. mounts: the source of
-    each new directory. parts: the parts that have a resource, in addition to services and jobs.
+    before: provides the names, the address and the administrator's answers.
+    mounts: the source of each new directory.
+    parts: the parts that have a resource, in addition to services and jobs.
     """
     site = survey.inventory
     listed = list(_units(survey, parts))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Look up the resource that a command line names in the CIB.
+"""Find the resource named on the command line in the CIB.
 
 The tool must also work before there is a cluster, while an administrator prepares a node. If the
 CIB cannot be read, the name is accepted with a warning.
@@ -18,17 +18,18 @@ from mailha.products.catalog import installed
 from mailha.products.product import ManagedResource, Product
 
 CIB_TIMEOUT = 6.0
-"""Seconds; enough for two attempts on a busy node, and still short if no cluster runs."""
+"""Timeout in seconds: enough for two attempts on a busy node, yet short if the cluster is down."""
 
 PACKAGES_TIMEOUT = 10.0
-"""Seconds to query the package database for an installed product."""
+"""Timeout for looking up an installed product in the package database, in seconds."""
 
 
 def find(machine: Machine, name: str, product_name: str | None, products: Sequence[Product],
          warn: Callable[[str], None]) -> ManagedResource:
     """Return the resource with this name, which may also be the name of a clone instance.
 
-    product_name: the value of --product. products: the products that the resource may run.
+    product_name: the value of --product.
+    products: the products that the resource may run.
     Raises errors.Failed if the name is invalid or unknown, if the resource runs a different
     product, or if its product cannot be determined.
     """
@@ -49,7 +50,7 @@ def find(machine: Machine, name: str, product_name: str | None, products: Sequen
     actual = next((product for product in products if product.type == resource.agent), None)
     if actual is None:
         raise errors.Failed(f"'{resource.identifier}' uses the agent {resource.agent}, which is "
-                            "not a mail server agent of mailha",
+                            "not a mailha mail server agent",
                             remedy=_suggest(configuration, agents))
     if requested not in (None, actual):
         raise errors.Failed(f"--product is {product_name}, but '{resource.identifier}' uses the "
@@ -58,14 +59,14 @@ def find(machine: Machine, name: str, product_name: str | None, products: Sequen
 
 
 def _only_installed(machine: Machine, error: CibUnreadable) -> Product:
-    """Return the only installed product. Raises errors.Failed for none or several."""
+    """Return the only installed product. Raises errors.Failed if there are none or several."""
     products = installed(machine, PACKAGES_TIMEOUT)
     if len(products) == 1:
         return products[0]
     names = " and ".join(product.name for product in products) or "no mail server"
     raise errors.Failed(f"{error.reason}, so the product of the resource is unknown; {names} "
                         f"{'are' if products else 'is'} installed here",
-                        remedy="give --product, or start the cluster on this node")
+                        remedy="specify --product, or start the cluster on this node")
 
 
 def validate_name(name: str) -> None:
@@ -73,7 +74,7 @@ def validate_name(name: str) -> None:
     try:
         Name().parse(name)
     except Invalid as error:
-        raise errors.Failed(str(error), remedy="give the name of a resource") from None
+        raise errors.Failed(str(error), remedy="specify a resource name") from None
 
 
 def unknown_resource_error(configuration: Cib, name: str, agents: Sequence[str]) -> errors.Failed:
@@ -89,7 +90,7 @@ def unknown_resource_error(configuration: Cib, name: str, agents: Sequence[str])
         members = ", ".join(resource.identifier for resource in contained)
         candidates = [resource.identifier for resource in contained if resource.agent in agents]
         return errors.Failed(f"'{name}' is a {kind} of {members}",
-                             remedy=f"name {_one_of(candidates)}" if candidates
+                             remedy=f"specify {_one_of(candidates)}" if candidates
                              else _suggest(configuration, agents))
     return errors.Failed(f"the cluster has no resource '{name}'",
                          remedy=_suggest(configuration, agents))
@@ -99,7 +100,7 @@ def _suggest(configuration: Cib, agents: Sequence[str]) -> str:
     """Return a remedy that lists the resources of these agents."""
     names = [resource.identifier
              for resource in cib.all_resources(configuration) if resource.agent in agents]
-    return f"name {_one_of(names)}" if names else f"no resource uses {_one_of(agents)}"
+    return f"specify {_one_of(names)}" if names else f"no resource uses {_one_of(agents)}"
 
 
 def _one_of(names: Sequence[str]) -> str:

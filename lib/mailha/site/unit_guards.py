@@ -13,14 +13,14 @@ _RESTART = """\
 Restart=always
 RestartSec=1
 """
-"""For daemons only: with Restart=always systemd refuses a unit of Type=oneshot."""
+"""For daemons only: systemd refuses a Type=oneshot unit that has Restart=always."""
 
 
 def missing(machine: Machine, site: Contents) -> dict[str, str]:
     """Return the text of each guard that must be written, by unit. Raises errors.Failed.
 
     The agents of the mail server, the MTA and MariaDB write their guards at their first start.
-    Until then their units get a guard from here.
+    Until then this module writes the guards for their units.
     """
     site_resources = {site.resource(part) for part in PARTS}
     daemons = {unit.name for unit in site.units if unit.daemon and unit.part and not unit.oneshot}

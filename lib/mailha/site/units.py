@@ -17,7 +17,7 @@ TIMEOUT = 30.0
 TYPES = (".service", ".socket", ".timer", ".path")
 
 ENABLED = ("/etc/systemd/system", "/run/systemd/generator.late")
-"""The directories with the links to units that start at boot. The second has the init scripts."""
+"""The directories with links to the units that start at boot. The second is for init scripts."""
 
 EPHEMERAL = 32768
 """The kernel chooses the ports from this number upwards, so they differ after each start."""
@@ -32,10 +32,15 @@ _UNIT_FILE = re.compile(r"(/usr)?/lib/systemd/system/[^/]+\.(service|socket|time
 class InventoryUnit:
     """A unit that is active or starts at boot.
 
-    file: its unit file or init script. package, source: "" for a unit that the administrator wrote.
-    of_system: True if it belongs to the operating system. enabled: it starts at boot. active: it is
-    active now. daemon: it has a process now. listens: "ADDRESS:PORT" and paths of unix sockets.
-    triggers: the units that it starts. triggered: True if a socket, timer or path starts it.
+    file: its unit file or init script.
+    package, source: its binary and source package; "" for a unit that the administrator wrote.
+    of_system: True if it belongs to the operating system.
+    enabled: True if it starts at boot.
+    active: True if it is active now.
+    daemon: True if it has a process now.
+    listens: its sockets, as "ADDRESS:PORT" or as the path of a unix socket.
+    triggers: the units that it starts.
+    triggered: True if a socket, timer or path unit starts it.
     programs: the files that it executes.
     """
 
@@ -83,7 +88,7 @@ def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
     units = {}
     for properties in _show(machine, sorted(names | enabled)):
         name = properties["Id"]
-        # A transient unit does not come back after a boot either.
+        # A transient unit would not come back after a boot either.
         if properties["LoadState"] != "loaded" or properties["Transient"] == "yes":
             continue
         file = properties["SourcePath"] or properties["FragmentPath"]

@@ -31,12 +31,15 @@ LINK = f"/etc/systemd/system/timers.target.wants/{TIMER}"
 class WatchSettings:
     """The settings. Each field is a line "name: value", with "-" for "_". Unset fields are "".
 
-    alert_to: email addresses, separated by blanks or commas. alert_from: the sender. alert_relay:
-    "HOST" or "HOST:PORT" of a mail server outside the cluster. alert_user, alert_password: the
-    login at the relay. alert_webhook: a URL. ignore: the names of findings to ignore.
-
-    test_mailbox: the address that gets a test message each minute. test_user: its login, if that is
-    not the address. prometheus_file: where the timer writes the metrics.
+    alert_to: email addresses, separated by blanks or commas.
+    alert_from: the sender.
+    alert_relay: "HOST" or "HOST:PORT" of a mail server outside the cluster.
+    alert_user, alert_password: the login for the relay.
+    alert_webhook: a URL.
+    ignore: the names of findings to ignore.
+    test_mailbox: the address that receives a test message every minute.
+    test_user: the mailbox's login name, if it differs from the address.
+    prometheus_file: where the timer writes the metrics.
     """
 
     alert_to: str = ""
@@ -53,7 +56,7 @@ class WatchSettings:
 
     @property
     def has_alerts(self) -> bool:
-        """True if alerts can be sent by email or by the webhook."""
+        """True if alerts can be sent by email or to the webhook."""
         return bool(self.alert_to and self.alert_relay or self.alert_webhook)
 
     @property
@@ -72,7 +75,7 @@ NAMES = [name.replace("_", "-") for name in asdict(WatchSettings())]
 
 
 def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
-    """Return the settings in the content of the file, and the errors.
+    """Parse the content of the file. Return the settings and the errors.
 
     An invalid line is skipped, so that the other settings can still send the alert about it.
     """
@@ -85,7 +88,7 @@ def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
             mistakes.append(errors.Failed(
                 f"line {number} of {FILE} is not 'name: value', and is ignored",
                 remedy="correct it, and save the file as UTF-8"))
-    mistakes += [errors.Failed(f"{FILE} has the unknown setting '{name}'", remedy=(
+    mistakes += [errors.Failed(f"{FILE} contains the unknown setting '{name}'", remedy=(
         f"correct it; did you mean '{difflib.get_close_matches(name, NAMES, 1, 0)[0]}'?"))
         for name in values if name not in NAMES]
     return WatchSettings(**{name.replace("-", "_"): value for name, value in values.items()
