@@ -5,11 +5,12 @@ Each subcommand is the module of the same name, with three functions:
 
 declare(parser)                  adds the arguments to the parser
 needs_root(options)              returns True if only root may run it
-run(machine, terminal, options)  runs it; returns None or the exit code, or raises an error of
+run(machine, terminal, options)  runs it; returns None or the exit code, or raises an error from
                                  mailha.common.errors
 
 A subcommand that answers a question exits with 1 for "no" (see console.terminal). It also defines
 TROUBLE, its exit code for all errors.
 
-mailha.cli.main lists the subcommands, and turns their errors into one line and an exit code.
+mailha.cli.main lists the subcommands, and turns each error into a one-line message and an exit
+code.
 """

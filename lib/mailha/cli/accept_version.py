@@ -30,18 +30,18 @@ def declare(parser: argparse.ArgumentParser) -> None:
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--show", action="store_true", help="only show which version is accepted")
     mode.add_argument("--restored", action="store_true",
-                      help="the data are from a backup of the installed version, although a newer "
-                           "version ran last")
+                      help="the data were restored from a backup of the installed version, "
+                           "although a newer version ran last")
     mode.add_argument("--withdraw", action="store_true", help="withdraw the approval")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True unless the approval is only shown."""
+    """Root is required, except to show the approval."""
     return not options.show
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Give, show or withdraw the approval. Raises errors.MailhaError."""
+    """Grant, show or withdraw the approval. Raises errors.MailhaError."""
     target.validate_name(options.resource)
     if options.show:
         _show(machine, terminal, options.resource)
@@ -55,7 +55,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 def _accept(machine: Machine, terminal: Terminal, resource: ManagedResource, *, restored: bool
             ) -> None:
-    """Give the approval if it is needed, and explain the consequences."""
+    """Grant the approval if it is needed, and explain the consequences."""
     product = resource.product
     installed, last_run, history, is_needed = approval.approve(machine, resource, restored=restored)
     if not is_needed:
@@ -80,7 +80,7 @@ def _explain_restore(terminal: Terminal, resource: ManagedResource, installed: V
     terminal.say(f"Accepted: {resource.product.name} {installed} may open the data of "
                  f"'{resource.name}', because a backup of {installed} has been restored. The "
                  f"record still names {last_run.version} (node '{last_run.node}'). If the backup "
-                 "has not been restored, the start destroys the data.")
+                 "has not been restored, the next start will destroy the data.")
     terminal.say()
     terminal.say("Restore the database and the directories from the same backup. Then let the "
                  "cluster try again:")
@@ -90,7 +90,10 @@ def _explain_restore(terminal: Terminal, resource: ManagedResource, installed: V
 
 def _explain_upgrade(terminal: Terminal, resource: ManagedResource, installed: Version, *,
                      certain: bool) -> None:
-    """Print the next steps. certain: True if the start is known to be an upgrade."""
+    """Print the next steps.
+
+    certain: True if the next start is known to be an upgrade.
+    """
     terminal.say(("The" if certain else "If it was an older release, the")
                  + f" next start of '{resource.name}' on this node upgrades the database. After "
                    "that, no node can go back to the older release.")
@@ -118,7 +121,7 @@ def _show(machine: Machine, terminal: Terminal, resource: str) -> None:
     for name in names:
         version = release.accepted_version(machine, name)
         if version is None:
-            continue    # a start has just used the approval
+            continue    # the resource has just started, which used up the approval
         terminal.say(f"Version {version} is accepted for the next start of '{name}' on this node.")
         _compare(machine, terminal, version)
     if not names:
@@ -140,7 +143,7 @@ def _compare(machine: Machine, terminal: Terminal, accepted: Version) -> None:
 
 
 def _withdraw(machine: Machine, terminal: Terminal, resource: str) -> None:
-    """Withdraw the approvals of a resource, even if the cluster no longer has it."""
+    """Withdraw the approvals for a resource, even if it no longer exists in the cluster."""
     names = approval.approved_names(machine, resource)
     for name in names:
         if release.consume(machine, name):

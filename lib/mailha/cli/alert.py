@@ -14,13 +14,13 @@ from mailha.node.machine import Machine
 from mailha.site import watch_settings
 
 DESCRIPTION = f"""\
-Test the delivery of alerts by an outside mail relay, a webhook, or both. The settings are in
+Test the delivery of alerts through an external mail relay, a webhook, or both. The settings are in
 {watch_settings.FILE}."""
 
 TEST = """\
-Send a test alert from this node and from the other node, by each path. It prints one line for each
-node and path, and also works while Pacemaker does not run. The exit code is 0 if every path has
-accepted the alert and the nodes have the same settings, else 1."""
+Send a test alert from both nodes, over each configured path (relay or webhook). The command prints
+one line for each node and path, and works even if Pacemaker is not running. The exit code is 0 if
+the alert was accepted on every path and the nodes have the same settings, and 1 otherwise."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -33,7 +33,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: only root can read the settings."""
+    """Root is required to read the settings."""
     return True
 
 
@@ -70,7 +70,7 @@ def _show(terminal: Terminal, node: str, result: AlertTestResult, here: bool) ->
                      f"; copy the correct {watch_settings.FILE} to the other node")
     # Setup tests a node before it enables the timer.
     if result.sent and not result.has_timer and not here:
-        lines.append("warning: no real alert is sent, because the timer is off; run 'systemctl "
+        lines.append("warning: real alerts are not sent, because the timer is off; run 'systemctl "
                      f"enable --now {watch_settings.TIMER}' on {node}")
     for line in lines:
         terminal.line(errors.one_line(f"{node}: {line}"))

@@ -18,8 +18,8 @@ def add_task_options(parser: argparse.ArgumentParser) -> None:
 
 
 def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:
-    """Add the option that names the product of a resource."""
+    """Add the option that specifies which product a resource runs."""
     parser.add_argument("--product", metavar="PRODUCT",
                         choices=[product.agent.name for product in products],
-                        help="the product of RESOURCE, one of %(choices)s; needed only without a "
-                             "cluster, if several of them are installed")
+                        help="the product that RESOURCE runs, one of %(choices)s; needed only if "
+                             "there is no cluster and several products are installed")

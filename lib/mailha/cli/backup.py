@@ -23,10 +23,10 @@ from mailha.steps import cluster
 
 DESCRIPTION = """\
 Dump the databases, and run COMMAND with these paths as additional arguments:
-the site's data directories, the configuration, and the dumps. COMMAND gets
-your environment. It reads the files while they are in use, unless you give
---stop. On the standby nothing happens. A failover or switchover aborts the
-backup."""
+the site's data directories, the configuration, and the dumps. COMMAND inherits
+your environment. It reads the files while they are in use, unless you specify
+--stop. On the standby the command does nothing. A failover or switchover
+aborts the backup."""
 
 EPILOG = """\
 examples:
@@ -37,10 +37,10 @@ exit code:
   0    COMMAND succeeded, or this node is the standby
   125  mailha failed, or aborted COMMAND
   130  interrupted
-  any other code is that of COMMAND, or 2 for a usage error"""
+  2 means a usage error; any other code is the exit code of COMMAND"""
 
 TROUBLE = 125
-"""The same as in env(1) and timeout(1). Backup programs use the low codes for warnings."""
+"""The code that env(1) and timeout(1) use, too. Backup programs use the low codes for warnings."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -53,20 +53,20 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dry-run", action="store_true",
                         help="show the plan and the paths, and change nothing")
     parser.add_argument("--yes", action="store_true",
-                        help="do not confirm --stop; the question is asked only on a terminal")
+                        help="do not ask for confirmation of --stop (asked only on a terminal)")
     parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND",
                         help="the backup program and its arguments")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it reads all mail."""
+    """Root is required to read all mail."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
-    """Make the backup, and return the exit code of its program. Raises errors.Failed."""
+    """Make the backup, and return the backup program's exit code. Raises errors.Failed."""
     command = main.remainder(options.program)
-    # Without the "--", "mailha backup PROGRAM --dry-run" could stop the mail.
+    # Without the "--", "mailha backup PROGRAM --dry-run" could stop the mail service.
     if options.program[:1] != ["--"] and command or not command and not options.dry_run:
         raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
     view = roles.read_view(machine)
@@ -77,7 +77,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         return 0
     if command and not shutil.which(command[0]):
         raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
-                            remedy="install it on both nodes, or give its full path")
+                            remedy="install it on both nodes, or specify its full path")
     plan = backup.plan(machine, view, needed, stop=options.stop)
     plan = plan._replace(databases=[database for database in plan.databases
                                     if database.name not in options.no_dump])

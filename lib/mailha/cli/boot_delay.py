@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha boot-delay``: what mailha-boot-delay.service runs before Corosync."""
+"""``mailha boot-delay``: the command that mailha-boot-delay.service runs before Corosync starts."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from mailha.node.machine import Machine
 
 DESCRIPTION = f"""\
 After a boot, wait until the other node has had time to report the fencing of this node. If a node
-joins sooner, its Pacemaker stops. The delay is Corosync's token and consensus timeouts plus
-{boot.REPORT:.0f} s (17 s with the defaults), counted from the start of systemd. With sbd,
-stonith-watchdog-timeout or the msgwait of the sbd disk is added. Once the delay has passed, the
-command returns immediately. {boot.UNIT} runs this command."""
+rejoins sooner, Pacemaker stops on that node. The delay is the sum of Corosync's token and consensus
+timeouts plus {boot.REPORT:.0f} s (17 s with the defaults), counted from the start of systemd. With
+sbd, stonith-watchdog-timeout or the sbd disk's msgwait timeout is added. If the delay has already
+passed, the command returns immediately. {boot.UNIT} runs this command."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Add no arguments."""
+    """Do nothing: this command takes no arguments."""
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return False: any user may run it."""
+    """Any user may run this command."""
     return False
 
 

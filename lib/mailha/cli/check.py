@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha check``: is this cluster safe, now? As text, as JSON, or for Nagios."""
+"""``mailha check``: report whether the cluster is safe, as text, as JSON, or for Nagios."""
 
 from __future__ import annotations
 
@@ -20,14 +20,15 @@ from mailha.operations import move
 from mailha.site.node import KEY
 
 DESCRIPTION = """\
-Check whether this cluster is safe now. Each finding shows its reason and the
-command that fixes it. The check works on any node, takes seconds and changes
-nothing. It queries the other nodes by SSH, if root can log in with a key."""
+Check whether this cluster is currently safe. Each finding comes with its
+reason and the command that fixes it. The check works on any node, takes a few
+seconds and changes nothing. It queries the other nodes over SSH if root can
+log in with a key."""
 
 EPILOG = """\
 levels:
   CRITICAL    mail or its data are in danger now, or users get no mail
-  WARNING     mail may be disrupted, or the next failure will cost too much
+  WARNING     mail may be disrupted, or the next failure will do undue harm
   note        advice
 
 exit code:
@@ -57,15 +58,14 @@ def declare(parser: argparse.ArgumentParser) -> None:
     form.add_argument("--facts", action="store_true",
                       help="print the facts of this node, as JSON without secrets")
     parser.add_argument("--with", dest="given", metavar="FILE", action="append", default=[],
-                        help="compare with the output of --facts on another node, '-' for "
-                             "standard input; may be repeated")
+                        help="compare with the output of --facts from another node ('-' for "
+                             "standard input); may be repeated")
     parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
-                        help="hide a known finding, by its name in brackets; "
-                             "may be repeated")
+                        help="hide a known finding; NAME is shown in brackets; may be repeated")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: only root can query Corosync and read all mounts and the passwords."""
+    """Root is required to query Corosync, and to read all mounts and the passwords."""
     return True
 
 
@@ -121,9 +121,9 @@ def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> 
     for reason in report.unknown:
         terminal.warn(f"cannot check: {reason}")
     nodes = " and ".join([report.node, *report.compared])
-    left_out = f", without {', '.join(ignored)}" if ignored else ""
+    left_out = f", ignoring {', '.join(ignored)}" if ignored else ""
     if report.safe and report.unknown:
-        terminal.say("Some checks could not be done, so it is unknown whether the mail is safe. "
+        terminal.say("Some checks could not be run, so it is unknown whether the mail is safe. "
                      f"The other checks passed on {nodes}{left_out}.")
     elif report.safe and report.has_mail and report.probe_state != OK:
         terminal.say(f"The cluster is healthy on {nodes}{left_out}. It is unknown whether mail "
@@ -136,7 +136,7 @@ def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> 
 
 
 def _print_nagios(terminal: Terminal, report: SafetyReport) -> int:
-    """Print the one line that Nagios shows, and one for each finding; return its exit code."""
+    """Print the Nagios status line and one line per finding. Return the Nagios exit code."""
     level = min((LEVELS.index(finding.level) for finding in report.findings), default=2)
     code = NAGIOS[LEVELS[level]]
     if code == 0 and report.unknown:
@@ -145,7 +145,7 @@ def _print_nagios(terminal: Terminal, report: SafetyReport) -> int:
     problems = [finding for finding in report.findings if finding.level != NOTE]
     first = problems[0].found if problems else report.unknown[0] if report.unknown \
         else "nothing endangers the mail" if report.probe_state == OK or not report.has_mail \
-        else "the cluster is healthy; this node has no probe of the mail"
+        else "the cluster is healthy; mail flow has not been checked on this node"
     counts = " ".join(f"{level}={sum(finding.level == level for finding in report.findings)}"
                       for level in (CRITICAL, WARNING))
     more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
@@ -165,5 +165,5 @@ def _count(findings: list[Finding]) -> str:
 
 
 def _plain(text: str) -> str:
-    """Return a text on one line without "|", which starts the performance data for Nagios."""
+    """Return the string as one line, and without "|", which starts performance data in Nagios."""
     return " ".join(text.replace("|", "/").split())

@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 
 DESCRIPTION = """\
 List the commands, verbs, options or nodes that complete the last word of a command line. bash runs
-this for the Tab key."""
+this command when you press Tab."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -26,12 +26,12 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return False: any user may run it."""
+    """Any user may run this command."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Print one word on each line."""
+    """Print the completions, one per line."""
     *before, prefix = main.remainder(options.words) or [""]
     # bash splits "--option=value" into three words.
     for word in _candidates(machine, [word for word in before if word != "="], prefix):
@@ -40,7 +40,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 
 def _candidates(machine: Machine, before: Sequence[str], prefix: str) -> list[str]:
-    """Return all words that may follow the words `before`. prefix: what is typed of the word."""
+    """Return all words that may follow the words in `before`.
+
+    prefix: the part of the word that has been typed so far.
+    """
     if "--" in before:
         return []
     parser, _ = main.parser(before)
@@ -49,15 +52,15 @@ def _candidates(machine: Machine, before: Sequence[str], prefix: str) -> list[st
     for word in before[is_help:]:
         if option is not None:
             option = None
-        elif word in parser.below:
-            parser = parser.below[word]
+        elif word in parser.subparsers_by_name:
+            parser = parser.subparsers_by_name[word]
         elif word.startswith("-"):
             option = next((action for action in parser.arguments
                            if word in action.option_strings and action.nargs != 0), None)
         else:
             position += 1
     if is_help:
-        return list(parser.below)
+        return list(parser.subparsers_by_name)
     if option is not None:
         return _values(machine, option)
     shown = [action for action in parser.arguments if action.help != argparse.SUPPRESS]

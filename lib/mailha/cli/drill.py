@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha drill``: test on the running cluster that the mail comes back, and how fast."""
+"""``mailha drill``: test whether the mail service recovers in the live cluster, and how fast."""
 
 from __future__ import annotations
 
@@ -32,17 +32,18 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     fault = parser.add_mutually_exclusive_group()
     fault.add_argument("--switchover", action="store_true",
-                       help="move the mail with a cluster command; do not cut the power")
-    # the name up to 0.2
+                       help="move the mail service with a cluster command; do not cut the power")
+    # the option's name up to release 0.2
     fault.add_argument("--move", dest="switchover", action="store_true", help=argparse.SUPPRESS)
-    fault.add_argument("--watchdog", action="store_true", help="let the watchdog reset the active "
-                       "node, and use no BMC; the default if there is no other fencing device")
+    fault.add_argument("--watchdog", action="store_true",
+                       help="let the watchdog reset the active node instead of using the BMC; this "
+                            "is the default if there is no other fencing device")
     parser.add_argument("--account", metavar="NAME",
                         help="the account that receives the test messages; they are deleted later")
-    parser.add_argument("--mail-to", metavar="ADDRESS", help="the email address of the account, "
-                        "for test messages by SMTP; '' to skip SMTP (default: NAME, or NAME at "
-                        "each domain of Postfix)")
-    # the name up to 0.2
+    parser.add_argument("--mail-to", metavar="ADDRESS",
+                        help="the account's email address, for test messages over SMTP; '' to skip "
+                             "SMTP (default: NAME, or NAME at each Postfix domain)")
+    # the option's name up to release 0.2
     parser.add_argument("--letter-to", dest="mail_to", help=argparse.SUPPRESS)
     parser.add_argument("--port", type=int, default=143, metavar="N",
                         help="port of the IMAP server (default %(default)s)")
@@ -52,12 +53,12 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: the drill controls the cluster."""
+    """Root is required to control the cluster."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Run the drill and print the timeline. Raises Negative if a message is lost."""
+    """Run the drill and print the timeline. Raises NegativeAnswer if a message is lost."""
     if options.visit:
         terminal.line(final_check.answer(sys.stdin.read()))
         return
@@ -79,14 +80,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
     if refused:
         node = drill.group.node
-        raise NegativeAnswer(f"{node} is back, but the mail service refuses it. "
-                             f"{'; '.join(refused)}",
-                             remedy=f"check the firewall of {drill.target}, and whether its "
-                             f"Postfix accepts mail from {node}")
+        raise NegativeAnswer(
+            f"{node} is back, but the mail service refuses it. {'; '.join(refused)}",
+            remedy=f"check the firewall on {drill.target}, and whether its Postfix accepts mail "
+                   f"from {node}")
 
 
 def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
-    """Return the test account, from the options or by asking."""
+    """Return the test account, as given in the options or entered at the terminal."""
     name = options.account or questions.read(
         "login name of the account that receives the test messages: ", WITHOUT_TERMINAL)
     password = text_files.decode(os.fsencode(sys.stdin.readline()),
@@ -97,7 +98,7 @@ def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
 
 def _ask_addresses(machine: Machine, terminal: Terminal, options: argparse.Namespace,
                    account: DrillAccount) -> list[str]:
-    """Return the possible email addresses of the account; none for a drill without SMTP."""
+    """Return the account's possible email addresses, or [] for a drill without SMTP."""
     if options.mail_to == "":
         return []
     if not has_smtp(account.server):

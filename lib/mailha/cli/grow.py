@@ -16,17 +16,17 @@ from mailha.site import access, model
 from mailha.site.node import TIMEOUT, local
 
 DESCRIPTION = """\
-Enlarge the mail disk without downtime: the logical volumes below DRBD, DRBD
-itself, and the file system. The command also uses the new space of a shared or
-virtual disk that you have enlarged. It never edits a partition, and never
-shrinks a disk. If there is no room, it says what to enlarge. It works on
-either node."""
+Enlarge the mail disk without downtime: the logical volumes under DRBD, DRBD
+itself, and the file system. If you have enlarged a shared or virtual disk, the
+command makes the new space available. It never edits a partition, and never
+shrinks a disk. If there is no free space, it tells you what to enlarge. You
+can run it on either node."""
 
 EPILOG = """\
 examples:
-  mailha grow                     by all the space that both nodes have
-  mailha grow +50G                by 50 GiB
-  mailha grow /var/vmail 200G     one of several disks, to 200 GiB"""
+  mailha grow                     use all the space that is free on both nodes
+  mailha grow +50G                add 50 GiB
+  mailha grow /var/vmail 200G     enlarge one of several disks to 200 GiB"""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -40,17 +40,17 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it changes disks."""
+    """Root is required to change disks."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Enlarge the disks. Raises errors.Failed and Invalid."""
+    """Enlarge the disks. Raises errors.Failed or Invalid."""
     words = [word for word in (options.directory, options.size) if word is not None]
     directories = [word for word in words if word.startswith("/")]
     requests = [grow.SizeRequest.parse(word) for word in words if word not in directories]
     if len(directories) > 1 or len(requests) > 1:
-        raise Invalid("name at most one directory and one size")
+        raise Invalid("specify at most one directory and one size")
     if task.follow_if_running(machine, terminal, options):
         return
     request = next(iter(requests), None)

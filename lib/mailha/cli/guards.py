@@ -19,9 +19,9 @@ from mailha.products.catalog import PRODUCTS
 from mailha.site import target
 
 DESCRIPTION = """\
-A guard is a drop-in that allows only the cluster to start a systemd unit. The boot, a package
-update and 'systemctl start' cannot start it. A resource guards its units at its first start on a
-node. 'guards on' does that earlier, even before the software is installed."""
+A guard is a drop-in that allows only the cluster to start a systemd unit. The unit then cannot be
+started at boot, by a package update or with 'systemctl start'. A resource guards its units when it
+first starts on a node. 'guards on' does so in advance, even before the software is installed."""
 
 HEADING = ("UNIT", "RESOURCE", "GUARD", "AT BOOT", "ACTIVE HERE")
 
@@ -35,25 +35,26 @@ def declare(parser: argparse.ArgumentParser) -> None:
     on.add_argument("resource", metavar="RESOURCE", help="name of the resource in the cluster")
     arguments.add_product_option(on, PRODUCTS)
     on.add_argument("--services", nargs="+", metavar="SERVICE",
-                    help="the services that it runs; needed only without a cluster")
+                    help="the services that RESOURCE runs; needed only if there is no cluster")
     off = verbs.add_parser("off", help="remove the guards of a resource",
                            description="Remove the guards of RESOURCE on this node. Its units can "
-                           "then start without the cluster, also at boot if they are enabled.")
+                           "then start outside the cluster, including at boot if they are enabled.")
     off.add_argument("resource", metavar="RESOURCE", nargs="?", help="name of the resource")
-    off.add_argument("--all", action="store_true", help="remove the guards of all resources; works "
-                     "without the cluster and systemd")
+    off.add_argument("--all", action="store_true",
+                     help="remove the guards of all resources; needs neither the cluster nor "
+                          "systemd")
     off.add_argument("--force", action="store_true",
                      help="remove them even while the resource is active on this node")
-    show = verbs.add_parser("show", help="show every guard on this node",
-                            description="Show every guard on this node, and whether it is in "
-                                        "force.")
+    show = verbs.add_parser(
+        "show", help="show every guard on this node",
+        description="Show every guard on this node, and whether it is in force.")
     on.set_defaults(act=_on)
     off.set_defaults(act=_off, usage=off)
     show.set_defaults(act=_show)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True unless the guards are only shown."""
+    """Root is required, except to show the guards."""
     return bool(options.verb != "show")
 
 
@@ -116,8 +117,8 @@ def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     terminal.items([(unit.name, _describe(unit, previous_owner, resource.name))
                     for unit, previous_owner in guarded])
     if running := guards.running_outside_cluster(machine, resource, (unit for unit, _ in guarded)):
-        terminal.warn(f"{', '.join(running)} runs outside the cluster, and a guard does not stop "
-                      f"it; run 'systemctl stop {shlex.join(running)}'")
+        terminal.warn(f"{', '.join(running)} is running outside the cluster, and a guard does not "
+                      f"stop it; run 'systemctl stop {shlex.join(running)}'")
     terminal.say(f"Only the cluster resource '{resource.name}' can start these units on this node "
                  "now.")
 
@@ -138,23 +139,24 @@ def _describe(unit: Unit, previous_owner: str, owner: str) -> str:
 def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Remove the guards of one resource, or of all resources."""
     if bool(options.resource) == options.all:
-        options.usage.error("give either one RESOURCE or --all")
+        options.usage.error("specify either one RESOURCE or --all")
     if options.resource:
         target.validate_name(options.resource)
-    ours = guards.find_ours(machine)
-    chosen = [guard for guard in ours if options.all
+    guard_files = guards.find_ours(machine)
+    chosen = [guard for guard in guard_files if options.all
               or without_instance(guard.owner) == without_instance(options.resource)]
     if chosen:
         remove_and_report(machine, terminal, chosen, force=options.force)
-        terminal.say("To guard them without a start:")
+        terminal.say("To guard them again without starting the resource:")
         for owner in sorted({guard.owner for guard in chosen}):
             terminal.line(f"    mailha guards on {owner}")
     elif options.all:
         terminal.say("No unit on this node has a guard.")
     else:
-        owners = ", ".join(f"'{owner}'" for owner in sorted({guard.owner for guard in ours}))
-        terminal.say(f"No unit on this node has a guard of '{options.resource}'"
-                     + (f"; there are guards of {owners}." if owners else ", or of any other."))
+        owners = ", ".join(f"'{owner}'" for owner in sorted({guard.owner for guard in guard_files}))
+        terminal.say(f"No unit on this node has a guard for '{options.resource}'"
+                     + (f"; there are guards for {owners}." if owners
+                        else ", or for any other resource."))
 
 
 def remove_and_report(machine: Machine, terminal: Terminal, files: Sequence[GuardFile], *,
@@ -167,4 +169,4 @@ def remove_and_report(machine: Machine, terminal: Terminal, files: Sequence[Guar
     if not has_systemd:
         terminal.say("systemd is not running on this node, so only the files were removed.")
     terminal.say("These units can be started outside the cluster again. If a resource still "
-                 "names them, its next start on this node guards them again.")
+                 "lists them, it will guard them again the next time it starts on this node.")

@@ -12,17 +12,17 @@ from mailha.services import contents, guards, records
 
 DESCRIPTION = """\
 Exit with 0 on the active node, and with 1 on the standby. The command prints
-nothing, and also works while Pacemaker is not running."""
+nothing, and works even if Pacemaker is not running."""
 
 EPILOG = """\
 examples:
   30 2 * * *  root  /usr/sbin/mailha here && /usr/local/sbin/backup-mail
-  ExecCondition=/usr/sbin/mailha here         (systemctl edit certbot.service)
+  ExecCondition=/usr/sbin/mailha here         (systemctl edit backup.service)
 
 exit code:
   0  this is the active node    1  it is not
   2  usage error
-  3  unknown: no resource of mailha has ever run on this node"""
+  3  unknown: no mailha resource has ever run on this node"""
 
 TROUBLE = 3
 """The exit code if the answer is unknown."""
@@ -31,19 +31,19 @@ TROUBLE = 3
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("resource", nargs="?", metavar="RESOURCE", default="",
-                        help="the resource of the mail server; needed if the cluster has several "
-                             "that can run on different nodes")
+                        help="the mail server resource; needed if the cluster has several that "
+                             "can run on different nodes")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return False: any user may run it."""
+    """Any user may run this command."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Return 0 if the resource (by default, any resource) is active on this node, else 1.
 
-    Raises errors.Failed if this node does not know the resource.
+    Raises errors.Failed if the resource is unknown on this node.
     """
     name = options.resource
     if machine.files.exists(records.path_of(name)) if name \
@@ -54,9 +54,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
                for entry in machine.files.names(guards.DIRECTORY) if entry.endswith(".d")} - {""}
     if name in guarded if name else guarded:
         return 1
-    # Backups and certbot go on after 'mailha setup --undo'.
+    # Backups and certbot must keep running after 'mailha setup --undo'.
     if machine.files.exists(contents.SINGLE_FILE):
         return 0
-    raise errors.Failed(f"no resource {f'{name} ' if name else ''}of mailha is known on this node",
-                        remedy="name a resource that 'mailha guards show' lists; on a node where "
-                               "it has never run, run 'mailha guards on' first")
+    raise errors.Failed(f"no mailha resource {f'{name} ' if name else ''}is known on this node",
+                        remedy="specify a resource that 'mailha guards show' lists; on a node "
+                               "where it has never run, run 'mailha guards on' first")

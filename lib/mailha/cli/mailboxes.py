@@ -16,22 +16,22 @@ from mailha.site import target
 
 DESCRIPTION = """\
 List the Cyrus mailboxes that a power cut has damaged. IMAP and LMTP reply "Mailbox has an invalid
-format" for them, and their mail bounces after some days. --repair repairs them while Cyrus serves
-all other mailboxes. Flags and UIDs are kept. Each start of RESOURCE runs the repair automatically.
-Run this command on the active node. RESOURCE must run Cyrus, or BlueMind 3 or 4.
+format" for them, and mail to them bounces after a few days. --repair repairs them while Cyrus keeps
+serving all other mailboxes. Flags and UIDs are kept. The repair also runs automatically whenever
+RESOURCE starts. Run this command on the active node. RESOURCE must run Cyrus, or BlueMind 3 or 4.
 
 The command also lists mailboxes that the upgrade to Cyrus 3.6 has dropped. They are reported until
 you restore them or use --forget."""
 
 TIMEOUT = 7 * 86400.0
-"""Seconds for the whole command. reconstruct reads every message of a mailbox at idle priority."""
+"""Timeout for the whole command, in seconds. reconstruct reads every message at idle priority."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("resource", metavar="RESOURCE", help="name of the resource in the cluster")
     parser.add_argument("--repair", action="store_true", help="repair the damaged mailboxes")
-    # the name up to 0.2
+    # the option's name up to release 0.2
     parser.add_argument("--mend", dest="repair", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--forget", action="store_true",
                         help="stop reporting the mailboxes that an upgrade has dropped")
@@ -39,16 +39,19 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True, because only root and Cyrus's user can read the mailboxes."""
+    """Root is required, because only root and the Cyrus user can read the mailboxes."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """List or repair the mailboxes. Raises Negative if one stays unusable, and errors.Failed."""
+    """List or repair the mailboxes.
+
+    Raises NegativeAnswer if a mailbox remains unusable, or errors.Failed.
+    """
     target.validate_name(options.resource)
     service = mailboxes.require_running(machine, options.resource)
     if options.repair:
-        # The start of the resource does not wait for a START section that outlasts its timeout.
+        # If Cyrus's START section outlasts the start timeout, the resource starts without waiting.
         mailboxes.wait_until_started(machine, service)
     mailbox_list = MailboxList(machine, service, TIMEOUT)
     if options.forget:

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Parse the command line of ``mailha``, run the subcommand, and return its exit code.
 
-0: success. 1: failure; one line on stderr gives the reason and the remedy. 2: usage error. 130:
-interrupted. For a subcommand that answers a question, 0 is "yes", 1 is "no", and 3 is an error.
+Exit codes: 0 for success; 1 for a failure, with the reason and the remedy in one line on stderr; 2
+for a usage error; 130 after an interruption. If a subcommand answers a question, 0 means "yes", 1
+means "no", and 3 means an error.
 """
 
 from __future__ import annotations
@@ -50,11 +51,11 @@ GROUPS = {
         "why": "explain what happened in the cluster, and why",
         "prove": "simulate every failure of a cluster configuration"},
     "for systemd and packages": {
-        "watch": "probe the mail flow, and send alerts",
+        "watch": "check mail flow, and send alerts",
         "boot-delay": "keep Corosync from starting too soon after a boot",
         "removal": "prepare this node for the removal of the package",
-        "complete": "list completions for the Tab key of bash"}}
-"""The purpose of each subcommand. Each one is the module of the same name in this package."""
+        "complete": "list tab completions for bash"}}
+"""The purpose of each subcommand. Each is implemented by the module of the same name."""
 
 COMMANDS = sorted(name for group in GROUPS.values() for name in group)
 
@@ -69,7 +70,7 @@ Without a command, mailha shows the status."""
 EPILOG = "Run 'mailha help COMMAND' for the usage of a command."
 
 
-# The two most common errors of argparse, which we reword. Its other messages are clear enough.
+# The two most common argparse errors, which we reword. The other messages are clear enough.
 _CHOICE = re.compile(r"argument .+?: invalid choice: (.+) \(choose from (.+)\)")
 _MISSING = re.compile(r"the following arguments are required: (.+)")
 
@@ -84,7 +85,7 @@ class _Parser(argparse.ArgumentParser):
         self._given: Sequence[str] = ()
 
     @property
-    def below(self) -> Mapping[str, _Parser]:
+    def subparsers_by_name(self) -> Mapping[str, _Parser]:
         """The parsers of the subcommands, or of the verbs of a subcommand, by name."""
         parsers: Mapping[str, _Parser] = self._verbs.choices if self._verbs else {}
         return parsers
@@ -128,11 +129,11 @@ class _Parser(argparse.ArgumentParser):
         """Return the parser of a subcommand, or of one of its verbs. Raises _UsageError."""
         current = self
         for word in words:
-            if word not in current.below:
-                names = ", ".join(current.below)
+            if word not in current.subparsers_by_name:
+                names = ", ".join(current.subparsers_by_name)
                 current.error(f"'{word}' is not one of {names}" if names
                               else f"unexpected argument '{word}'")
-            current = current.below[word]
+            current = current.subparsers_by_name[word]
         return current
 
 
@@ -143,8 +144,8 @@ class _UsageError(Exception):
 def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _Parser]]:
     """Return the top-level parser, and the parser of each subcommand by name.
 
-    argv: the command line. Only the subcommands that it names are imported, because importing all
-    of them takes longer than running most of them.
+    argv: the command line. Only the subcommands that appear in it are imported, because importing
+        all of them takes longer than most of them take to run.
     program: the name of a standalone program that offers only the subcommand argv[0].
     """
     top = _Parser(prog="mailha", usage="mailha [-h] [--version] [COMMAND ...]",
@@ -164,7 +165,7 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
                                                          or f"mailha {name}")
                 subparser.formatter_class = argparse.RawDescriptionHelpFormatter
             module.declare(subparser)
-            if subparser.below:
+            if subparser.subparsers_by_name:
                 subparser.epilog = f"Run 'mailha help {name} VERB' for the usage of a verb."
             subparser.set_defaults(run=module.run, needs_root=module.needs_root,
                                    trouble=getattr(module, "TROUBLE", FAILED))
@@ -189,15 +190,18 @@ def _overview() -> str:
 
 
 def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
-    """Run the command line, and exit the process. argv: without the program name."""
+    """Run the command line, and exit the process.
+
+    argv: the arguments, without the program name.
+    """
     terminal.open_standard_files()
     code = perform(sys.argv[1:] if argv is None else argv, Machine(), terminal.standard(), program)
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
         except (OSError, ValueError, AttributeError):
-            pass        # closed, or without a reader: the exit code still has the result
-    # A normal exit of the interpreter would print a long error about a closed stdout.
+            pass        # the stream is closed or has no reader; the exit code still applies
+    # On a normal exit, the interpreter would print a long error message if stdout is closed.
     os._exit(code)
 
 

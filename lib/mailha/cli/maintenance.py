@@ -16,8 +16,8 @@ from mailha.steps.roles import SetService
 
 DESCRIPTION = """\
 'on' takes a node out of service, so that you can update, repair or reboot it. If it is the active
-node, a switchover comes first. 'off' puts the node back in service, as the standby. No failover is
-possible in between; 'mailha status' and a daily alert remind you of that."""
+node, a switchover is done first. 'off' puts the node back in service, as the standby. No failover
+is possible in between; 'mailha status' and a daily alert remind you of that."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -30,7 +30,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it controls Pacemaker."""
+    """Root is required to control Pacemaker."""
     return True
 
 
@@ -55,9 +55,9 @@ def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view:
         move = f"{view.service.title} moves to {other}, and users are disconnected until it has " \
             "started there. " if view.active == node else ""
         caution = f"Do not restart the witness or corosync-qdevice while {node} is off: {other} " \
-            "would lose the quorum." if view.situation.votes.device_votes \
+            "would lose quorum." if view.situation.votes.device_votes \
             else f"Do not reboot {other} while {node} is off: it would wait for {node}."
-        return f"{move}{node} is then out of service until 'mailha maintenance off', also after " \
+        return f"{move}{node} is then out of service until 'mailha maintenance off', even after " \
             f"a reboot. {caution}"
 
     task.perform(machine, terminal, options,
@@ -75,9 +75,9 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
                                 remedy=f"mailha replace {unfinished.node}")
         for node in nodes:
             if node not in status.online:
-                raise errors.Failed(f"{node} is not online yet", remedy="wait until it has booted; "
-                                    "if it is up, run 'systemctl start corosync pacemaker' on "
-                                    f"{node}")
+                raise errors.Failed(f"{node} is not online yet",
+                                    remedy="wait until it has booted; if it is up, run "
+                                           f"'systemctl start corosync pacemaker' on {node}")
         waiting = [node for node in nodes if node in status.standby]
         return f"{errors.join_names(waiting)} will be in service again." if waiting \
             else f"{options.node or 'Each node'} is already in service."

@@ -18,16 +18,16 @@ from mailha.prove import accepted, faults, junit, proof, reading, report, verdic
 from mailha.prove.proof import Proof, ProofFinding
 
 DESCRIPTION = """\
-Simulate every single failure of a Pacemaker cluster, whatever runs on it, and
-report what would be lost. The failures: a node, its power, its BMC, its
-network, each fence device, and each resource that dies, does not restart or
-does not stop. Pacemaker's own scheduler decides what happens. Nothing is
-loaded, started or powered off.
+Simulate every single failure in a Pacemaker cluster, whatever it runs, and
+report what would be lost. The simulation covers the loss of each node, of its
+power, BMC or network, and of each fence device. It also covers each resource
+dying, failing to restart or failing to stop. Pacemaker's own scheduler decides
+what happens. Nothing is loaded, started or powered off.
 
-FILE is a CIB ('cibadmin --query', 'pcs cluster cib'), a file for crmsh, or a
-script with pcs or crm commands, which is read but never run; "-" is the
-standard input. With several files, each is loaded on top of the previous ones.
-Without a FILE, the configuration of the local cluster is read."""
+FILE is a CIB ('cibadmin --query', 'pcs cluster cib'), a crmsh file, or a
+script of pcs or crm commands, which is read but never run; "-" means standard
+input. If you specify several files, each is applied on top of the previous
+ones. Without a FILE, the configuration of the local cluster is read."""
 
 EPILOG = """\
 examples:
@@ -41,7 +41,7 @@ examples:
 
 exit code:
   0  no finding among the simulated failures
-  1  there are findings that --ignore does not accept
+  1  there are findings that were not accepted with --ignore
   2  the command line is wrong
   3  there is no result; one line gives the reason"""
 
@@ -56,7 +56,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Add the command's arguments to the parser."""
     parser.add_argument("files", metavar="FILE", nargs="*", help="the configuration")
     parser.add_argument("--double", action="store_true",
-                        help="also simulate double failures: each failure after each other one")
+                        help="also simulate double failures: every pair, in both orders")
     parser.add_argument("--corosync", metavar="FILE",
                         help="read the quorum settings from this corosync.conf (default: "
                              f"{COROSYNC} for the running cluster)")
@@ -70,7 +70,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
                              "NAME:RESOURCE applies to one resource; can be repeated")
     parser.add_argument("--baseline", metavar="FILE",
                         help="report only the findings that this configuration does not have")
-    parser.add_argument("--than", dest="baseline", help=argparse.SUPPRESS)  # the name up to 0.2
+    # the option's name up to release 0.2
+    parser.add_argument("--than", dest="baseline", help=argparse.SUPPRESS)
     parser.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     parser.add_argument("--junit", metavar="FILE",
                         help="also write the result as JUnit XML, for CI systems")
@@ -79,14 +80,14 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return False: every user may run this command."""
+    """Any user may run this command."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Run the simulation and print the findings.
 
-    Raises Negative if there is a counter-example, Invalid for an unknown fault or name, and
+    Raises NegativeAnswer if there is a counter-example, Invalid for an unknown fault or name, or
     errors.Failed if there is no result.
     """
     # Handle these signals like Ctrl-C, so that temporary copies with passwords are removed.
@@ -109,7 +110,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 
 def _prove(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> Proof:
-    """Run the proof with the options of the command line."""
+    """Run the proof with the command-line options."""
     ignored = list(map(accepted.parse, options.ignore))
     draft, quorum = _read(machine, terminal, options)
     baseline = reading.read(machine.children, options.baseline).cib if options.baseline else None
@@ -143,12 +144,12 @@ def _read(machine: Machine, terminal: Terminal, options: argparse.Namespace
 
 
 def _raise_unless_passed(result: Proof) -> None:
-    """Raise Negative if there is a counter-example, and errors.Failed if the time ran out."""
+    """Raise NegativeAnswer if there is a counter-example, or errors.Failed if time ran out."""
     if result.counter_examples:
         data_at_risk = any(finding.severity == verdict.DATA for finding in result.counter_examples)
-        raise NegativeAnswer("data are in danger after a fault; see above" if data_at_risk
-                             else "some resources do not recover automatically after a fault; see "
-                                  "above")
+        raise NegativeAnswer(
+            "data are in danger after a fault; see above" if data_at_risk
+            else "some resources do not recover automatically after a fault; see above")
     if result.missed:
         raise errors.Failed(f"nothing was found, but {result.missed}",
                             remedy="allow more time with --limit")
@@ -156,7 +157,10 @@ def _raise_unless_passed(result: Proof) -> None:
 
 def _output(terminal: Terminal, options: argparse.Namespace, result: Proof, version: str,
             error: Exception | None) -> None:
-    """Write the result in the requested formats. error: why the command fails, or None."""
+    """Write the result in the requested formats.
+
+    error: the reason why the command fails, or None if it succeeds.
+    """
     code = 0 if error is None else WRONG_USAGE if isinstance(error, Invalid) \
         else FAILED if isinstance(error, NegativeAnswer) else TROUBLE
     name = " ".join(options.files) or "the running cluster"

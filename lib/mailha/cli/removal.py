@@ -19,7 +19,7 @@ from mailha.site import watch_settings
 
 DESCRIPTION = """\
 Prepare this node for the removal of the package. The package runs this command automatically. It
-refuses while a resource of mailha runs on this node, or while the cluster on this node uses
+refuses while a mailha resource is running on this node, or while the cluster on this node uses
 mailha's fence agents. Otherwise it removes all guards, and disables mailha-watch.timer."""
 
 
@@ -30,7 +30,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it removes the guards."""
+    """Root is required to remove the guards."""
     return True
 
 
@@ -40,11 +40,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         if not options.force:
             raise obstacle
         terminal.warn(f"{obstacle.reason}; continuing because of --force")
-    if ours := guards.find_ours(machine):
-        remove_and_report(machine, terminal, ours, force=options.force)
+    if guard_files := guards.find_ours(machine):
+        remove_and_report(machine, terminal, guard_files, force=options.force)
     try:
         if removal.disable_timer(machine):
-            terminal.say(f"{watch_settings.TIMER} is disabled: this node sends no more alerts.")
+            terminal.say(f"{watch_settings.TIMER} is disabled: this node will no longer send "
+                         "alerts.")
     except errors.Failed as error:      # this must not block the removal
         terminal.warn(
             f"cannot disable {watch_settings.TIMER}: {error.reason}; delete {watch_settings.LINK}")

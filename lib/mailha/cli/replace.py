@@ -22,11 +22,11 @@ from mailha.steps.step import Step
 from mailha.sync import peers
 
 DESCRIPTION = """\
-Replace NODE with a new machine, without downtime. Run the command on the node that stays. First
-install the new machine with the same operating system, name and addresses as the old one, with the
-mailha package, and with the shared disk or a free disk for DRBD. The new machine then gets the
-users, packages and configuration, is restarted once to test its fencing, and joins the cluster. The
-old machine's keys stop working."""
+Replace NODE with a new machine, without downtime. Run the command on the remaining node. First
+install the new machine with the same operating system, name and addresses as the old one. It needs
+the mailha package, and either the shared disk or a free disk for DRBD. The new machine then
+receives the users, packages and configuration, is restarted once to test its fencing, and joins the
+cluster. The old machine's keys stop working."""
 
 TERMINAL = "run the command in a terminal"
 
@@ -40,12 +40,12 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="its new outlet, or the name or number of its new virtual machine")
     parser.add_argument("--disk", metavar="DEVICE", action="append", default=[],
                         help="with DRBD: its disk, partition or volume group, which is erased "
-                             "(default: the same name as before); once for each mirrored disk")
+                             "(default: the same name as before); repeat for each mirrored disk")
     arguments.add_task_options(parser)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it changes both machines."""
+    """Root is required to change both machines."""
     return True
 
 
@@ -63,8 +63,9 @@ def _read_view(machine: Machine) -> View:
     except errors.Failed as error:
         if peers.peers(machine):
             raise
-        raise errors.Failed(error.reason, remedy="run 'mailha replace' on the active node, not on "
-                            "the new machine") from None
+        raise errors.Failed(
+            error.reason,
+            remedy="run 'mailha replace' on the active node, not on the new machine") from None
 
 
 def _steps(machine: Machine) -> list[Step]:
@@ -109,8 +110,8 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
         replace.require_shared_disks(view, pair)
     is_off = replace.is_off(machine, view, node)
     if not is_off:
-        confirm(f"the old {node} was never fenced. If it still runs, both nodes may write to the "
-                "mail disk. Continue only if you have checked that it is permanently off", node)
+        confirm(f"the old {node} was never fenced. If it is still running, both nodes may write to "
+                "the mail disk. Continue only if you have checked that it is permanently off", node)
     terminal.items(changes)
     if not task.confirm_plan(terminal, options, _introduction(new_pair, planned),
                              replace.steps(machine, new_pair, planned)):
@@ -121,14 +122,15 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
     documents.write(machine, replace.RECORD, planned)
     task.launch(machine, terminal, ["replace", node])
     terminal.say(f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
-                 "disk: it has the passwords of the fencing devices, the alerts and the site.")
+                 "disk: it contains the passwords for the fencing devices, the alerts and the "
+                 "site.")
     if site.watchdog == model.WITNESS:
         terminal.warn(f"never boot the old {node} again: the witness cannot revoke its "
                       "certificate, and could give it the vote")
 
 
 def _load_record(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
-    """Return the record for the machine at the node's address, and True if it is being resumed."""
+    """Return the record for the machine at the node's address, and whether it is resumed."""
     address = replace.links(view, node)[0]
     keys = access.scan(machine, address)
     if not keys:
@@ -146,7 +148,7 @@ def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
     text = f"The machine at {planned.address}, with the host key " \
         f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted " \
         f"{'for each test of its fencing' if new_pair.pair.site.watchdog else 'once'}. " \
-        f"The mail keeps running on {new_pair.pair.active.name}."
+        f"The mail service keeps running on {new_pair.pair.active.name}."
     return text if new_pair.is_whole else f"{text} In this pair only services that have a " \
         f"cluster resource move with the mail: {planned.node} gets no cron jobs, and runs the " \
         "other services with empty data. 'mailha setup' converts the pair."

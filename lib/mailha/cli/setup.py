@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha setup``: make a mail server and a second machine a cluster."""
+"""``mailha setup``: turn a mail server and a second machine into a cluster."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ changes the addresses, BMCs, watchdog or node timeout of a running pair."""
 
 EPILOG = f"""{answers_file.HELP}
 
-Root on this machine must be able to log in to the other machine by SSH. If it
-cannot, the first run prints a command to run on the other machine, and exits.
+Root on this machine must be able to log in to the other machine over SSH.
+Otherwise the first run prints a command to run on that machine, and exits.
 
 The exit code is {task.HANDED_OVER} if a watchdog test resets this node, and the other node
 continues the change."""
@@ -56,7 +56,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it changes both machines."""
+    """Root is required to change both machines."""
     return True
 
 
@@ -81,7 +81,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     elif options.join:
         fingerprints = authorize_key(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. Check that the "
-                     "fingerprint that it has shown is one of these:")
+                     "fingerprint it displayed is one of these:")
         terminal.line(fingerprints)
     elif unit.running(machine) == undo_pair.ARGUMENTS and not options.dry_run:
         undo_pair.follow(machine, terminal)

@@ -15,15 +15,15 @@ from mailha.status import prometheus, remote, report
 
 DESCRIPTION = """\
 Show which node is active, whether mail flows, and whether the other node can
-take over. It works on either node and changes nothing. A timer probes the mail
-path every minute; this command shows the last result and its age."""
+take over. The command works on either node and changes nothing. A timer checks
+mail flow every minute; this command shows the last result and its age."""
 
 EPILOG = """\
 exit code:
   0  mail flows, and the other node can take over
   1  something endangers the mail     2  the command line is wrong
   3  the state is unknown             4  mail is down, refused or stuck
-With --prometheus it is 0 whenever the metrics were printed.
+With --prometheus, the exit code is 0 whenever the metrics were printed.
 
 'mailha --help' lists the other commands."""
 
@@ -35,25 +35,25 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     form = parser.add_mutually_exclusive_group()
     form.add_argument("--all", action="store_true",
-                      help="show each test of the probe, and every finding with its reason")
+                      help="show each test in the probe, and every finding with its reason")
     form.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     form.add_argument("--prometheus", action="store_true",
                       help="print metrics for the textfile collector of node_exporter")
     parser.add_argument("--probe", action="store_true",
-                        help="probe the mail path and compare the nodes now; takes some seconds")
+                        help="check mail flow and compare the nodes now; takes a few seconds")
     parser.add_argument("--hardware", action="store_true",
-                        help="also read failed power supplies and logged errors from both BMCs")
+                        help="also ask both BMCs for power supply failures and logged errors")
     parser.add_argument("--here", action="store_true",
                         help="on the standby: do not query the active node")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: only root can query Corosync and read the records of the timer."""
+    """Root is required to query Corosync and to read the timer's records."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
-    """Print the report and return the exit code. Raises errors.Failed if there is none."""
+    """Print the report and return the exit code. Raises errors.Failed if there is no report."""
     try:
         result = remote.fetch(machine, probe=options.probe, hardware=options.hardware,
                               here=options.here)

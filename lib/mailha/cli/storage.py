@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """``mailha storage``: show the mount and disks of every Cyrus path, and whether they are suitable.
 
-It runs the checks of ocf:mailha:cyrus-storage without a cluster: on a new node, on a node whose
+It runs the checks of ocf:mailha:cyrus-storage without a cluster: on a new node, on a node where a
 start was refused, or in a script. It writes nothing, and never waits for a dead server.
 """
 
@@ -27,11 +27,11 @@ from mailha.products.cyrus.storage_rules import (ANY_LASTING, BLOCK, EPHEMERAL, 
 from mailha.site import target
 
 DESCRIPTION = """\
-List the paths in Cyrus's configuration with their mount and disks, and show if
-Cyrus can use them. These are the checks of ocf:mailha:cyrus-storage, whose
-parameters have the same names. It works with or without a cluster; only
-RESOURCE needs one. On the standby no disk is mounted, so unfit paths are
-normal there. It never waits for a dead server or disk."""
+List the paths in Cyrus's configuration with their mounts and disks, and show
+whether Cyrus can use them. The checks are those of ocf:mailha:cyrus-storage,
+and the options are named after its parameters. A cluster is needed only if you
+specify RESOURCE. On the standby no disk is mounted, so unfit paths are normal
+there. The command never waits for a dead server or disk."""
 
 MEANINGS = {
     BLOCK.name: "must be on a separately mounted block device",
@@ -42,20 +42,20 @@ MEANINGS = {
 """The description of each rule, for the legend."""
 
 EPILOG = "\n".join([
-    "rules (the column RULE; --policy and --profile select the rule of each path):",
+    "rules (the RULE column; --policy and --profile select the rule for each path):",
     *(f"  {name:<11} {words}" for name, words in MEANINGS.items()),
     "With --no-require-mount, the system disk is accepted like any other disk.",
     "",
     "verdicts:",
     "  fit         Cyrus may start on it ('fit, missing': it does not exist yet)",
-    "  UNFIT       Cyrus may not start on it; the next line gives the reason",
+    "  UNFIT       Cyrus must not start on it; the next line gives the reason",
     "  UNKNOWN     the path could not be checked; the next line gives the reason",
     "",
     "exit code:",
     "  0  all paths are fit",
     "  1  at least one path is unfit",
     "  2  the command line is wrong",
-    "  3  the check failed: no configuration, or a disk does not answer",
+    "  3  the check failed: no configuration, or a disk is not responding",
 ])
 
 TYPE = f"ocf:mailha:{AGENT.name}"
@@ -66,13 +66,13 @@ FORMAT = 1
 """The version of the JSON document. Keys may be added, but existing keys keep their meaning."""
 
 TROUBLE = 3
-"""The exit code if the check cannot be made."""
+"""The exit code if the check cannot be run."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("resource", metavar="RESOURCE", nargs="?",
-                        help="a resource of ocf:mailha:cyrus-storage, whose parameters replace the "
+                        help="an ocf:mailha:cyrus-storage resource, whose parameters replace the "
                              "defaults")
     parser.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     parser.add_argument("--policy", choices=(STRICT, SPLIT),
@@ -83,28 +83,28 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--imapd-conf", metavar="FILE",
                         help=f"Cyrus's configuration (default: {profile.CONFIGURATION})")
     parser.add_argument("--partitions-file", metavar="FILE",
-                        help="BlueMind's file with more partitions (default: "
+                        help="BlueMind's file of additional partitions (default: "
                              f"{profile.PARTITIONS})")
     parser.add_argument("--paths", metavar="PATH[,PATH...]", action="append",
-                        help="further paths that must be on block devices; may be repeated")
+                        help="additional paths that must be on block devices; may be repeated")
     parser.add_argument("--device", metavar="[PATH=]DEVICE[,...]", action="append",
-                        help="the device that must be mounted: for all paths that must be on a "
-                             "block device, or at and below PATH; /dev/..., UUID=..., LABEL=... or "
-                             "SERVER:/EXPORT; may be repeated")
+                        help="the device that must be mounted, as /dev/..., UUID=..., LABEL=... or "
+                             "SERVER:/EXPORT; applies to PATH and everything below it, or else to "
+                             "all paths that must be on a block device; may be repeated")
     parser.add_argument("--no-require-mount", dest="require_mount", action="store_const",
                         const="false", help="also accept existing directories on the system disk")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return False. Other users get an error that names any file that they cannot read."""
+    """Root is not required. If a user cannot read a file, the error message names that file."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Print the table or the JSON document.
 
-    Raises Negative if a path is unfit, Invalid for an invalid option value, and errors.Failed if a
-    check cannot be made.
+    Raises NegativeAnswer if a path is unfit, Invalid for an invalid option value, or errors.Failed
+    if a check cannot be run.
     """
     requirements = _requirements(machine, options)
     try:
@@ -121,17 +121,16 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     unknown = [verdict.path for verdict in verdicts if verdict.error is not None]
     if unfit:
         raise NegativeAnswer(f"{len(unfit)} of {len(verdicts)} paths are unfit for Cyrus on this "
-                             "node: "
-                             + ", ".join(unfit))
+                             "node: " + ", ".join(unfit))
     if unknown:
         raise errors.Failed(f"{len(unknown)} of {len(verdicts)} paths could not be checked: "
                             + ", ".join(unknown))
 
 
 def _requirements(machine: Machine, options: argparse.Namespace) -> Requirements:
-    """Return the requirements from the options, then from the resource, then the defaults.
+    """Return the requirements. Options override the resource, which overrides the defaults.
 
-    Raises Invalid for an invalid option value, and errors.Failed for an invalid resource parameter.
+    Raises Invalid for an invalid option value, or errors.Failed for an invalid resource parameter.
     """
     resource = _resource(machine, options.resource) if options.resource else None
     values: dict[str, Any] = {}
@@ -169,11 +168,11 @@ def _resource(machine: Machine, name: str) -> Resource:
 
 
 def _value(resource: Resource, parameter: str) -> str | None:
-    """Return a parameter of a resource as it is written, None if it is not set."""
+    """Return the unparsed value of a resource parameter, or None if it is not set."""
     values = resource.values(parameter)
     if len(values) > 1:
         raise errors.Failed(f"parameter {parameter} of '{resource.identifier}' depends on a rule",
-                            remedy=f"give the value with --{parameter.replace('_', '-')}")
+                            remedy=f"specify the value with --{parameter.replace('_', '-')}")
     return next(iter(values), None)
 
 
@@ -229,7 +228,7 @@ def _reason(verdict: Verdict) -> str:
 
 
 def _print_json(terminal: Terminal, document: dict[str, Any]) -> None:
-    """Print a JSON document in plain ASCII, because a path may not be valid UTF-8."""
+    """Print a JSON document in plain ASCII, because a path might not be valid UTF-8."""
     terminal.line(json.dumps(document, indent=2))
 
 

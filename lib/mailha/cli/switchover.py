@@ -12,8 +12,9 @@ from mailha.operations import roles, task
 
 DESCRIPTION = """\
 Move the mail services to the other node, and wait until mail flows there. Users are disconnected
-for a moment, and no message is lost. The command refuses a node that is not ready. If the start
-fails on that node, the services move back. It works on either node, and leaves no constraint."""
+briefly, and no message is lost. The command refuses to switch to a node that is not ready. If the
+services fail to start on that node, they move back. You can run the command on either node. It
+leaves no constraint behind."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -31,7 +32,7 @@ def add_ignore_option(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it controls Pacemaker."""
+    """Root is required to control Pacemaker."""
     return True
 
 

@@ -18,9 +18,9 @@ from mailha.node.machine import Machine
 from mailha.sync import receiving, sending
 
 DESCRIPTION = """\
-The configuration of the mail servers follows the active node: while the resource of
-ocf:mailha:config-sync is started on a node, that node sends every change to its peers. These
-commands pair nodes, show which files are replicated, and restore overwritten files."""
+The mail server configuration is replicated from the active node: the node on which the
+ocf:mailha:config-sync resource is running sends every change to its peers. These commands pair
+nodes, show which files are replicated, and restore overwritten files."""
 
 PROGRAMS = ("send", "receive")
 
@@ -34,14 +34,14 @@ def declare(parser: argparse.ArgumentParser) -> None:
                             "The unit mailha-sync@RESOURCE.service runs this command.")
     send.add_argument("resource", metavar="RESOURCE")
     send.set_defaults(act=lambda machine, _, options: sending.main(machine, options.resource))
-    receive = verbs.add_parser("receive", description="Serve one request of a sender. A peer "
+    receive = verbs.add_parser("receive", description="Serve one request from a sender. A peer "
                                "runs this command over SSH.")
     receive.set_defaults(act=_receive)
     verbs.choices = _Choices(verbs.choices)
 
 
 def _receive(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Serve the request in the SSH command of another node."""
+    """Serve the request that another node has passed as its SSH command."""
     receiving.main(machine)
 
 
@@ -54,7 +54,7 @@ class _Choices(Dict[str, argparse.ArgumentParser]):
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: only root can read the keys and the kept copies."""
+    """Root is required to read the keys and the kept copies."""
     return True
 
 

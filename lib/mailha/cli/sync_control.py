@@ -29,21 +29,23 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
         "push", help="compare all files with every peer now, and send the differences",
         description="Compare all files with every peer now, and send the differences. The command "
         "returns when the peers have written them to disk.")
-    push.add_argument("--force", action="store_true", help="also delete on the peers if the limit "
-                      "for deletions is exceeded, or if a directory was emptied on this node")
+    push.add_argument("--force", action="store_true",
+                      help="delete files on the peers even if the deletion limit is exceeded, or a "
+                           "directory was emptied on this node")
     push.add_argument("--timeout", type=float, default=DEFAULT_TIMEOUT, metavar="SECONDS",
                       help="time limit (default %(default).0f)")
     push.set_defaults(act=_push)
     pause = verbs.add_parser(
         "pause", help="send nothing from this node until 'resume'",
         description="Send nothing from this node until 'mailha sync resume', for example while "
-        "software is updated. The pause survives restarts and reboots. The resource's monitor and "
-        "crm_mon show it.")
+        "software is being updated. The pause survives restarts and reboots. The resource's "
+        "monitor and crm_mon report it.")
     pause.add_argument("--reason", metavar="TEXT", default="",
                        help="a note for other administrators")
     pause.set_defaults(act=_pause)
-    resume = verbs.add_parser("resume", help="send again", description="Send from this node "
-                              "again, beginning with a full comparison.")
+    resume = verbs.add_parser(
+        "resume", help="resume sending",
+        description="Resume sending from this node, beginning with a full comparison.")
     resume.set_defaults(act=_resume)
     accept = verbs.add_parser(
         "accept-generation", help="accept a sender with an older generation again",
@@ -62,12 +64,11 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Push, and fail if a file could not be copied."""
     if not options.timeout > 0:
-        raise errors.Failed("the timeout must be more than 0 seconds",
-                            remedy="increase --timeout")
+        raise errors.Failed("the timeout must be more than 0 seconds", remedy="increase --timeout")
     places = sync_resource.selected(machine, options)
-    answer = control.query(machine, places.resource, {
-        "do": "push", "force": options.force, "timeout": options.timeout},
-          options.timeout + ANSWER_TIMEOUT)
+    answer = control.query(machine, places.resource,
+                           {"do": "push", "force": options.force, "timeout": options.timeout},
+                           options.timeout + ANSWER_TIMEOUT)
     incomplete = []
     for peer in answer["peers"]:
         problems = peer["problems"] + [{"path": difference["path"], "reason": difference["why"]}
@@ -94,16 +95,16 @@ def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
                      "sync resume', which also sends the changes made in the meantime.")
     except NoSender:
         Pause(machine, places).begin(options.reason)
-        terminal.say(f"No sender of {places.resource} runs on this node. If one starts here, it "
-                     "will send nothing until 'mailha sync resume'. This does not pause the node "
-                     "where the sender runs now.")
+        terminal.say(f"No sender for {places.resource} is running on this node. If one starts "
+                     "here, it will send nothing until 'mailha sync resume'. This does not pause "
+                     "the node where the sender is currently running.")
 
 
 def _resume(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     places = sync_resource.selected(machine, options)
     try:
         control.query(machine, places.resource, {"do": "resume"}, ANSWER_TIMEOUT)
-        terminal.say(f"{places.resource} sends from this node again.")
+        terminal.say(f"{places.resource} is sending from this node again.")
     except NoSender:
         Pause(machine, places).end()
         terminal.say(f"{places.resource} will send when it is started on this node.")
@@ -125,12 +126,12 @@ def _accept_generation(machine: Machine, terminal: Terminal, options: argparse.N
                             remedy="see 'mailha sync status' on the sending node")
     if options.generation > newest > 0:
         raise errors.Failed(
-            f"{options.generation} is newer than {description}, so it is accepted already",
+            f"{options.generation} is newer than {description}, so it is already accepted",
             remedy="'mailha sync status' on the sending node shows what blocks the sender")
     _refuse_on_sender(machine, places)
     accept_generation(machine, places, options.generation)
     terminal.say(f"{places.resource}: this node now accepts senders with generation "
-                 f"{options.generation} or newer. Before, it had seen {description}.")
+                 f"{options.generation} or newer. Previously it had seen {description}.")
 
 
 def _refuse_on_sender(machine: Machine, places: SyncPlaces) -> None:

@@ -49,14 +49,14 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     group.add_argument("--profile", choices=[*sorted(PROFILES), SITE, NONE], metavar="PROFILE",
                        help="one of %(choices)s")
     group.add_argument("--include", metavar="PATHS", default="",
-                       help="the resource's parameter 'include'")
+                       help="the resource's 'include' parameter")
     group.add_argument("--exclude", metavar="PATTERNS", default="",
-                       help="the resource's parameter 'exclude'")
+                       help="the resource's 'exclude' parameter")
     parser.set_defaults(act=_act, usage=parser)
 
 
 def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Compare the nodes. Raises errors.Failed if they differ, so that a script can test it."""
+    """Compare the nodes. Raises errors.Failed if they differ, so that scripts can detect that."""
     preview = options.profile is not None
     if not preview and (options.include or options.exclude):
         options.usage.error("--include and --exclude need --profile; use '--profile none' for "
@@ -81,8 +81,8 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     if differing:
         raise errors.Failed(f"the configuration differs on {', '.join(differing)}", remedy=(
             "the first start sends the files above; use 'exclude' for those that it must not send"
-            if preview else "run 'mailha sync push'; repair by hand the files that are withheld or "
-            "exist only on the peer"))
+            if preview else "run 'mailha sync push'; files that are withheld or exist only on the "
+            "peer must be fixed by hand"))
 
 
 def _preview_settings(machine: Machine, terminal: Terminal,
@@ -129,7 +129,7 @@ def _show_path(terminal: Terminal, comparison: SyncDiff,
     if reason:
         terminal.say(f"{printable(path)} is not sent: {reason}.")
         if reason != NOT_SELECTED:
-            terminal.say("To send it anyway, add it to the parameter 'include'. A few files "
+            terminal.say("To send it anyway, add it to the 'include' parameter. A few files "
                          "cannot be included.")
         return
     for node, differences in by_node.items():

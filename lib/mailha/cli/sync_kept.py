@@ -28,7 +28,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
                              help="list only the copies that need review")
     seen = kept_parser.add_mutually_exclusive_group()
     seen.add_argument("--seen", action="store_true",
-                      help="mark the copies of PATH as reviewed: they stay, but the monitor no "
+                      help="mark the copies of PATH as reviewed: they are kept, but the monitor no "
                            "longer reports them")
     seen.add_argument("--all-seen", action="store_true", help="mark all copies as reviewed")
     kept_parser.set_defaults(act=_list, usage=kept_parser)
@@ -38,8 +38,9 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
         "current file. On the active node, the restored file is replicated like any other change.")
     restore.add_argument("path", metavar="PATH", help="the file to restore")
     restore.add_argument("--on", metavar="NODE", help="fetch the copy from another node")
-    restore.add_argument("--copy", metavar="COPY", help="restore an older copy: give its time or "
-                         "its location, as 'mailha sync kept' shows them")
+    restore.add_argument("--copy", metavar="COPY",
+                         help="restore an older copy; specify its time or its location, as shown "
+                              "by 'mailha sync kept'")
     restore.add_argument("--to", metavar="FILE",
                          help="write the copy to FILE, and change nothing else")
     restore.set_defaults(act=_restore)
@@ -59,7 +60,7 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
     copies = [copy for copy in restoring.list_copies(machine, places, path, options.on)
               if copy.why in OPEN or not options.open]
     if not copies:
-        terminal.say(f"No copy is kept{' of ' + printable(path) if path else ''}.")
+        terminal.say(f"No copy{' of ' + printable(path) if path else ''} is kept.")
         return
     terminal.table([("time (UTC)", "bytes", "why", "path"), *(
         (format_time(copy.when), str(copy.size), kept.DESCRIPTIONS.get(copy.why, copy.why),

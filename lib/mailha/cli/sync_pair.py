@@ -13,9 +13,10 @@ from mailha.sync import pairing, peers
 
 DESCRIPTION = """\
 Pair this node with NODE: exchange the replication keys and the host keys of both SSH servers. Each
-key may only run 'mailha sync receive'. With NODE alone, the command logs in to NODE once as root,
-with your key or password, and configures both nodes. Without a login, run --offer on each node and
-pass the printed line to --accept on the other node. Pair a node again after it was replaced."""
+key may only run 'mailha sync receive'. If you specify only NODE, the command logs in to NODE once
+as root, with your key or password, and configures both nodes. If you cannot log in, run --offer on
+each node and pass the printed line to --accept on the other node. After you replace a node, pair it
+again."""
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -28,7 +29,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
                         help="address of the other node's SSH server (default: NODE); never a "
                              "floating address")
     parser.add_argument("--port", type=int, default=peers.SSH_PORT, metavar="N",
-                        help="port of the SSH servers of both nodes (default %(default)s)")
+                        help="SSH port on both nodes (default %(default)s)")
     parser.add_argument("--own-address", default="", metavar="HOST",
                         help="address at which the other node reaches this node (default: this "
                              "node's name, or the source address of the login)")
@@ -87,7 +88,7 @@ def _accept(machine: Machine, terminal: Terminal, options: argparse.Namespace) -
                                  options.node, options.address or options.node, options.port)
     own = peers.node_name(machine)
     terminal.say(f"{own} has accepted {offer.node} as its peer, with the key "
-                 f"{peers.fingerprint(offer.key)}. When {offer.node} has accepted the offer of "
+                 f"{peers.fingerprint(offer.key)}. Once {offer.node} has accepted the offer from "
                  f"{own}, test the connection with 'mailha sync pair --list'.")
 
 
@@ -109,8 +110,8 @@ def _list(machine: Machine, terminal: Terminal, node: str | None) -> None:
     failure = None
     for peer in paired:
         failure = pairing.probe(machine, peer.node)
-        rows.append((peer.node, peer.address, str(peer.port), "works" if failure is None else
-                     "FAILS"))
+        rows.append((peer.node, peer.address, str(peer.port),
+                     "works" if failure is None else "FAILS"))
         notes.append("" if failure is None else str(failure))
     terminal.table(rows, notes)
     if node is not None and failure is not None:

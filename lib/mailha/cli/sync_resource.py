@@ -19,7 +19,7 @@ def argument(parser: argparse.ArgumentParser) -> None:
 
 
 def option(parser: argparse.ArgumentParser) -> None:
-    """Add the resource as an option, for a verb with another positional argument."""
+    """Add the resource as an option, for a verb that already has a positional argument."""
     parser.add_argument("-r", "--resource", metavar="RESOURCE", default="", help=HELP)
 
 
@@ -41,5 +41,6 @@ def selected(machine: Machine, options: argparse.Namespace) -> SyncPlaces:
 
 def _remedy(names: list[str]) -> str:
     if not names:
-        return "start the resource in the cluster; the standby has it after the first transfer"
+        return "start the resource in the cluster; it appears on the standby after the first " \
+            "transfer"
     return f"specify {' or '.join(names)}"

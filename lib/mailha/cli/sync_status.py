@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync status``: show the sender, the state of its peers, and open problems."""
+"""``mailha sync status``: show the sender, the state of its peers, and unresolved problems."""
 
 from __future__ import annotations
 
@@ -24,12 +24,13 @@ FORMAT = 1
 """The version of the JSON document."""
 
 SHOWN = 10
-"""The number of paths in each list, unless --all is given."""
+"""The maximum number of paths shown in each list, unless --all is given."""
 
 DESCRIPTION = """\
-Show every config-sync resource on this node. The active node shows the state of its peers, a
-standby the generation that it receives. The command also lists the files that are not replicated or
-that differ, the kept copies that need review, and other tools that copy the same files."""
+Show every config-sync resource on this node. The active node shows the state of its peers. A
+standby shows which generation it is receiving. The command also lists the files that are not
+replicated or that differ, the kept copies that need review, and other tools that copy the same
+files."""
 
 WITHHELD_HEADING = "withheld, because it identifies this node; maintain it by hand on each node"
 
@@ -151,7 +152,7 @@ def describe(difference: Mapping[str, str]) -> str:
 
 def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],
           limit: int | None) -> None:
-    """Print a heading and a list of paths, each with its text."""
+    """Print a heading and a list of paths, each with its description."""
     if not items:
         return
     terminal.say(f"{heading}:", indent=2)
@@ -162,5 +163,5 @@ def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],
 
 
 def _ago(timestamp: float) -> str:
-    """Format how long ago the nodes were last found equal."""
+    """Format how long ago the nodes were last verified to be in sync."""
     return "never" if not timestamp else f"{max(0.0, time.time() - timestamp):.0f} s ago"

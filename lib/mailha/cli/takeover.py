@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha takeover``: start the mail services on a node that is alone."""
+"""``mailha takeover``: start the mail services on the only surviving node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mailha.steps.takeover import FencePeer
 DESCRIPTION = """\
 Start the mail services on this node when the other node has died together with its BMC, or did not
 boot. The other node is fenced if possible. Otherwise you must check that it is off, and type its
-name; --yes does not skip that. The command refuses while the other node responds in any way."""
+name; --yes does not skip that. The command refuses if the other node responds in any way."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -28,7 +28,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it controls Pacemaker and Corosync."""
+    """Root is required to control Pacemaker and Corosync."""
     return True
 
 
@@ -44,10 +44,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         unit.run_steps(machine, lambda: takeover.steps(machine, view), terminal.line)
         return
     takeover.require_alone(machine, view, other)
-    doubt = takeover.data_loss_risk(machine, view, other)
-    if doubt and not options.accept_data_loss:
-        raise errors.Failed(f"{doubt}, so mail may be missing", remedy=f"start {other} if you can; "
-                            f"if it is lost, run: mailha takeover {takeover.ACCEPT}")
+    risk = takeover.data_loss_risk(machine, view, other)
+    if risk and not options.accept_data_loss:
+        raise errors.Failed(f"{risk}, so mail may be missing",
+                            remedy=f"start {other} if you can; if it is lost, run: mailha takeover "
+                                   f"{takeover.ACCEPT}")
 
     def confirm() -> None:
         _explain(terminal, other)
@@ -58,8 +59,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
     fencing = FencePeer(machine, other, confirm)
     loss = f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the " \
-        "two copies separate: see 'man mailha-drbd', Split brain." if doubt else ""
-    if task.confirm_plan(terminal, options, f"{here} will run the mail without {other}.{loss}",
+        "two copies separate: see 'man mailha-drbd', Split brain." if risk else ""
+    if task.confirm_plan(terminal, options,
+                         f"{here} will run the mail service without {other}.{loss}",
                          [fencing, *takeover.steps(machine, view)]):
         runner.run([fencing], terminal.line)
         task.launch(machine, terminal, ["takeover"])
@@ -72,4 +74,4 @@ def _explain(terminal: Terminal, other: str) -> None:
         ("  -", f"You have unplugged all power cables of {other}, or see that it has no power."),
         ("  -", "You have turned off all its outlets, and the PDU reports them as off."),
         ("  -", f"The hypervisor reports {other} as off, or the storage denies it access.")])
-    terminal.say("It is not enough that ping or SSH fail, or that the screen is black.")
+    terminal.say("It is not enough that ping or SSH fails, or that the screen is black.")

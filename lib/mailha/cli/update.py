@@ -19,11 +19,12 @@ from mailha.steps import apt, upgrades
 from mailha.steps.step import Step
 
 DESCRIPTION = """\
-Update the packages of both nodes with apt. The standby gets all updates first.
-The active node then gets the site's packages while it stays active. If the
-remaining packages need a reboot, a switchover comes first. The command stops
-at the first problem, and a second run continues from there. It refuses a new
-distribution, and major versions that convert data."""
+Update the packages on both nodes with apt. The standby is updated first. The
+site's packages are then updated on the active node while it stays active. If
+the remaining packages need a reboot, a switchover is done first. The command
+stops at the first problem, and a second run continues from there. It refuses
+to upgrade to a new distribution release, or to major versions that convert
+data."""
 
 EPILOG = """\
 exit code:
@@ -40,7 +41,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it installs packages."""
+    """Root is required to install packages."""
     return True
 
 
@@ -52,7 +53,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         elif options.succeed:
             unit.start(machine, update.arguments(options.ignore))
         elif not task.follow_if_running(machine, terminal, options) \
-                and _is_agreed(machine, terminal, options):
+                and _confirm_plan(machine, terminal, options):
             task.launch(machine, terminal, update.arguments(options.ignore))
     except unit.HandedOver as handover:
         terminal.say(str(handover))
@@ -61,7 +62,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
 
 
 def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Apply the steps inside the unit, with the same package lists as in the shown plan."""
+    """Apply the steps inside the unit, using the package lists that the plan was based on."""
     with contextlib.ExitStack() as stack:
         def steps() -> Iterator[Step]:
             view = roles.read_view(machine)
@@ -73,7 +74,7 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
         unit.run_steps(machine, steps, terminal.line, lambda error: update.explain(machine, error))
 
 
-def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
+def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
     """Show the plan, and return True if it is confirmed. Raises errors.Failed to refuse."""
     with access.other_node(machine, update.require_supported(roles.read_view(machine))) as other:
         nodes = [local(machine), other]
@@ -92,7 +93,7 @@ def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace
         if planned.differing:
             terminal.warn("the nodes have different versions of "
                           f"{errors.join_names(planned.differing)}, and apt offers no update; "
-                          "compare 'apt-cache policy NAME' on both")
+                          "compare 'apt-cache policy NAME' on both nodes")
         return False
     _introduce(terminal, planned)
     for step in update.steps(machine, planned, options.ignore, lambda member: False):
@@ -116,7 +117,7 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
             terminal.say(" ".join(sorted(versions)), indent=4)
 
     show(f"{standby.name}, the standby, gets:", standby.offer.pending)
-    show(f"{active.name} gets while it is active (their services restart):", planned.in_place)
+    show(f"{active.name} gets, while it is active (their services restart):", planned.in_place)
     show(f"{active.name} gets {'after the switchover' if planned.needs_move else 'last'}:",
          planned.rest)
     if planned.new_release:

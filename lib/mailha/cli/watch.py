@@ -10,16 +10,16 @@ from mailha.node.machine import Machine
 from mailha.operations import watch
 
 DESCRIPTION = """\
-Probe the mail path if this is the active node, and send the alerts that are due.
+Check mail flow if this is the active node, and send any alerts that are due.
 mailha-watch.timer runs this every minute on both nodes; 'mailha status' shows the result."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Add no arguments: the command has none."""
+    """Do nothing: this command takes no arguments."""
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: the settings include passwords."""
+    """Root is required, because the settings include passwords."""
     return True
 
 

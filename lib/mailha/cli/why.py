@@ -36,23 +36,23 @@ TROUBLE = 3
 """The exit code if there is no result."""
 
 MAX_EVENTS = 10
-"""How many events of a BMC are shown."""
+"""The maximum number of BMC events to show."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the command's arguments to the parser."""
     parser.add_argument("directories", nargs="*", metavar="DIRECTORY",
-                        help=f"a copy of a node's {record.PENGINE_DIRECTORY}, named after the "
-                             "node; a directory that contains these copies; a crm_report archive; "
-                             "or one pe-input file (default: the local cluster)")
+                        help=f"one of the following: a copy of a node's {record.PENGINE_DIRECTORY}"
+                             ", named after the node; a directory of such copies; a crm_report "
+                             "archive; a single pe-input file (default: the local cluster)")
     span = parser.add_mutually_exclusive_group()
     span.add_argument("--since", metavar="TIME",
-                      help="show all incidents since TIME, not only the last: yesterday, "
-                           "'2026-12-24 02:00', 02:00, or 3h and 2d for hours and days ago")
+                      help="show all incidents since TIME, not just the last one; examples: "
+                           "yesterday, '2026-12-24 02:00', 02:00, 3h (hours ago), 2d (days ago)")
     span.add_argument("--all", action="store_true", help="show all recorded incidents")
     parser.add_argument("--bmc", metavar="NODE",
                         help="also read the event log of the node's BMC, using the address and "
-                             "the user of its fence device")
+                             "user name from its fence device")
     form = parser.add_mutually_exclusive_group()
     form.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     form.add_argument("--record", action="store_true",
@@ -60,7 +60,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True for the local cluster, because Pacemaker's records may contain passwords."""
+    """Root is required for the local cluster, because Pacemaker's records may contain passwords."""
     return not options.directories
 
 
@@ -79,7 +79,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         try:
             events = bmc.events(machine, report.series[-1].cib, options.bmc)
         except errors.MailhaError as error:
-            terminal.warn(f"cannot read the event log of the BMC of {options.bmc}: {error}")
+            terminal.warn(f"cannot read the BMC event log of {options.bmc}: {error}")
     exit_code = 1 if report.to_do else 0
     if options.json:
         terminal.line(json.dumps(report.document(events or []), indent=2))
@@ -147,7 +147,7 @@ def _print_open_items(terminal: Terminal, report: IncidentReport) -> None:
 
 
 def _print_events(terminal: Terminal, node: str, events: list[BmcEvent], fenced_at: float) -> None:
-    """Print the last events that the BMC of a node logged before the fencing.
+    """Print the last events that a node's BMC logged before the node was fenced.
 
     Later events are omitted, because the fencing itself caused them.
     """

@@ -19,9 +19,9 @@ from mailha.sync import peers
 DESCRIPTION = f"""\
 Make this machine the witness of a pair with watchdog fencing. 'mailha setup' on the pair prints the
 complete command line. The command installs and starts corosync-qnetd, which listens on TCP port
-{PORT}. For one day the pair may log in by SSH to fetch the CA and to have its certificate signed;
-it gets no shell. This machine needs no Pacemaker. One witness can serve several pairs with
-different cluster names."""
+{PORT}. For one day, the pair may log in over SSH to fetch the CA certificate and to have its own
+certificate signed; it gets no shell. This machine does not need Pacemaker. One witness can serve
+several pairs with different cluster names."""
 
 WHOLE_LINE = "copy the whole line that 'mailha setup' shows, with its quotes"
 
@@ -37,7 +37,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it installs a package."""
+    """Root is required to install a package."""
     return True
 
 
@@ -57,7 +57,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         witness.start(machine)
         witness.admit(machine, cluster, options.nodes, key, os.path.realpath(sys.argv[0]))
         terminal.say(f"This machine is the witness of '{cluster}'. Continue with 'mailha setup' on "
-                     "the pair. Check that the fingerprint that it has shown is one of these:")
+                     "the pair. Check that the fingerprint it displayed is one of these:")
         terminal.line(host_fingerprints(machine))
 
 
