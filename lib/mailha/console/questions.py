@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Questions to the administrator. The answers are remembered for the next run."""
+"""Ask the administrator questions, and remember the answers for the next run."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ YES, NO = ("yes", "y", "true"), ("no", "n", "false")
 """The valid answers to a yes/no question."""
 
 RENAMED = {"tell": "alert-to", "neighbour.": "service."}
-"""The names that answers had up to 0.2, and their new names. One that ends in a dot is a prefix."""
+"""Maps answer names from releases up to 0.2 to their new names. A final dot marks a prefix."""
 
 Check = Callable[[str], str]
 """Validates an answer: returns the problem ("" if there is none), or raises errors.Failed."""
@@ -36,7 +36,7 @@ class FatalError(errors.Failed):
 class EndOfInput(FatalError):
     """A question cannot be asked, because standard input is at end of file.
 
-    otherwise: the remedy.
+    otherwise: the remedy to show.
     """
 
     def __init__(self, otherwise: str) -> None:
@@ -46,8 +46,8 @@ class EndOfInput(FatalError):
 class Questions:
     """Asks questions, and keeps their answers by name.
 
-    given: the answers file, if there is one. Then nothing is asked, and a missing answer has its
-    default.
+    given: the contents of the answers file, or None. With a file, no questions are asked, and a
+        missing answer takes its default.
     agreed: the names of the questions that a command-line option has answered with yes.
     """
 
@@ -70,11 +70,13 @@ class Questions:
 
     def ask(self, name: str, text: str, default: str = "", check: Check = lambda answer: "",
             reuse: bool = False, listed: Sequence[str] = ()) -> str:
-        """Ask a question and return the answer. The answer of the last run replaces the default.
+        """Ask a question and return the answer. A remembered answer replaces the default.
 
-        reuse: the remembered answer has been verified, so ask again only after a step has failed.
-        listed: the choices that were shown with numbers; the number is a valid answer.
-        Raises errors.Failed if the answers file has no valid answer.
+        reuse: True if the remembered answer has been verified. The question is then asked again
+            only after a step has failed.
+        listed: the choices that were shown as a numbered list. Their numbers are valid answers.
+
+        Raises errors.Failed if the answers file contains no valid answer.
         """
         default = self._remembered.get(name, default)
         if reuse and name in self._remembered and self._given is None and not self._has_failed:
@@ -103,11 +105,11 @@ class Questions:
             print(f"  {problem}", flush=True)
 
     def known(self, name: str) -> str:
-        """Return the answer of an earlier run, "" if there is none."""
+        """Return the answer from an earlier run, "" if there is none."""
         return self._remembered.get(name, "")
 
     def proposed(self, name: str) -> str:
-        """Return the answer from the answers file, else that of an earlier run, else ""."""
+        """Return the answer from the answers file, or else from an earlier run, or else ""."""
         return (self._given or {}).get(name.lower()) or self.known(name)
 
     def given(self, prefix: str) -> dict[str, str]:
@@ -121,24 +123,25 @@ class Questions:
                 if name.lower().startswith(prefix)}
 
     def name_in_file(self, name: str) -> str:
-        """Return the name of an answer as the answers file has it, which may be its old name."""
+        """Return an answer's name as it appears in the answers file, which may be its old name."""
         return self._names_in_file.get(name, name)
 
     def is_given(self, name: str) -> bool:
-        """Return True if the answers file or an earlier run has this answer."""
+        """Return True if the answers file or an earlier run provides this answer."""
         return name.lower() in (self._given or {}) or name in self._remembered
 
     def forget(self, *names: str) -> None:
-        """Delete remembered answers, so that they are asked again without the old default."""
+        """Delete remembered answers, so that they are no longer offered as defaults."""
         for name in names:
             self._remembered.pop(name, None)
         self._save()
 
     def retry(self, step: Callable[[], T], *forget: str) -> T:
-        """Run a step that asks questions until it succeeds, and return its result.
+        """Repeat a step that asks questions until it succeeds, and return its result.
 
-        forget: the answers to forget after a failure. With an answers file, the step runs only
-        once.
+        With an answers file, the step runs only once.
+
+        forget: the answers to forget after a failure.
         """
         while True:
             try:
@@ -155,8 +158,10 @@ class Questions:
     def agree(self, name: str, text: str, given: str = "yes") -> bool:
         """Ask a yes/no question, and return True for yes. The answer is not remembered.
 
-        name: "" if the answers file cannot answer it. given: the default for an answers file.
-        Raises errors.Failed if the file has neither yes nor no.
+        name: the name in the answers file, or "" if the file cannot answer this question.
+        given: the default if the answers file does not contain the answer.
+
+        Raises errors.Failed if the answer in the file is neither yes nor no.
         """
         if self._given is None:
             return name in self._agreed or ask_yes_no(text, NO_TERMINAL_REMEDY)
@@ -186,16 +191,17 @@ class Questions:
         return answer
 
     def password_hint(self, name: str) -> str:
-        """Return a hint if a password in the answers file seems to have quotes or a comment."""
+        """Return a hint if a password in the answers file seems to contain quotes or a comment."""
         written = (self._given or {}).get(name, "")
         return "" if text_files.parse_value(written) == written else \
-            f"quotes and '#' in {name} are part of the password; remove them if that is not meant"
+            f"quotes and '#' in {name} are part of the password; remove them if that is not " \
+            "intended"
 
     def require_known(self, names: Iterable[str], nodes: Sequence[str] = ()) -> None:
-        """Raise errors.Failed if the answers file has an unknown name.
+        """Raise errors.Failed if the answers file contains an unknown name.
 
-        names: the valid names. A final NAME matches anything. A final NODE matches one of the
-        nodes, or anything if no nodes are given.
+        names: the valid names. A trailing NAME matches anything. A trailing NODE matches one of
+            `nodes`, or anything if no nodes are given.
         """
         valid = [*names]
         if nodes:
@@ -210,7 +216,8 @@ class Questions:
     def require_valid(self, name: str, validate: Callable[[str, str], str]) -> None:
         """Validate answers in the file before their question comes up. Raises errors.Failed.
 
-        name: as for require_known(). validate: gets a name and its answer, and returns the problem.
+        name: a question name, as for require_known().
+        validate: called with a name and its answer; returns the problem.
         """
         for given, answer in (self._given or {}).items():
             problem = validate(given, answer) if _matches(given, name) else ""
@@ -250,7 +257,7 @@ def parse(text: str) -> dict[str, str]:
 
 
 def _new_name(name: str) -> str:
-    """Return the current name of an answer that may have its old name."""
+    """Return the current name of an answer, given its current or its old name."""
     for old, new in RENAMED.items():
         if name.lower() == old or old.endswith(".") and name.lower().startswith(old):
             return new + name[len(old):]
@@ -258,7 +265,7 @@ def _new_name(name: str) -> str:
 
 
 def _with_new_names(answers: dict[str, str]) -> dict[str, str]:
-    """Rename old answers. Raises errors.Failed if the old and the new name have different ones."""
+    """Rename old answers. Raises errors.Failed if the old and new names have different answers."""
     lowercase = {name.lower(): answer for name, answer in answers.items()}
     for name, answer in lowercase.items():
         if lowercase.get(_new_name(name), answer) != answer:
@@ -297,7 +304,7 @@ def _read_remembered(machine: Machine) -> str:
 def read(prompt: str, otherwise: str) -> str:
     """Print a prompt, and return the typed line without surrounding spaces.
 
-    otherwise: the remedy of the errors.Failed that is raised at end of file.
+    otherwise: the remedy for the EndOfInput error that is raised at end of file.
     """
     print("\n".join(wrap(f"? {prompt}", indent="  ", width=WIDTH - 1)), end=" ", flush=True)
     line = sys.stdin.readline()

@@ -12,7 +12,10 @@ _COLOURS = {OK: "32", UNKNOWN: "36", WARNING: "1;33", CRITICAL: "1;31"}
 
 
 def show(terminal: Terminal, report: StatusReport, *, everything: bool = False) -> None:
-    """Print the report. everything: include each test, and the reason of each finding."""
+    """Print the report.
+
+    everything: include each test, and the reason for each finding.
+    """
     for line in text.lines(report, lambda state, words: terminal.paint(_COLOURS[state], words),
                            tests=everything, reasons=everything):
         terminal.line(line)

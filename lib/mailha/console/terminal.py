@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The output of the tool: results go to stdout, warnings and errors to stderr.
 
-A closed terminal must not interrupt a change to the machine. So a failed write raises nothing. The
-failure is recorded, and reported at the end.
+A closed terminal must not interrupt a change to the machine, so a failed write does not raise an
+exception. The failure is recorded, and reported at the end.
 """
 
 from __future__ import annotations
@@ -20,11 +20,15 @@ WIDTH = 79
 """The width of wrapped text. It is not 80, because some terminals wrap at the last column."""
 
 PROGRESS_DELAY = 1.0
-"""Seconds after which a command starts to show its progress."""
+"""The delay before a command starts to show its progress, in seconds."""
 
 
 def wrap(text: str, *, first: str = "", indent: str = "", width: int = WIDTH) -> list[str]:
-    """Wrap a text at spaces. first: the prefix of the first line. indent: that of the others."""
+    """Wrap text at spaces.
+
+    first: the prefix for the first line.
+    indent: the prefix for all other lines.
+    """
     return textwrap.wrap(text, width, initial_indent=first, subsequent_indent=indent,
                          break_long_words=False, break_on_hyphens=False)
 
@@ -39,7 +43,7 @@ class Progress:
         seconds = time.monotonic() - self._since
         if sys.stderr is None or not sys.stderr.isatty() or seconds < PROGRESS_DELAY:
             return
-        # \r and ESC[K overwrite the line. An empty text erases it.
+        # \r and ESC[K overwrite the line. An empty string erases it.
         sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
         sys.stderr.flush()
 
@@ -47,7 +51,8 @@ class Progress:
 class Terminal:
     """Prints formatted text to stdout, and warnings and errors to stderr.
 
-    stdout, stderr: None if the process has none. program: the prefix of the lines on stderr.
+    stdout, stderr: the streams, or None if the process does not have them.
+    program: the prefix for the lines on stderr.
     """
 
     def __init__(self, stdout: TextIO | None, stderr: TextIO | None) -> None:
@@ -57,7 +62,10 @@ class Terminal:
         self.program = "mailha"
 
     def say(self, text: str = "", *, indent: int = 0) -> None:
-        """Print a wrapped paragraph, or an empty line. indent: its left margin in columns."""
+        """Print a wrapped paragraph, or an empty line.
+
+        indent: the left margin, in columns.
+        """
         margin = " " * indent
         self._print(wrap(text, first=margin, indent=margin) or [""])
 
@@ -68,13 +76,13 @@ class Terminal:
             self._print(wrap(text, first=label.ljust(width), indent=" " * width))
 
     def line(self, text: str) -> None:
-        """Print a text without wrapping it: a command to copy, a table row, a help text."""
+        """Print text without wrapping it, such as a command to copy, a table row or a help text."""
         self._print([text])
 
     def table(self, rows: Sequence[Sequence[str]], notes: Sequence[str] = ()) -> None:
         """Print a table. The first row is the heading.
 
-        notes: a text to print below each row, indented; "" for none.
+        notes: one note per row, printed indented below it; "" for none.
         """
         widths = [max(len(cell) for cell in column) for column in zip(*rows)]
         for number, row in enumerate(rows):
@@ -110,7 +118,8 @@ def standard() -> Terminal:
 def open_standard_files() -> None:
     """Make sure that the file descriptors 0, 1 and 2 are open.
 
-    Otherwise the next opened file, such as a guard, would get that number and receive the output.
+    Otherwise the next file to be opened, such as a guard, would get one of these numbers and
+    receive the output.
     """
     while True:
         descriptor = os.open(os.devnull, os.O_RDWR)
@@ -120,11 +129,11 @@ def open_standard_files() -> None:
 
 
 class NegativeAnswer(errors.Failed):
-    """A subcommand that answers a question has the answer "no".
+    """The answer is "no". Raised by subcommands that answer a question.
 
     A script that asks whether the storage is suitable must be able to distinguish "no" from an
-    error, such as an unreadable file. So these subcommands exit with their TROUBLE code after any
-    other error.
+    error, such as an unreadable file. These subcommands therefore exit with their TROUBLE code
+    after any other error.
     """
 
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The questions of ``mailha setup`` about alerts and the test mailbox.
 
-Passwords and the URL of a webhook are never stored with the remembered answers. Setup writes them
-to the settings file of both nodes before it restarts a node. A later run does not ask for settings
-that are in that file.
+Passwords and the webhook URL are never stored with the remembered answers. Setup writes them to the
+settings file on both nodes before it restarts a node. A later run does not ask for settings that
+are already in that file.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from mailha.site.watch_settings import FILE, NAMES, TIMER, WatchSettings, parse
 from mailha.steps import alerts, runner, watch_timer
 
 RECIPIENT = "alert-to"
-"""The name of the answer with the email address for alerts, or the URL of a webhook."""
+"""The name of the answer that specifies the email address or webhook URL for alerts."""
 
 NONE = "none"
 """The answer that omits or removes a setting."""
 
-WITHOUT_RELAY = ("Without 'alert-relay' or 'alert-webhook', no alert reports that mail has stopped "
+WITHOUT_RELAY = ("Without 'alert-relay' or 'alert-webhook', you get no alert when mail stops "
                  "flowing, and alerts are sent through the mail server that they report on.")
 
 ALERT, TEST = "alert", "test"
@@ -37,10 +37,11 @@ ALERT, TEST = "alert", "test"
 
 
 class WatchQuestions:
-    """Asks for the settings of alerts and the test mailbox. It changes nothing.
+    """Asks for the alert and test mailbox settings. It changes nothing.
 
-    ask() sets two attributes. answers: the settings to write, by the fields of WatchSettings.
-    recipient: the address for Pacemaker's alert, "" for none.
+    ask() sets two attributes:
+    answers: the settings to write, keyed by WatchSettings field name.
+    recipient: the address for Pacemaker's alert, or "" for none.
     """
 
     def __init__(self, terminal: Terminal, questions: Questions, pair: Pair) -> None:
@@ -97,7 +98,7 @@ class WatchQuestions:
             self._terminal.line(f"  {problem}")
 
     def _ask_alert_settings(self) -> WatchSettings:
-        """Ask once for each setting of the alerts."""
+        """Ask once for each alert setting."""
         answer = self._questions.ask_once(
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
             f"'{NONE}'", self._pair.site.recipient or self._email or NONE,
@@ -123,8 +124,8 @@ class WatchQuestions:
                                           NONE))
         if user:
             settings.alert_user = user
-            settings.alert_password = self._questions.password("alert-password",
-                                                               f"password of {user} at the relay")
+            settings.alert_password = self._questions.password(
+                "alert-password", f"password of {user} at the relay")
         settings.alert_from = _value(self._questions.ask(
             "alert-from", f"sender address of the alerts, if the relay requires one; or '{NONE}'",
             NONE, lambda text: _first_problem(replace(settings, alert_from=_value(text)))))
@@ -135,7 +136,7 @@ class WatchQuestions:
             self._terminal.say(f"The test mailbox is {self._current.test_mailbox}, as set in "
                                f"{FILE}.")
             return
-        self._terminal.say("With a test mailbox, mailha sends a message through all filters each "
+        self._terminal.say("With a test mailbox, mailha sends a message through all filters every "
                            "minute, logs in, and deletes the message. Use a dedicated account.")
         while address := _value(self._questions.ask(
                 "test-mailbox", f"address of the test mailbox; or '{NONE}'", NONE,
@@ -175,7 +176,10 @@ class WatchQuestions:
 
 
 def warn(terminal: Terminal, questions: Questions, node: SiteNode, settings: WatchSettings) -> None:
-    """Warn of alerts that would not arrive. settings: with the answers applied."""
+    """Warn about alerts that would not arrive.
+
+    settings: the settings with the answers applied.
+    """
     email = _address(questions.proposed(RECIPIENT))
     name = questions.name_in_file(RECIPIENT)
     if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
@@ -187,14 +191,16 @@ def warn(terminal: Terminal, questions: Questions, node: SiteNode, settings: Wat
     for address in (settings.alert_to or email).replace(",", " ").split():
         if alerts.is_local_domain(node, address.rpartition("@")[2]):
             terminal.warn(f"{address} is on this mail server, so an alert cannot arrive while the "
-                          "mail is down; use an address elsewhere")
+                          "mail service is down; use an external address")
 
 
 def _settings_in_file(questions: Questions, current: WatchSettings, recipient: str
                       ) -> dict[str, str]:
-    """Return the groups of settings that the answers file mentions. Raises errors.Failed.
+    """Return the groups of settings that the answers file mentions.
 
-    recipient: the address for alerts if neither the answers nor the settings have one.
+    recipient: the address for alerts, if neither the answers nor the settings specify one.
+
+    Raises errors.Failed.
     """
     written = questions.given("")
     values = {name.replace("-", "_"): answer if name.endswith("password") else _value(answer)
@@ -245,7 +251,8 @@ def _is_url(answer: str) -> bool:
 
 def is_none(answer: str) -> bool:
     """Return True if the answer for RECIPIENT asks for no alerts."""
-    return answer.lower() == NONE or answer == alerts.NO_RECIPIENT      # the word up to 0.2
+    # Releases up to 0.2 used NO_RECIPIENT.
+    return answer.lower() == NONE or answer == alerts.NO_RECIPIENT
 
 
 def _address(answer: str) -> str:
@@ -284,7 +291,7 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
                  can_log_in: Callable[[], bool]) -> bool:
     """Return True if setup must log in to the other node of a running pair just to run update().
 
-    An answers file requires that login only if it changes a setting.
+    With an answers file, the login is needed only if the file changes a setting.
     """
     try:
         site = model.read(node)
@@ -299,8 +306,8 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
             return True
     else:
         offers = [text for text, is_due in (
-            ("start the timer that probes the mail each minute", not has_timer),
-            ("send alerts by a relay or a webhook", not current.has_alerts),
+            ("start the timer that checks mail flow every minute", not has_timer),
+            ("send alerts through a relay or a webhook", not current.has_alerts),
             ("replace Pacemaker's alerts", has_both_alerts),
             ("use a test mailbox", not current.test_mailbox)) if is_due]
         try:
@@ -313,13 +320,13 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
     if site.recipient and not current.has_alerts:
         terminal.say(WITHOUT_RELAY)
     if not has_timer:
-        terminal.say(f"The mail is not probed yet. Run on both nodes: systemctl enable --now "
-                     f"{TIMER}")
+        terminal.say("Mail flow is not being checked yet. Run on both nodes: "
+                     f"systemctl enable --now {TIMER}")
     return False
 
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
-    """Install the timer and the answered settings in a running pair. Raises errors.Failed."""
+    """Install the timer and the chosen settings in a running pair. Raises errors.Failed."""
     dialog = WatchQuestions(terminal, questions, pair)
     dialog.ask()
     before = [_group(watch_timer.read([node]), ALERT) for node in pair.nodes]
@@ -330,7 +337,8 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
         warn(terminal, questions, pair.active, settings)
         if dialog.recipient and not settings.has_alerts:
             steps.append(alerts.SetRecipient(pair.active, pair.site, dialog.recipient))
-    if dry_run or questions.is_unattended and not questions.agree("load", "apply the open steps"):
+    if dry_run or questions.is_unattended \
+            and not questions.agree("load", "apply the pending steps"):
         runner.show(steps, terminal.line)
         return
     runner.run(steps, terminal.line)
@@ -360,13 +368,13 @@ def test_alerts(terminal: Terminal, pair: Pair) -> None:
     failures = {node.name: alerts.test_delivery(node) for node in pair.nodes}
     for name, failure in failures.items():
         if failure:
-            terminal.warn(f"the test alert of {name} failed: {failure}")
+            terminal.warn(f"the test alert from {name} failed: {failure}")
         else:
             terminal.say(f"{name} has sent a test alert {delivery.describe(settings)}.")
     if not any(failures.values()):
         runner.run([alerts.RemoveEventAlert(pair.active)], terminal.line)
         return
-    terminal.say(f"The settings are in {FILE} on both nodes. Correct them, and run 'mailha alert "
-                 "test'." + (f" Pacemaker keeps sending its alerts to {pair.site.recipient} until "
-                             "this test passes in 'mailha setup'."
-                             if pair.site.recipient else ""))
+    terminal.say(f"The settings are in {FILE} on both nodes. Correct them, and run "
+                 "'mailha alert test'."
+                 + (f" Pacemaker keeps sending its alerts to {pair.site.recipient} until this test "
+                    "passes in 'mailha setup'." if pair.site.recipient else ""))

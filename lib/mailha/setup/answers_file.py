@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The file of ``mailha setup --answers``: its help text, its valid names, and its validation."""
+"""The answers file for ``mailha setup --answers``: its help text, valid names and validation."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mailha.setup import (change_questions, inventory_screen, running_pair, time
 from mailha.steps import node_timeout
 
 HELP = """\
-The answers file has lines "name: answer". Defaults are in parentheses.
+Each line of the answers file is "name: answer". Defaults are in parentheses.
   other            the other machine, by name or address
   fencing          the fencing method: bmc, proxmox, vmware, libvirt, apc,
                    raritan, the name of another fence agent, or none if you
@@ -19,25 +19,25 @@ The answers file has lines "name: answer". Defaults are in parentheses.
   bmc-user         user of the BMCs, with permission to control the power
   bmc-password     that user's password; make the file readable only by root
   bmc.NODE         address of a machine's BMC, one line for each machine
-  bmc-confirm      in a running pair: the new address of a BMC again, if setup
-                   cannot verify which machine it belongs to
+  bmc-confirm      in a running pair: repeats the new address of a BMC, if
+                   setup cannot verify which machine the BMC belongs to
   bmc-system.NODE  the machine's path on a BMC that manages several machines,
                    such as /redfish/v1/Systems/1
-  fence-NAME       for other methods than bmc: a parameter of the fence agent,
+  fence-NAME       for methods other than bmc: a parameter of the fence agent,
                    such as fence-ip, fence-username, fence-password or
                    fence-region; with proxmox and libvirt, fence-ip.NODE is
                    the host of a virtual machine
-  fence-plug.NODE  the machine's PDU outlet, or its name as a virtual machine
+  fence-plug.NODE  the machine's PDU outlet, or the name of its virtual machine
   host.NODE        the host on which a virtual machine runs
   watchdog         whether a lost node resets itself, and with which
                    tie-breaker: none, witness or disk (none)
   witness          address of the third machine that votes
   sbd-disk         a second, small shared disk for sbd; it is erased
   softdog          whether softdog may replace a hardware watchdog (no)
-  node-timeout     seconds without a response until a node is fenced; each
+  node-timeout     seconds without a response before a node is fenced; each
                    failover waits that long (3; 10 with a virtual machine)
-  disk             the shared disk for the mail; or drbd
-  disk.NODE        with drbd: the disk, partition or volume group of a machine
+  disk             the shared disk for the mail, or drbd
+  disk.NODE        with drbd: a machine's disk, partition or volume group
   address          the floating address for the mail clients
   address6         an additional floating IPv6 address (none)
   alert-to         email address for alerts, not on this mail server (none)
@@ -46,7 +46,7 @@ The answers file has lines "name: answer". Defaults are in parentheses.
   alert-from       the sender of the alerts, if the relay requires one (none)
   alert-webhook    an https URL that receives the alerts (none)
   test-mailbox     address of a dedicated account that gets a test message
-                   each minute (none)
+                   every minute (none)
   test-user, test-password  its IMAP login; the user defaults to the address
 These answers are rarely needed:
   mail             the machine that holds the mail now (the one with messages)
@@ -57,17 +57,17 @@ These answers are rarely needed:
                    and do not move with the mail (nothing)
   move             additional directories that move to the mail disk (none)
   selinux, containers  whether to continue although SELinux is enforcing, or
-                   although containers run, which do not move (no)
-  convert          whether to convert the pair of an earlier release, so that
-                   its whole site moves (no)
+                   although containers are running, which do not move (no)
+  convert          whether to convert a pair that an earlier release set up, so
+                   that its whole site moves (no)
   postfix          whether to add only Postfix to such a pair (no)
   service.NAME     where one service runs: "mail" moves it with the mail,
                    "both" runs it on both nodes, "stays" is the same as
-                   naming it in "machine" (mail)"""
+                   listing it in "machine" (mail)"""
 
 QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTILINE)
              for name in line.split(", ")]
-"""The names of all questions. A name that HELP does not explain is refused."""
+"""The names of all questions. Any name that is not listed in HELP is rejected."""
 
 YES_OR_NO = ("cluster", "load", "reset.NODE", "selinux", "containers", running_pair.CONVERT,
              running_pair.POSTFIX, watchdog_questions.SOFTDOG)
@@ -75,7 +75,7 @@ YES_OR_NO = ("cluster", "load", "reset.NODE", "selinux", "containers", running_p
 
 
 def validate(questions: Questions) -> None:
-    """Raise errors.Failed for a mistake in the file that does not depend on the machines."""
+    """Check the file for mistakes that do not depend on the machines. Raises errors.Failed."""
     questions.require_known(QUESTIONS)
     for name in YES_OR_NO:
         questions.require_valid(name, lambda _, text: validate_yes_no(text))

@@ -31,7 +31,7 @@ HINT = "'mailha setup --change' changes the floating address, adds an IPv6 addre
 SUBJECTS = {"address": "the floating address", "address6": "an additional IPv6 address",
             "bmc": "the address, user or password of the BMCs",
             "watchdog": "the watchdog, which allows a failover when a machine loses its power",
-            timeout_question.ANSWER: "the node timeout, which is part of the time of a failover"}
+            timeout_question.ANSWER: "the node timeout, which is part of the failover time"}
 
 PASSWORDS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
 
@@ -62,11 +62,16 @@ class ChangeQuestions:
 
     @property
     def is_wanted(self) -> bool:
-        """True if an answer differs from the pair, or a change is not finished."""
+        """True if an answer differs from the pair's current settings, or a change is unfinished."""
         return self._change != PairChange() or bool(self._passwords) or self._asks_watchdog
 
     def collect(self, site: Site, node: SiteNode, *, ask: bool) -> None:
-        """Compare the answers with the pair. ask: use the terminal. Raises errors.Failed."""
+        """Compare the answers with the pair's current settings.
+
+        ask: ask the questions at the terminal.
+
+        Raises errors.Failed.
+        """
         answers = self._ask_at_terminal(site, node) if ask and not self._questions.is_unattended \
             else self._questions.given("")
         unfinished, bmcs = self._change, change.bmcs(site)
@@ -102,7 +107,7 @@ class ChangeQuestions:
             and (program in unfinished.passwords or node.query(program) != answers[name].strip())}
 
     def _ask_at_terminal(self, site: Site, node: SiteNode) -> dict[str, str]:
-        """Ask at the terminal. Return the answers by the names that they have in a file."""
+        """Ask at the terminal. Return the answers, keyed by their names in an answers file."""
         bmcs = change.bmcs(site)
         subjects = [name for name in SUBJECTS if bmcs or name != "bmc"]
         self._terminal.items([(f"  {number}", SUBJECTS[name])
@@ -113,20 +118,20 @@ class ChangeQuestions:
         answers = {}
         self._asks_watchdog = "watchdog" in chosen
         if "address" in chosen:
-            answers["address"] = self._questions.ask_once("the floating address", site.ip,
-                                                          lambda text: validate_address(text, 4))
+            answers["address"] = self._questions.ask_once(
+                "the floating address", site.ip, lambda text: validate_address(text, 4))
         if "address6" in chosen:
-            answers["address6"] = self._questions.ask_once("the floating IPv6 address", site.ip6,
-                                                           lambda text: validate_address(text, 6))
+            answers["address6"] = self._questions.ask_once(
+                "the floating IPv6 address", site.ip6, lambda text: validate_address(text, 6))
         if "bmc" in chosen:
             for name, device in sorted(bmcs.items()):
-                answers[f"bmc.{name}"] = self._questions.ask_once(f"address of the BMC of {name}",
-                                                                  device.parameters.get("ip", ""))
-            answers["bmc-user"] = self._questions.ask_once("user of the BMCs",
-                                                           device.parameters.get("username", ""))
+                answers[f"bmc.{name}"] = self._questions.ask_once(
+                    f"address of the BMC of {name}", device.parameters.get("ip", ""))
+            answers["bmc-user"] = self._questions.ask_once(
+                "user of the BMCs", device.parameters.get("username", ""))
             if self._questions.agree("", "has the password changed"):
-                answers["bmc-password"] = self._questions.password("bmc-password",
-                                                                   "password of that user")
+                answers["bmc-password"] = self._questions.password(
+                    "bmc-password", "password of that user")
         if timeout_question.ANSWER in chosen:
             self._terminal.say(timeout_question.EXPLANATION)
             answers[timeout_question.ANSWER] = self._questions.ask_once(
@@ -137,7 +142,7 @@ class ChangeQuestions:
     def apply(self, pair: Pair, *, dry_run: bool) -> bool:
         """Verify the answers, show the plan, and apply it. Return True if anything was changed.
 
-        This also replaces an old address that is left in a file. Raises errors.Failed.
+        This also replaces an old address that still appears in a file. Raises errors.Failed.
         """
         try:
             planned = self._plan(pair)
@@ -147,7 +152,7 @@ class ChangeQuestions:
             change.simulate(steps)
             self._warn(pair, planned)
             runner.show(steps, self._terminal.line)
-            if dry_run or not self._questions.agree("load", "apply the open steps"):
+            if dry_run or not self._questions.agree("load", "apply the pending steps"):
                 self._terminal.say("Nothing was changed.")
                 return False
             here, other = sorted(pair.nodes, key=lambda node: bool(node.address))
@@ -182,7 +187,7 @@ class ChangeQuestions:
             return None
         last = documents.read(self._machine, unit.RECORD, unit.TaskRecord)
         if unfinished and last and last.error and not last.is_handed_over:
-            self._terminal.warn(f"the last attempt has failed: {last.error}")
+            self._terminal.warn(f"the last attempt failed: {last.error}")
         nodes = sorted(pair.nodes, key=lambda node: bool(node.address))
         dialog = watchdog_questions.WatchdogQuestions(
             self._machine, self._terminal, self._questions, nodes, pair.site, is_new=False)
@@ -198,15 +203,15 @@ class ChangeQuestions:
     def _confirm_bmc(self, node: str, address: str) -> None:
         self._terminal.warn(
             f"the BMC at {address} responds, but setup cannot verify that it belongs to {node}. If "
-            "it belongs to a third machine, a failover powers off that machine, and the mail can "
-            "run on both nodes")
+            "it belongs to a third machine, a failover will power off that machine, and the mail "
+            "service could run on both nodes")
         if not self._questions.confirm_word(
                 CONFIRM, f"if you have checked that it is the BMC of {node}, type its address "
                 "again", address):
             raise errors.Failed(
                 f"cannot verify that the BMC at {address} belongs to {node}",
-                remedy=f"install ipmitool on {node}, so that setup can read the BMC's address; or "
-                       f"confirm it ('{CONFIRM}: {address}' in the answers file)")
+                remedy=f"either install ipmitool on {node}, so that setup can read the BMC's "
+                       f"address, or confirm it ('{CONFIRM}: {address}' in the answers file)")
 
     def _warn(self, pair: Pair, planned: PairChange) -> None:
         """Print what users will notice, and what setup cannot change."""
@@ -227,13 +232,16 @@ class ChangeQuestions:
                                 f"{', '.join(unmanaged)}; change it by hand")
 
     def _show_next_steps(self, pair: Pair, planned: PairChange, ports: list[int]) -> None:
-        """Print the remaining manual work. ports: the ports that have no IPv6 listener."""
+        """Print the remaining manual work.
+
+        ports: the ports that have no IPv6 listener.
+        """
         for address in filter(None, (planned.address, planned.address6)):
             self._terminal.say(f"DNS: point the names of the mail server to {address}. Outgoing "
                                "mail also uses this address, so its PTR record and your SPF record "
                                "must match.")
         if ports:
             self._terminal.warn(
-                f"nothing listens for IPv6 on port {', '.join(map(str, ports))}, so do not publish "
-                f"{planned.address6} yet. {LISTEN}. Change that on {pair.active.name}, and restart "
-                "the service")
+                f"nothing is listening for IPv6 on port {', '.join(map(str, ports))}, so do not "
+                f"publish {planned.address6} yet. {LISTEN}. Change that on {pair.active.name}, and "
+                "restart the service")

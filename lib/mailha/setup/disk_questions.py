@@ -26,9 +26,10 @@ MOUNT_POINT = "/var/lib/mailha-disk"
 class DiskQuestions:
     """Asks for the mail disks of both machines.
 
-    links: their common networks. mark: identifies this setup, since a disk may hold the mail of an
-    earlier one. mirrored: True if each machine has a local disk, mirrored by DRBD. named: the
-    chosen disks of each machine.
+    links: the networks that the machines have in common.
+    mark: identifies this setup, because a disk may hold mail from an earlier setup.
+    mirrored: True if each machine has a local disk, mirrored by DRBD.
+    named: the disks that were chosen for each machine.
     """
 
     def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[SiteNode],
@@ -47,9 +48,12 @@ class DiskQuestions:
                kept: Sequence[str], *, reuse: bool) -> list[Volume]:
         """Return the disks, each with the directories that it will hold. Changes nothing.
 
-        original: the machine that runs the mail server now. group: the prefix of the resource
-        names. kept: the paths that stay on the machine. reuse: an earlier run has got past these
-        questions. Raises errors.Failed.
+        original: the machine that currently runs the mail server.
+        group: the prefix of the resource names.
+        kept: the paths that stay on the machine.
+        reuse: True if an earlier run has already completed these questions.
+
+        Raises errors.Failed.
         """
         self._original = original
         reuse = reuse and self._questions.is_given("disk")
@@ -76,11 +80,11 @@ class DiskQuestions:
         if self.mirrored:
             drbd.require(self._hosts)
             for host in self._hosts:
-                self.named[host.name] = self._ask_local_disks(host, free[host.name],
-                                                              len(directories), reuse)
+                self.named[host.name] = self._ask_local_disks(
+                    host, free[host.name], len(directories), reuse)
             if len({len(disks) for disks in self.named.values()}) > 1:
                 raise errors.Failed("the machines have different numbers of disks for the mail",
-                                    remedy="name the same number of disks on each machine")
+                                    remedy="specify the same number of disks for each machine")
             names = drbd.devices(len(self.named[self._original.name]))
         else:
             self.named = {host.name: names for host in self._hosts}
@@ -104,7 +108,7 @@ class DiskQuestions:
                         for host in self._hosts):
             return
         if seconds and self._questions.is_unattended:
-            # No administrator is waiting, so there is time for a longer scan.
+            # Nobody is waiting at a terminal, so there is time for a longer scan.
             seconds = data.COPY_TIMEOUT
         for host in self._hosts if self.mirrored else [self._original]:
             for name in map(disk.device, self.named[host.name]):
@@ -122,7 +126,8 @@ class DiskQuestions:
                                         "be lost")
                     if not self._questions.confirm_word(
                             "erase", f"to erase {name} on {host.name}, type its name again", name):
-                        raise errors.Failed(f"{name} holds {content}", remedy="name an empty disk")
+                        raise errors.Failed(f"{name} holds {content}",
+                                            remedy="specify an empty disk")
 
     # The questions
 
@@ -135,13 +140,13 @@ class DiskQuestions:
                                "is not listed; type its name.")
             self._show(listed)
         else:
-            lacking = " and ".join(name for name, disks in free.items() if not disks)
+            without_disk = " and ".join(name for name, disks in free.items() if not disks)
             self._terminal.say(
                 "No free shared disk was found. DRBD could mirror a local disk of each machine, "
-                f"but there is no free disk, partition or volume group on {lacking}. If setup has "
-                f"missed a disk, type its name (or '{MIRRORED}').")
+                f"but there is no free disk, partition or volume group on {without_disk}. If "
+                f"setup has missed a disk, type its name (or '{MIRRORED}').")
         if len(directories) > 1:
-            self._terminal.say("One disk is enough. If you name several, separated by spaces, "
+            self._terminal.say("One disk is enough. If you enter several, separated by spaces, "
                                f"{directories[0]} goes to the first disk, and so on. The last disk "
                                "gets all remaining directories.")
 
@@ -154,8 +159,8 @@ class DiskQuestions:
                          reuse: bool) -> list[str]:
         """Ask for the disks of one machine that DRBD will mirror."""
         if free and not reuse and not self._questions.is_unattended:
-            self._terminal.say(f"Free on {host.name} (a volume group gives as much space as the "
-                               "other machine has, unless you add a size, as in vg0:500G):")
+            self._terminal.say(f"Free on {host.name} (in a volume group, setup takes as much space "
+                               "as the other machine has, unless you add a size, as in vg0:500G):")
             self._show(free)
         return self._questions.ask(
             f"disk.{host.name}", f"disk or partition of {host.name} for the mail",
@@ -166,7 +171,9 @@ class DiskQuestions:
     def _validate(hosts: Sequence[SiteNode], text: str, limit: int) -> str:
         """Return the problem with an answer that names disks, "" if there is none.
 
-        limit: the maximum number of disks. Raises errors.Failed for a disk that is in use.
+        limit: the maximum number of disks.
+
+        Raises errors.Failed for a disk that is in use.
         """
         names = text.split()
         if len(hosts) > 1:
@@ -181,12 +188,12 @@ class DiskQuestions:
                 disk.capacity(host, name)
                 if name.startswith("/"):
                     disk.require_free([host], name)
-        return "" if len(names) <= limit else f"name at most {limit} disks"
+        return "" if len(names) <= limit else f"specify at most {limit} disks"
 
     # DRBD
 
     def _sizes(self) -> list[int]:
-        """Return the size of each volume in bytes: the smaller size of the two machines."""
+        """Return the size of each volume in bytes, taken from the machine where it is smaller."""
         return [min(sizes) for sizes in zip(*([disk.capacity(host, name)
                                                for name in self.named[host.name]]
                                               for host in self._hosts))]

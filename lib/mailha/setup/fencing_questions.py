@@ -21,11 +21,11 @@ NONE = "none"
 """The answer for "no fencing device", and for a parameter that is omitted."""
 
 WATCHDOG = "watchdog"
-"""The word in the answer 'fencing' that asks for a watchdog, alone or after a device."""
+"""The word in the 'fencing' answer that requests a watchdog, either alone or after a device."""
 
 NO_FENCING_REASON = """\
-a cluster needs a fencing device: without one, both machines would write to the mail when they \
-lose contact. Nothing was changed"""
+a cluster needs a fencing device: without one, both machines would write to the mail disk when \
+they lose contact. Nothing was changed"""
 
 NO_FENCING_REMEDY = """\
 on physical servers, enable the BMC (iDRAC, iLO, XClarity...) and connect its network port, or buy \
@@ -40,14 +40,16 @@ _DEFAULT_KINDS = {"vmware": "vmware", "kvm": "proxmox", "qemu": "proxmox"}
 """The default kind of fencing device for each output of `systemd-detect-virt`."""
 
 _PER_NODE = ("bmc", "bmc-system", "fence-ip", "fence-plug")
-"""The names of the answers that exist for each node, without ".NODE"."""
+"""The names of the per-node answers, without the ".NODE" suffix."""
 
 Fences = dict[str, list[FencingDevice]]
 """The fencing devices of each node. A node is off only when all of its devices are off."""
 
 
 class FencingQuestions:
-    """Asks for the fencing devices of both machines. hosts: this machine first.
+    """Asks for the fencing devices of both machines.
+
+    hosts: both machines, with this one first.
 
     choose() sets wants_watchdog to True if the administrator has asked for a watchdog.
     """
@@ -109,8 +111,8 @@ class FencingQuestions:
             default = BMC       # answers from a release that supported only BMCs
         elif is_new:
             self._terminal.say("Before one machine takes over, it powers off (fences) the other "
-                               "one, so that only one machine writes to the mail. The fencing "
-                               "methods:")
+                               "one, so that only one machine writes to the mail disk. These "
+                               "fencing methods are available:")
             self._terminal.items([*((f"  {name}", offer.title)
                                     for name, offer in SETUP_OFFERS.items()),
                                   ("  fence_...", "another fence agent, by its name"),
@@ -133,7 +135,7 @@ class FencingQuestions:
         return kind
 
     def _ask_password(self, name: str, program: str) -> None:
-        """Ask for a password unless both machines have it."""
+        """Ask for a password, unless it is already stored on both machines."""
         if not all(host.test(f"[ -x {program} ]") for host in self._hosts):
             password = self._questions.password(name, "password of that user")
             for host in self._hosts:
@@ -155,16 +157,16 @@ class FencingQuestions:
                 check=lambda text: _validate_addresses(peer, text, limit=1))
             device = self._connect_bmc(peer, host.name, address, user, tested)
             if device.place in [earlier.place for earlier in bmcs.values()]:
-                raise errors.Failed(f"both nodes have the same BMC, at {device.place}",
-                                    remedy="enter the BMC of each node; 'ipmitool lan print' shows "
-                                           "its address")
+                raise errors.Failed(
+                    f"both nodes have the same BMC, at {device.place}",
+                    remedy="enter the BMC of each node; 'ipmitool lan print' shows its address")
             bmcs[host.name] = device
         fencing.compare_guids(self._by_name, bmcs)
         return {node: [device] for node, device in bmcs.items()}
 
     def _connect_bmc(self, peer: SiteNode, node: str, address: str, user: str, tested: bool
                      ) -> FencingDevice:
-        """Return the device for a node's BMC. If the BMC has several machines, ask which one."""
+        """Return the device for a node's BMC. If the BMC manages several machines, ask which."""
         try:
             return bmc.probe(peer, node, address, user)
         except bmc.SeveralSystems as error:
@@ -184,7 +186,7 @@ class FencingQuestions:
     # Other fencing devices
 
     def _ask_agent_devices(self, offer: SetupOffer, tested: bool) -> Fences:
-        """Ask for the parameters of a fence agent, as its meta-data lists them."""
+        """Ask for the parameters that a fence agent lists in its meta-data."""
         needs = devices.read_parameters(self._hosts, offer)
         method = method_of(offer.agent)
         if method.kind == MANAGER and not tested:
@@ -219,7 +221,7 @@ class FencingQuestions:
             plugs = self._questions.ask(
                 f"fence-plug.{host.name}", offer.plug.format(host.name), reuse=tested,
                 check=lambda text: "" if len(text.split()) in (1, len(addresses)) else
-                "name one for each address, without spaces in a name"
+                "specify one for each address; names must not contain spaces"
             ).split() if offer.plug else [""]
             parameters = {**common, **needs.preset,
                           **({"node": host.name} if method.one_node else {})}
@@ -231,7 +233,7 @@ class FencingQuestions:
                 devices.require_on(peer, device)
         if len({fencing.place(node_devices) for node_devices in fences.values()}) < len(fences):
             raise errors.Failed("both machines have the same fencing device, so one would power "
-                                "off itself", remedy="correct the answers")
+                                "itself off", remedy="correct the answers")
         if method.kind == POWER and " " not in shared_address:
             self._terminal.warn("both machines are connected to one PDU: if it fails, both lose "
                                 "power")
@@ -256,11 +258,11 @@ class FencingQuestions:
                                          parameter.default or NONE, reuse=tested)
             if answer not in (NONE, parameter.default):
                 parameters[name] = answer
-        further = {name.lower(): name for name in needs.optional}
+        optional_names = {name.lower(): name for name in needs.optional}
         used = {"ip", "plug", "password", *map(str.lower, needs.prompted)}
         for name, answer in self._questions.given("fence-").items():
-            if name in further:
-                parameters.update({further[name]: answer} if answer else {})
+            if name in optional_names:
+                parameters.update({optional_names[name]: answer} if answer else {})
             elif name.partition(".")[0] not in used and needs.preset.get(name) != answer:
                 reason = "a secret must not be in the cluster's configuration" \
                     if name in map(str.lower, needs.secrets) else "setup sets this parameter" \
@@ -269,7 +271,7 @@ class FencingQuestions:
         return parameters
 
     def _warn_of_host_failure(self) -> None:
-        """Ask for the hosts of two virtual machines, and explain what a host failure does."""
+        """Ask which hosts the two virtual machines run on, and explain what a host failure does."""
         runs_on = {self._questions.ask(f"host.{name}",
                                        f"host on which the virtual machine {name} runs")
                    for name in self._by_name}
@@ -278,9 +280,9 @@ class FencingQuestions:
                                 "is possible. Move one of them, and keep them on different hosts")
         else:
             self._terminal.say("This pair is not protected against the failure of a host, because "
-                               "no device can then confirm that its virtual machine is off. The "
-                               "mail stays down until you have checked that and run 'mailha "
-                               "takeover'.")
+                               "no device can then confirm that the virtual machine on that host "
+                               "is off. The mail service stays down until you have checked that "
+                               "and run 'mailha takeover'.")
 
 
 def _device_in(answer: str) -> str:
@@ -289,9 +291,14 @@ def _device_in(answer: str) -> str:
 
 
 def _validate_addresses(node: SiteNode, text: str, limit: int) -> str:
-    """Return the problem with addresses that a node must resolve. limit: how many are allowed."""
+    """Return the problem with a list of addresses, "" if there is none.
+
+    node: the node that must be able to resolve them.
+    limit: the maximum number of addresses.
+    """
     if len(text.split()) > limit:
-        return "that is more than one address" if limit == 1 else f"name at most {limit} addresses"
+        return "that is more than one address" if limit == 1 \
+            else f"specify at most {limit} addresses"
     return "" if all(node.query(f"getent ahosts {shlex.quote(address)}")
                      for address in text.split()) \
         else "that is not a valid address or host name"

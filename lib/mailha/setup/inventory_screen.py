@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The screen that lists what moves with the mail, and the question which parts should stay."""
+"""The screen that lists what moves with the mail, and asks which parts should stay."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MACHINE, MOVE, NOTHING = "machine", "move", "nothing"
 """The names of two answers, and the default of MACHINE."""
 
 SERVICE_PREFIX = "service."
-"""The prefix of the answers for single services, such as "service.rspamd.service: both"."""
+"""The prefix of the answers for individual services, such as "service.rspamd.service: both"."""
 MAIL, BOTH, STAYS = "mail", "both", "stays"
 
 NO_AGENT_NOTE = """\
@@ -43,7 +43,7 @@ class MoveOverrides(NamedTuple):
 
 def show(terminal: Terminal, node: SiteNode, inventory: Inventory, listed: Contents,
          before: Contents = Contents()) -> bool:
-    """Show what moves and is not yet in the list `before`. Return True if there is anything."""
+    """Show what moves, except what is already in `before`. Return True if anything was shown."""
     old_units = {unit.name for unit in before.units}
     units = [unit for unit in listed.units if unit.name not in old_units
              and (unit.part or unit.name in listed.guarded)]
@@ -78,7 +78,8 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
              for name in (unit.name, unit.name.removesuffix(".service"), unit.package) if name}
 
     def validate(text: str) -> str:
-        return next((f"{node.name} has no '{word}'" for word in _split(text.replace("+/", "/"))
+        return next((f"'{word}' was not found on {node.name}"
+                     for word in _split(text.replace("+/", "/"))
                      if not (node.exists(word) if word.startswith("/") else word in names
                              or word in inventory.packages)), "")
 
@@ -105,7 +106,7 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
 
 
 def show_own_files(terminal: Terminal, paths: list[str]) -> None:
-    """List the files that are not copied, because they contain the address of the machine."""
+    """List the files that are not copied, because they contain the machine's own address."""
     if paths:
         terminal.say(f"Each machine keeps its own {', '.join(paths)}, because its address is "
                      "configured there.")
@@ -124,20 +125,24 @@ def validate_service_answer(name: str, answer: str) -> str:
 
 def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inventory: Inventory
                    ) -> None:
-    """Warn of what setup cannot move or is untested with. Raises FatalError unless accepted."""
+    """Warn about anything that setup cannot move or has not been tested with.
+
+    Raises FatalError unless the administrator accepts each limitation.
+    """
     limits = {
         "selinux": inventory.selinux and (
             f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
             "labels on the mail disk"),
         "containers": inventory.containers and (
-            f"containers run on {node.name} ({errors.join_names(inventory.containers)}). They and "
-            "their data do not move with the mail")}
+            f"containers are running on {node.name} ({errors.join_names(inventory.containers)}). "
+            "They and their data do not move with the mail")}
     for name, limit in limits.items():
         if limit:
             terminal.warn(str(limit))
             if not questions.agree(name, "continue anyway", given="no"):
-                raise FatalError(f"{limit}; nothing was changed", remedy="to continue anyway, "
-                                 f"answer yes, or write '{name}: yes' in the answers file")
+                raise FatalError(f"{limit}; nothing was changed",
+                                 remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
+                                        "in the answers file")
 
 
 def show_notes(terminal: Terminal, site: Site) -> None:
@@ -163,11 +168,11 @@ def _format_units(units: Iterable[SiteUnit]) -> str:
 
 def _summarise(paths: Sequence[str]) -> list[str]:
     """Return the paths. Three or more in a program's directory become "DIRECTORY (N files)"."""
-    tops: dict[str, list[str]] = {}
+    by_directory: dict[str, list[str]] = {}
     for path in paths:
-        tops.setdefault("/".join(path.split("/")[:4]), []).append(path)
-    return [" ".join(below) if len(below) < 3 else f"{top} ({len(below)} files)"
-            for top, below in tops.items()]
+        by_directory.setdefault("/".join(path.split("/")[:4]), []).append(path)
+    return [" ".join(members) if len(members) < 3 else f"{directory} ({len(members)} files)"
+            for directory, members in by_directory.items()]
 
 
 def _fold(paths: Sequence[str]) -> str:

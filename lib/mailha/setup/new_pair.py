@@ -30,9 +30,9 @@ THIS_MACHINE = "(this machine: run 'mailha setup' again when it is back)"
 
 
 class NewPairSetup:
-    """Makes two machines a pair. Its methods raise errors.MailhaError.
+    """Turns two machines into a pair. Its methods raise errors.MailhaError.
 
-    migrating: the original node, from the start of the migration.
+    migrating: the original node once the migration has begun, and None until then.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions) -> None:
@@ -42,7 +42,10 @@ class NewPairSetup:
         self.migrating: SiteNode | None = None
 
     def run(self, nodes: Sequence[SiteNode], *, dry_run: bool, debug: bool) -> None:
-        """Ask all questions, and run all phases. nodes: this machine first."""
+        """Ask all questions, and run all phases.
+
+        nodes: both machines, with this one first.
+        """
         links = self._check_machines(nodes)
         mark = public_key(self._machine).split()[1]
         cluster_steps = setup.cluster_steps(nodes, links)
@@ -105,7 +108,7 @@ class NewPairSetup:
         if changes or not all(step.done() for step in steps
                               if isinstance(step, corosync.ConfigureCorosync)):
             networks = " and ".join(str(link.network) for link in links[:corosync.MAX_LINKS])
-            self._terminal.say(f"The mail keeps running on {active} while setup prepares "
+            self._terminal.say(f"The mail service keeps running on {active} while setup prepares "
                                f"{standby}:")
             self._terminal.items([*changes, ("  Cluster", f"Corosync uses {networks}")])
             if not self._questions.agree(
@@ -157,7 +160,7 @@ class NewPairSetup:
         say("This is the last question. If you answer yes:")
         self._terminal.items([
             ("  1", f"{devices} {'is' if len(site.volumes) == 1 else 'are'} formatted, and the "
-                    f"data of {site.active} are copied while the site keeps running."),
+                    f"data on {site.active} are copied while the site keeps running."),
             ("  2", "Clients are locked out for a few minutes. setup starts the site from the copy "
                     "on each node, and compares the results. After any difference, error or "
                     "Ctrl-C, the single server runs again."),
@@ -173,9 +176,9 @@ class NewPairSetup:
         self.migrating = original
         move.follow(original, self._terminal.line)
         pair = read_pair(nodes)
-        self._terminal.say(f"{pair.site.title} runs in the cluster, on {pair.active.name}. The "
-                           f"original directories on {original.name} are kept as *{BEFORE}; delete "
-                           "them when you trust the cluster.")
+        self._terminal.say(f"{pair.site.title} is running in the cluster, on {pair.active.name}. "
+                           f"The original directories on {original.name} are kept as *{BEFORE}; "
+                           "delete them when you trust the cluster.")
         alert_questions.apply_answers(self._terminal, self._questions, pair)
         alert_questions.test_alerts(self._terminal, pair)
         self._terminal.items(next_steps.advice(pair))
@@ -189,7 +192,7 @@ class NewPairSetup:
 
 
 def _ask(answers: SiteQuestions, nodes: Sequence[SiteNode], *, dry_run: bool) -> Pair:
-    """Ask the questions. A dry run removes the password files that they create."""
+    """Ask the questions. In a dry run, remove any password files that were created meanwhile."""
     new_files = {node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
                  for node in nodes}
     try:

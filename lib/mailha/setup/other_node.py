@@ -22,7 +22,10 @@ from mailha.sync import peers
 
 
 class OtherNodeLogin:
-    """Logs in to the other machine. logins: ends the temporary logins when it is closed."""
+    """Logs in to the other machine.
+
+    logins: an exit stack; closing it revokes the temporary logins.
+    """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions) -> None:
         self._machine = machine
@@ -48,13 +51,14 @@ class OtherNodeLogin:
         public_key(self._machine)
         self.logins.enter_context(access.temporary_key(self._machine, address))
         if problem := self._validate(address):
-            raise errors.Failed(f"nothing was changed, because the other node ({address}) is "
-                                f"needed: {problem}", remedy="power it on; if its address has "
-                                "changed, write 'other: ADDRESS' in a file for --answers")
+            raise errors.Failed(
+                f"nothing was changed, because the other node ({address}) is needed: {problem}",
+                remedy="power it on; if its address has changed, write 'other: ADDRESS' in a file "
+                       "for --answers")
         return self._log_in(self._questions.remember("other", address))
 
     def is_possible(self) -> bool:
-        """Return True if root can already log in to the other node, and it has this release."""
+        """Return True if root can already log in to the other node, and it runs this release."""
         address = self._questions.proposed("other") or next(
             (peer.address for peer in peers.peers(self._machine)), "")
         with access.temporary_key(self._machine, address):
@@ -95,7 +99,10 @@ class OtherNodeLogin:
 
 
 def peer_address(machine: Machine, names: Sequence[str] = ()) -> str:
-    """Return the address of the other node. names: as for OtherNodeLogin.peer()."""
+    """Return the address of the other node.
+
+    names: see OtherNodeLogin.peer().
+    """
     here = local(machine)
     name = next(name for name in names or model.read(here).nodes
                 if name.partition(".")[0].lower() != here.name.lower())

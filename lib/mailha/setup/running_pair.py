@@ -32,16 +32,17 @@ CONVERT, POSTFIX = "convert", "postfix"
 
 
 def title(running: Cib) -> str:
-    """Return the name of the mail server of a cluster, for the beginning of a sentence."""
+    """Return the name of the cluster's mail server, capitalized to begin a sentence."""
     product = of_resource(mail_servers(running)[0])
     return product.name if product else "The mail server"
 
 
 def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *, dry_run: bool
                     ) -> None:
-    """Check the answers file against the pair, and apply its address for alerts.
+    """Check the answers file against the pair, and apply the alert address in it.
 
-    Raises errors.Failed, also for an answer that differs from the pair and cannot be applied.
+    Raises errors.Failed, for example if an answer differs from the pair's current setting and
+    cannot be applied.
     """
     if not questions.is_unattended:
         return
@@ -74,7 +75,7 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
 
 
 def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
-    """Yield the name and reason of each answer that differs from the pair and cannot be applied."""
+    """Yield (name, reason) for each answer that asks for a change that setup cannot make."""
     for name, values in _fixed_fencing(answers, site, node).items():
         answer = answers.get(name, "")
         if answer not in values and not set(answer.split()) <= values:
@@ -84,7 +85,7 @@ def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterat
                 for devices_of_node in site.fencing.values()
                 for device in devices_of_node}
     for name, program in change_questions.PASSWORDS.items():
-        # A first setup does not ask for the password of a kind of device that it does not use.
+        # The initial setup asks for a password only if it uses that kind of device.
         if answers.get(name) and not programs & set(change_questions.PASSWORDS.values()) \
                 and node.query(program) not in ("", answers[name]):
             yield name, f"no fencing device takes its password from {program}"
@@ -141,7 +142,7 @@ def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[
 
 
 def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
-    """Return True if the mail is on the disks of an answer. Unknown devices are ignored."""
+    """Return True if the mail is on the disks that an answer names. Ignore unknown devices."""
     if site.mirror or answer == "drbd":
         return bool(site.mirror) and answer == "drbd"
     used = node.query("lsblk --noheadings --list --inverse --output KNAME "
@@ -152,7 +153,7 @@ def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
 
 
 def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:
-    """Offer once to convert the pair of an earlier release. Return True if that is accepted."""
+    """Offer once to convert a pair from an earlier release. Return True if that is accepted."""
     if not site.sync:
         return False
     if site.contents.group or questions.known(CONVERT):
@@ -180,17 +181,19 @@ def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] =
                     ) -> list[tuple[str, str]]:
     """Return the users and packages that the standby will get, as items to print.
 
-    conflicts: see units.GuardStandby. Raises errors.Failed if the standby cannot get them.
+    conflicts: see units.GuardStandby.
+
+    Raises errors.Failed if they cannot be installed on the standby.
     """
     accounts = users.plan(pair.active, pair.standby)
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
     installs = [name.partition("=")[0] for name in software.install]
-    main = [name for name in installs if name in inventory.packages][:12]
+    site_packages = [name for name in installs if name in inventory.packages][:12]
     rows = [("New users", errors.join_names(accounts.create) if len(accounts.create) > 12
              else " ".join(accounts.create)),
             ("New ids", ", ".join(accounts.renumber)),
-            ("Installs", installs and f"{len(installs)} packages in the versions of "
-             f"{pair.active.name}, including {' '.join(main or installs[:12])}"),
+            ("Installs", installs and f"{len(installs)} packages in the same versions as on "
+             f"{pair.active.name}, including {' '.join(site_packages or installs[:12])}"),
             ("Removes", " ".join(software.remove)),
             ("Masks", conflicts and f"{' '.join(conflicts)}, which would use a port of the site")]
     return [(f"  {heading}", str(text)) for heading, text in rows if text]
@@ -198,8 +201,8 @@ def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] =
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
     """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
-    is_whole = extend.moves_whole_site(model.configuration(pair.active), pair.site)
-    if is_whole or offer_conversion(terminal, questions, pair.site):
+    moves_whole_site = extend.moves_whole_site(model.configuration(pair.active), pair.site)
+    if moves_whole_site or offer_conversion(terminal, questions, pair.site):
         try:
             _extend(terminal, questions, pair, dry_run)
         finally:
@@ -230,12 +233,12 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
     if dry_run:
         terminal.say("Nothing was changed.")
         return
-    if not questions.agree("load", "apply the open steps"):
+    if not questions.agree("load", "apply the pending steps"):
         questions.forget(CONVERT)
         raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
     runner.run(steps, terminal.line)
     inventory_screen.show_notes(terminal, planned.site)
-    terminal.say(f"The whole site moves with the mail. It runs on "
+    terminal.say("The whole site moves with the mail. It is running on "
                  f"{model.locate(pair.active, pair.site.server[-1].name)}.")
 
 
@@ -249,15 +252,15 @@ def _has_postfix_outside(pair: Pair) -> bool:
 
 def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
     step = AddPostfix(pair)
-    terminal.say(f"Postfix runs on {pair.active.name} outside the cluster, and does not move with "
-                 f"the mail. setup can add it to the cluster. Its queue is then in {step.queue}, "
-                 f"and it sends and accepts mail only at {pair.site.ip}. The queued messages of "
-                 f"both nodes are kept. {pair.site.title} is not restarted.")
+    terminal.say(f"Postfix is running on {pair.active.name} outside the cluster, and does not move "
+                 "with the mail. setup can add it to the cluster. Its queue is then in "
+                 f"{step.queue}, and it sends and accepts mail only at {pair.site.ip}. The queued "
+                 f"messages on both nodes are kept. {pair.site.title} is not restarted.")
     if dry_run:
         runner.show([step], terminal.line)
     elif questions.agree(POSTFIX, "add Postfix to the cluster; it accepts no mail for a few "
                          "seconds", given="no"):
         runner.run([step], terminal.line)
     else:
-        terminal.say("Postfix stays as it is. To silence the warning of 'mailha check', add "
+        terminal.say("Postfix stays as it is. To silence the warning from 'mailha check', add "
                      f"postfix.service to {ONE_NODE_FILE} on both nodes.")

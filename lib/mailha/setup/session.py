@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """One run of ``mailha setup``: decide whether to create, resume, update or undo a pair.
 
-Each step first checks whether it is already done. So an interrupted run, for example after the
-restart of this machine, can simply be repeated.
+Each step first checks whether it is already done. A run that was interrupted, for example by a
+restart of this machine, can therefore simply be repeated.
 """
 
 from __future__ import annotations
@@ -139,14 +139,17 @@ class Setup:
             self._new_pair.run(nodes, dry_run=self._dry_run, debug=self._debug)
 
     def interrupt(self, *, cancel: bool) -> str:
-        """Describe the state after an interruption. cancel: roll back a migration, if possible."""
+        """Describe the state after an interruption.
+
+        cancel: roll back a migration, if that is still possible.
+        """
         original = self._new_pair.migrating
         if self._is_undoing:
             return "The finished steps are kept; run 'mailha setup --undo' to continue."
         if original is None and self._is_in_mail_cluster():
             return "The finished steps are kept; run 'mailha setup' to continue."
         if original is None:
-            return "The mail server runs as before; run 'mailha setup' to continue."
+            return "The mail server is running as before; run 'mailha setup' to continue."
         if not cancel:
             return f"The migration continues on {original.name}."
         self._say("Please wait: the migration is being rolled back, unless it is already "
@@ -193,9 +196,10 @@ class Setup:
         undo([self._here, other])
         remove_keys([self._here, other])
         self._here.run(f"rm -r {DIRECTORY}")
-        self._say(f"{self._here.name} and {other.name} are as before the setup. A disk that setup "
-                  "has formatted keeps its contents, which may be a copy of the mail. The second "
-                  "machine keeps the users, packages and configuration that it has received.")
+        self._say(f"{self._here.name} and {other.name} are as they were before the setup. A disk "
+                  "that setup has formatted keeps its contents, which may be a copy of the mail. "
+                  "The second machine keeps the users, packages and configuration that it has "
+                  "received.")
 
     # A running pair
 
@@ -223,7 +227,7 @@ class Setup:
     def _update(self, nodes: Sequence[SiteNode], *, has_work: bool, is_only_change: bool) -> None:
         """Apply the changes, and add new services and data. Raises errors.Failed."""
         is_changed = self._changes.apply(read_pair(nodes), dry_run=self._dry_run)
-        # After a change at a terminal, its unit has already removed the login on the other node.
+        # After an interactive change, the task's unit has already revoked the other node's login.
         if self._questions.is_unattended or not is_changed:
             if has_work:
                 running_pair.update(self._terminal, self._questions, read_pair(nodes),
@@ -252,8 +256,8 @@ class Setup:
                 self._terminal, self._questions, site):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
-        if extend.moves_whole_site(running, site) and not SetRelayOrigin(self._here,
-                                                                         self._here).done():
+        if extend.moves_whole_site(running, site) \
+                and not SetRelayOrigin(self._here, self._here).done():
             return True
         # NOT_COMPARED means that the other node does not allow a login yet.
         return any(finding.remedy == BY_SETUP or finding.check == node_checks.NOT_COMPARED

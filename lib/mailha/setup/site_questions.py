@@ -35,18 +35,23 @@ GENERAL_GROUP = "mail"
 """The name of the resource group if mailha has no agent for the mail server."""
 
 BOOT_TIMEOUT = 300.0
-"""Seconds for a machine to start its services after the fencing test."""
+"""How long a machine may take to start its services after the fencing test, in seconds."""
 
 
 class SiteQuestions:
     """Asks all questions for a new pair. It changes nothing except for a password file.
 
-    nodes: this machine first. links: their common networks. mark: identifies this setup. reuse:
-    an earlier run has got past these questions.
+    nodes: both machines, with this one first.
+    links: the networks that they have in common.
+    mark: identifies this setup.
+    reuse: True if an earlier run has already completed these questions.
 
-    ask() sets these attributes. inventory: that of the original node. conflicts: the standby's
-    units that listen on a port of the site. watch_answers: see WatchQuestions. watchdog,
-    node_timeout: as chosen.
+    ask() sets these attributes:
+    inventory: the inventory of the original node.
+    conflicts: the units on the standby that listen on one of the site's ports.
+    watch_answers: see WatchQuestions.
+    watchdog: the chosen watchdog.
+    node_timeout: the chosen node timeout, in seconds.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
@@ -127,10 +132,10 @@ class SiteQuestions:
             raise
 
     def _ask_original(self, surveys: dict[str, SiteSurvey]) -> SiteNode:
-        """Return the machine that runs the mail server now. Ask if both have one."""
+        """Return the machine that currently runs the mail server. Ask if both machines run one."""
         candidates = {node.name: node for node in self._nodes if surveys[node.name].title}
         if not candidates:
-            raise FatalError("neither machine runs a mail server: nothing listens for IMAP or "
+            raise FatalError("neither machine runs a mail server: nothing is listening for IMAP or "
                              "POP3, except perhaps in a container",
                              remedy="start the mail server, and run 'mailha setup' again")
         default = next(iter(candidates))
@@ -142,8 +147,8 @@ class SiteQuestions:
                 amounts[name][0], any(unit.ports for unit in surveys[name].inventory.units),
                 amounts[name][1]))
             if not self._questions.is_unattended:
-                self._terminal.say("Both machines have a mail server. The data of one machine move "
-                                   "to the mail disk. The data of the other are no longer used:")
+                self._terminal.say("Both machines have a mail server. The data on one machine move "
+                                   "to the mail disk. The data on the other are no longer used:")
                 self._terminal.items([(f"  {name}", f"{surveys[name].title}, at least {messages} "
                                        f"messages among {files} files")
                                       for name, (messages, files) in amounts.items()])
@@ -155,7 +160,7 @@ class SiteQuestions:
             if text in surveys else "that is not one of the two machines", reuse=self._reuse)]
 
     def _ask_contents(self, active: SiteNode, initial: SiteSurvey) -> tuple[SiteSurvey, Contents]:
-        """Show what moves, and ask what stays. Return the survey, and the list without units."""
+        """Show what moves, and ask what stays. Return the survey and the Contents without units."""
         server = initial.products[0]
         listed = Contents(server or GENERAL_GROUP, server,
                           nodes=sorted(node.name for node in self._nodes))
@@ -183,7 +188,10 @@ class SiteQuestions:
 
     def _with_standby(self, listed: Contents, standby: SiteNode,
                       standby_inventory: Inventory) -> Contents:
-        """Add what only the standby has. It stays there, unless it uses a port of the site."""
+        """Add the units and paths that exist only on the standby.
+
+        They stay on the standby, except for units that use one of the site's ports.
+        """
         site = self.inventory
         extra = survey.standby_only_units(site, standby_inventory)
         self.conflicts = survey.conflicts(site, standby_inventory)
@@ -210,7 +218,7 @@ class SiteQuestions:
             gateway=corosync.gateway(active), contents=listed)
 
     def _ask_address(self, group: str, site_survey: SiteSurvey) -> Primitive:
-        """Return the resource of the floating address."""
+        """Return the resource for the floating address."""
         link, ip = self._links[0], site_survey.address
         if ip and (problem := _validate_address(link, ip)):
             raise errors.Failed(f"{site_survey.title} is configured for {ip}, but {problem}",

@@ -12,14 +12,17 @@ ANSWER = "node-timeout"
 QUESTION = f"node timeout in seconds, 1 to {MAXIMUM}"
 
 EXPLANATION = "A node that does not respond within the node timeout is fenced. A failover takes " \
-    "the node timeout plus about 4 s, or plus 32 s with a watchdog, plus the start of databases " \
-    "and filters. With a short timeout, a node that only stalls is also fenced. Physical " \
+    "the node timeout plus about 4 s (32 s with a watchdog), plus the time to start databases " \
+    "and filters. With a short timeout, even a node that merely stalls is fenced. Physical " \
     f"machines need {PHYSICAL} s. Virtual machines need {VIRTUAL} s, because a busy host can " \
-    "pause them for seconds."
+    "pause them for several seconds."
 
 
 def choose(terminal: Terminal, questions: Questions, default: int, *, reuse: bool) -> int:
-    """Ask for the timeout of a new pair. reuse: an earlier run has created the cluster."""
+    """Ask for the node timeout of a new pair.
+
+    reuse: True if an earlier run has already created the cluster.
+    """
     if not (reuse and questions.known(ANSWER)):
         terminal.say(EXPLANATION)
     seconds = int(questions.ask(ANSWER, QUESTION, str(default), timeout_error, reuse=reuse))

@@ -22,7 +22,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
         nodes: Sequence[SiteNode], pair: Pair | None) -> None:
     """Show the plan, ask for confirmation, and apply the plan. Raises errors.Failed.
 
-    nodes: this machine first. pair: None to resume an unfinished undo.
+    nodes: both machines, with this one first.
+    pair: the running pair, or None to resume an unfinished undo.
     """
     single_machine = dissolve.plan(pair) if pair else dissolve.read(machine)
     assert single_machine is not None
@@ -52,10 +53,11 @@ def follow(machine: Machine, terminal: Terminal) -> None:
     if single_machine is None:
         return      # the unit was at its last step
     terminal.say()
-    terminal.say(f"{single_machine.title} runs on {single_machine.node} alone, at "
+    terminal.say(f"{single_machine.title} is running on {single_machine.node} alone, at "
                  f"{single_machine.address}, and listens on port "
                  f"{', '.join(map(str, single_machine.ports))} as before.")
-    disk = "Its disk has an old copy of the mail, which you may erase." if single_machine.mirrors \
+    disk = "Its disk holds an old copy of the mail, which you may erase." \
+        if single_machine.mirrors \
         else "It must never mount the mail disk, so disconnect the disk from it."
     terminal.items([
         ("Boot:", f"{SINGLE_UNIT} mounts the mail disk and adds the address. Its commands are in "

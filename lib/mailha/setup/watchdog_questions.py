@@ -34,9 +34,9 @@ def validate_kind(text: str) -> str:
 
 
 def differs(given: dict[str, str], site: Site, node: SiteNode) -> bool:
-    """Return True if the answers file asks for a different watchdog than the pair has.
+    """Return True if the answers file asks for a different watchdog from the one the pair has.
 
-    A witness that does not vote also counts, because it may have been reinstalled.
+    A witness that is not voting also counts as a difference, because it may have been reinstalled.
     """
     kind = given.get(ANSWER, "")
     if not kind and not given.get(WITNESS) and not given.get(SBD_DISK):
@@ -51,8 +51,9 @@ def differs(given: dict[str, str], site: Site, node: SiteNode) -> bool:
 
 
 class WatchdogQuestions:
-    """Asks for the watchdog of a pair. It changes nothing. nodes: this machine first.
+    """Asks for the watchdog of a pair. It changes nothing.
 
+    nodes: both machines, with this one first.
     is_new: True if the pair is being set up. Remembered answers are used only in that case.
     """
 
@@ -71,9 +72,12 @@ class WatchdogQuestions:
         return self._questions.ask(name, text, default, check)
 
     def choose(self, begun: WatchdogConfig | None = None, *, ask: bool = True) -> WatchdogConfig:
-        """Return the chosen watchdog, still without the CA of a witness. Raises errors.Failed.
+        """Return the chosen watchdog. The CA certificate of a witness is fetched later.
 
-        begun: the watchdog of an unfinished change. ask: ask even if there is one.
+        begun: the watchdog that an unfinished change has chosen.
+        ask: ask even if `begun` is given.
+
+        Raises errors.Failed.
         """
         current = watchdog.read_config(self._nodes[0])
         if begun and not ask:
@@ -123,8 +127,8 @@ class WatchdogQuestions:
 
     def _ask_softdog(self, previous: WatchdogConfig) -> list[str]:
         """Return the nodes that get softdog. Raises errors.Failed unless that is accepted."""
-        lacking = [node for node in self._nodes if needs_softdog(node)]
-        new = [node.name for node in lacking
+        softdog_nodes = [node for node in self._nodes if needs_softdog(node)]
+        new = [node.name for node in softdog_nodes
                if node.name not in previous.softdog and not node.exists(MODULES)]
         if new and not self._questions.agree(
                 SOFTDOG, f"{' and '.join(new)}: there is no hardware watchdog. softdog is a kernel "
@@ -134,7 +138,7 @@ class WatchdogQuestions:
                              remedy="enable it in the firmware, or add one to the virtual machine; "
                                     f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
                                     "hangs")
-        return [node.name for node in lacking]
+        return [node.name for node in softdog_nodes]
 
     def _ask_disk(self, current: str, previous: str, free: Sequence[str]) -> str:
         """Ask for the sbd disk. If it holds data, the administrator must type its name again."""
@@ -147,12 +151,12 @@ class WatchdogQuestions:
             if current not in ("", text) else watchdog.validate_disk(self._site, self._nodes, text))
         for node in self._nodes if device != current else ():
             if content := disk.describe_contents(node, device, "", disk.SCAN_SECONDS):
-                content = "a mail disk of mailha" if content == disk.LABEL else content
+                content = "a mailha mail disk" if content == disk.LABEL else content
                 self._terminal.warn(f"{device} on {node.name} holds {content}; all of it would be "
                                     "lost")
                 if not self._questions.confirm_word(
                         "erase", f"to erase {device}, type its name again", device):
-                    raise errors.Failed(f"{device} holds {content}", remedy="name an empty disk")
+                    raise errors.Failed(f"{device} holds {content}", remedy="specify an empty disk")
                 break
         return device
 
@@ -171,13 +175,13 @@ class WatchdogQuestions:
         return ""
 
     def reach_witness(self, planned: WatchdogConfig) -> None:
-        """Wait until the administrator has prepared the witness, and fetch its CA.
+        """Wait until the administrator has prepared the witness, and fetch its CA certificate.
 
-        This needs corosync.conf. Raises errors.Failed.
+        corosync.conf must already exist. Raises errors.Failed.
         """
         machine, host = self._machine, planned.witness
-        if planned.kind != WITNESS or witness.GetCertificate(machine, self._nodes, host,
-                                                             planned.authority).done():
+        if planned.kind != WITNESS \
+                or witness.GetCertificate(machine, self._nodes, host, planned.authority).done():
             return
         keys = access.scan(machine, host)
         if not keys:
