@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the commands do to a pair. Most operations are a list of steps.
+"""The operations that the commands perform on a pair. Most of them are a list of steps.
 
-preflight   the checks of setup before it changes anything
-setup       make two machines a cluster that is ready for the site
+preflight   the checks that setup runs before it changes anything
+setup       turn two machines into a cluster that is ready for the site
 move        migrate the site into that cluster: one transaction, in a systemd unit
 next_steps  the advice at the end of setup
 extend      add new services and data to a running pair, or convert it to move the whole site
 change      change the addresses, fencing, watchdog or node timeout of a running pair
 undo        undo a setup that has not yet migrated the site
 dissolve    turn a finished pair back into one machine
-roles       switchover, and maintenance of a node
-takeover    start the mail on a node that is alone
+roles       switchover and node maintenance
+takeover    start the mail service on the only surviving node
 update      update the packages of both nodes
 approval    allow a new release of the mail server to upgrade the data
 replace     replace a node with a new machine
@@ -23,7 +23,7 @@ removal     prepare a node for the removal of the package
 watch       one run of the timer: probe, alerts, metrics
 task        show a plan, ask for confirmation, run it, and show the status
 unit        run the steps of a task as a systemd unit
-joining     the first SSH login on another machine
+joining     the first SSH login to another machine
 
-The questions of setup are in mailha.setup.
+The questions that setup asks are in mailha.setup.
 """

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The administrator's approval for a newer release of the mail server to open the data.
 
-A start refuses a release that is newer than the one that last ran on the data, because it would
-upgrade the database irreversibly. An approval allows one start, on this node, of the version that
-is installed now.
+The agent refuses to start a release that is newer than the one that last ran on the data, because
+it would upgrade the database irreversibly. An approval allows the currently installed version to
+start once, on this node.
 
-The last version is known only on the node where the data are mounted. If it shows that an approval
-is not needed, or would not help, none is recorded.
+The version that last ran is known only on the node where the data are mounted. If that version
+shows that an approval is not needed, or would not help, no approval is recorded.
 """
 
 from __future__ import annotations
@@ -24,18 +24,19 @@ from mailha.services import data, release
 from mailha.services.release import Record
 
 PACKAGES_TIMEOUT = 30.0
-"""Seconds to query the package database."""
+"""Timeout for a query of the package database, in seconds."""
 
 DISK_TIMEOUT = 5.0
-"""Seconds for each access to the disk with the data."""
+"""Timeout for each access to the data disk, in seconds."""
 
 
 class ApprovalResult(NamedTuple):
     """The result of approve().
 
-    installed: the version on this node. last_run: the record of the version that last ran, None if
-    it is unknown. history: a sentence about that record. is_needed: False if both are the same
-    release, so no approval was recorded.
+    installed: the version on this node.
+    last_run: the record of the version that last ran, or None if it is unknown.
+    history: a sentence that describes that record.
+    is_needed: False if the two versions are the same release, so that no approval was recorded.
     """
 
     installed: Version
@@ -47,7 +48,8 @@ class ApprovalResult(NamedTuple):
 def approve(machine: Machine, resource: ManagedResource, *, restored: bool) -> ApprovalResult:
     """Approve the installed version, if it needs an approval. Raises errors.MailhaError.
 
-    restored: the data come from a backup of the installed version, so it may be the older one.
+    restored: True if the data come from a backup of the installed version. That version may then
+        be older than the one that last ran.
     """
     _require_upgrading_service(resource)
     installed = resource.product.version_of(machine, resource, PACKAGES_TIMEOUT)
@@ -79,7 +81,7 @@ def _require_upgrading_service(resource: ManagedResource) -> None:
     raise errors.Failed(
         f"'{resource.name}' never needs an approval: it does not run {product.name}'s "
         f"{product.version_service}, the only service that upgrades the data",
-        remedy=f"name {' or '.join(candidates)}" if candidates else "")
+        remedy=f"specify {' or '.join(candidates)}" if candidates else "")
 
 
 def _last_run(machine: Machine, resource: ManagedResource) -> tuple[Record | None, str]:
@@ -109,14 +111,14 @@ def _last_run(machine: Machine, resource: ManagedResource) -> tuple[Record | Non
 def approved_names(machine: Machine, resource: str) -> list[str]:
     """Return the names under which a resource has approvals, including its clone instances.
 
-    This does not read the CIB, because a deleted resource may have left an approval.
+    This does not read the CIB, because a deleted resource may have left an approval behind.
     """
     return [name for name in machine.files.names(release.DIRECTORY)
             if not name.startswith(".") and without_instance(name) == without_instance(resource)]
 
 
 def installed_versions(machine: Machine) -> tuple[dict[str, Version], list[str]]:
-    """Return the version of each installed mail server by its name, and the errors of the rest."""
+    """Return each installed mail server's version by product name, and the errors for the rest."""
     versions, failures = {}, []
     for product in MAIL_SERVERS:
         try:

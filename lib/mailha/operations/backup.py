@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A backup: dump the databases, stop the services if requested, and run the backup program.
 
-Unlike the other tasks, a backup runs in the caller's process. So the program inherits the caller's
-environment and terminal, and no secret passes through systemd. Three things make that safe:
+Unlike the other tasks, a backup runs in the caller's process. The backup program therefore inherits
+the caller's environment and terminal, and no secret passes through systemd. Three things make that
+safe:
 
 - Each child runs in a systemd scope. A transient service waits for this process to exit. When the
   service stops, for any reason, it stops the scopes, lifts the ban, and removes the dumps.
-- This process and its children keep every mount point open. So no disk can be unmounted while the
-  program runs, which would make it save empty directories.
+- This process and its children keep every mount point open, so no disk can be unmounted while the
+  program is running. Otherwise the program would back up empty directories.
 - This process polls Pacemaker, and aborts the backup as soon as Pacemaker wants to unmount a disk.
 """
 
@@ -40,10 +41,13 @@ this many seconds."""
 RENEW, POLL = 30.0, 2.0
 
 KILL_AFTER = 3
-"""Seconds between SIGTERM and SIGKILL for the program. site-mounts waits 5 s for this process."""
+"""Delay between SIGTERM and SIGKILL for the backup program, in seconds.
+
+site-mounts waits 5 s for this process to exit.
+"""
 
 RESERVE = 2 << 30
-"""Bytes that a dump leaves free, but at most a tenth of the file system."""
+"""The space that a dump must leave free, in bytes, capped at a tenth of the file system."""
 
 SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 
@@ -53,8 +57,11 @@ CIBADMIN = "/usr/sbin/cibadmin"
 class BackupPlan(NamedTuple):
     """What one backup does.
 
-    node: this node. points: the mount points. paths: the arguments for the program. stopped: the
-    resources to stop. watched: the backup is aborted if one of these resources stops.
+    node: this node.
+    points: the mount points.
+    paths: the arguments for the backup program.
+    stopped: the resources to stop.
+    watched: the backup is aborted if one of these resources stops.
     """
 
     node: str
@@ -67,7 +74,7 @@ class BackupPlan(NamedTuple):
 
 def plan(machine: Machine, view: View, resources: backup.BackupResources, *,
          stop: bool) -> BackupPlan:
-    """Return the plan for the node that has the disks. Raises errors.Failed."""
+    """Return the plan for the node on which the disks are mounted. Raises errors.Failed."""
     situation, site = view.situation, backup.read_site_list(machine)
     status, stopped = situation.status, resources.services if stop else []
     if stop and view.service.server not in stopped:
@@ -101,7 +108,7 @@ class Backup:
         self._is_interrupted = False
 
     def run(self, command: Sequence[str]) -> int:
-        """Run the backup. Return the exit code of the program, negative for a signal."""
+        """Run the backup. Return the program's exit code, which is negative for a signal."""
         with self._deferring_signals(), self._holding_mounts(), self._cleanup_service():
             self._prepare_directory()
             for database in self._plan.databases:
@@ -143,16 +150,16 @@ class Backup:
 
     @contextlib.contextmanager
     def _cleanup_service(self) -> Iterator[None]:
-        """Run the service that cleans up. Its name is also the lock against a second backup."""
+        """Run the cleanup service. Its unit name also acts as a lock against a second backup."""
         cleanup = (["systemctl", "stop", f"{UNIT}-*.scope"],
                    [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{UNIT}"/>'],
                    ["rm", "-rf", DIRECTORY])
-        if self._cleanup_service_runs():
+        if self._is_cleanup_service_running():
             raise errors.Failed(f"another backup is running on {self._plan.node}",
                                 remedy=f"wait for it, or abort it with 'systemctl stop {UNIT}'")
         self._machine.children.run(
             ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--description=mailha backup",
-             # At shutdown, this service must stop while Pacemaker still runs.
+             # At shutdown, this service must stop while Pacemaker is still running.
              "--property=After=pacemaker.service",
              *(f"--property=ExecStopPost=-{shlex.join(words)}" for words in cleanup),
              "tail", f"--pid={os.getpid()}", "--follow", "/dev/null"], timeout=QUERY_TIMEOUT)
@@ -163,9 +170,9 @@ class Backup:
             self._machine.children.run(["systemctl", "stop", UNIT], timeout=SERVING_TIMEOUT,
                                        accept=(0, 5))
             for child in self._children:
-                child.kill()        # a child may not have entered its scope yet
+                child.kill()        # a child might not have entered its scope yet
 
-    def _cleanup_service_runs(self) -> bool:
+    def _is_cleanup_service_running(self) -> bool:
         return self._machine.children.run(["systemctl", "is-active", UNIT], timeout=QUERY_TIMEOUT,
                                           accept=range(256)).code == 0
 
@@ -193,8 +200,8 @@ class Backup:
             lines = output.read().decode("utf-8", "replace").strip().splitlines()
         if not blocks or os.path.exists(file) and os.path.getsize(file) >= blocks * 512:
             raise errors.Failed(
-                f"the dump of {database.name} would fill the disk of {DIRECTORY}, which has "
-                f"{space.size(disk.free)} free, so no backup was made",
+                f"the dump of {database.name} would fill the disk that holds {DIRECTORY}, which "
+                f"has {space.size(disk.free)} free, so no backup was made",
                 remedy=f"make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk")
         if code:
             raise errors.Failed(
@@ -207,7 +214,7 @@ class Backup:
         clock, stopped = self._machine.clock, self._plan.stopped
         self._say(f"{self._plan.node}: stop {', '.join(stopped)}")
         self._renewed = clock.monotonic()
-        # A node that died may have left the constraint.
+        # A node that died may have left the constraint behind.
         pacemaker.run_tool(self._machine, [
             CIBADMIN, "--modify", "--allow-create", "--scope", "constraints", "--xml-text",
             backup.ban(stopped, clock.wall() + LEASE)], QUERY_TIMEOUT)
@@ -224,12 +231,15 @@ class Backup:
                 if status.places.get(name) or name in status.changing]
 
     def _run(self, argv: Sequence[str], **options: Any) -> int:
-        """Run a program in a scope, and check the cluster meanwhile. options: for Popen."""
+        """Run a program in a scope, and keep checking the cluster while it runs.
+
+        options: keyword arguments for Popen.
+        """
         self._check()
         # Newer releases of systemd would expand "$NAME" in the arguments.
         literal = ["--expand-environment=no"] if b"--expand-environment" in \
-            self._machine.children.run(["systemd-run", "--help"],
-                                       timeout=QUERY_TIMEOUT).stdout else []
+            self._machine.children.run(["systemd-run", "--help"], timeout=QUERY_TIMEOUT).stdout \
+            else []
         child = subprocess.Popen(
             ["systemd-run", "--scope", "--quiet", "--collect", "--description=mailha backup",
              f"--unit={UNIT}-{os.getpid()}-{len(self._children)}", *literal,
@@ -251,7 +261,7 @@ class Backup:
                                     f"'{name}' on {node}", remedy="run it again on the active node")
         if self._is_interrupted:
             raise KeyboardInterrupt("The backup is incomplete.")
-        if not self._cleanup_service_runs():
+        if not self._is_cleanup_service_running():
             raise errors.Failed(f"the backup was aborted, because {UNIT}.service was stopped")
         now = self._machine.clock.monotonic()
         if self._renewed is None:

@@ -2,7 +2,7 @@
 """Change the floating addresses, fencing, watchdog or node timeout of a running pair.
 
 plan() verifies the new values, and changes nothing that the cluster uses. The task's unit then
-applies the steps. The record of the change exists until the last step, so the next run can resume.
+applies the steps. The change is recorded until the last step, so that a later run can resume it.
 """
 
 from __future__ import annotations
@@ -33,13 +33,17 @@ RECORD = f"{DIRECTORY}/change.json"
 class PairChange:
     """The new values. An empty value, None or 0 means no change.
 
-    bmcs: the new address of each node's BMC. user: the user of both BMCs. passwords: the password
-    scripts that get a new password, which is stored next to them on both nodes. node_timeout: in
-    seconds.
+    bmcs: the new address of each node's BMC.
+    user: the user name on both BMCs.
+    passwords: the password scripts that get a new password. The new password is stored next to
+        the script on both nodes.
+    node_timeout: the new node timeout, in seconds.
 
-    plan() adds the other fields. old: the addresses to replace in files. parameters: the new
-    parameters of each fencing resource. is_last: True if setup needs the other node for nothing
-    else.
+    plan() fills in these fields:
+    old: the addresses to replace in files.
+    parameters: the new parameters of each fencing resource.
+
+    is_last: True if setup no longer needs the other node after this change.
     """
 
     address: str = ""
@@ -55,12 +59,12 @@ class PairChange:
 
 
 def read(machine: Machine) -> PairChange | None:
-    """Return the unfinished change of this node, if there is one."""
+    """Return the unfinished change that is recorded on this node, if there is one."""
     return documents.read(machine, RECORD, PairChange)
 
 
 def bmcs(site: Site) -> dict[str, FencingDevice]:
-    """Return the BMCs that setup has configured, by the short name of their node."""
+    """Return the BMCs that setup has configured, keyed by the short name of their node."""
     return {node.partition(".")[0].lower(): node_devices[0]
             for node, node_devices in site.fencing.items()
             if len(node_devices) == 1
@@ -71,9 +75,9 @@ def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
          confirm: Callable[[str, str], None]) -> PairChange:
     """Verify a change, and add the fields that its steps need. Raises errors.Failed.
 
-    passwords: the new password of each password script.
-    confirm: is called with the node and the address if a BMC might belong to a third machine. It
-    raises errors.Failed unless the administrator confirms the address.
+    passwords: the new password for each password script.
+    confirm: called with the node and the address if a BMC might belong to a third machine. It
+        raises errors.Failed unless the administrator confirms the address.
     """
     for node in pair.nodes if change.node_timeout else ():
         node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
@@ -106,14 +110,15 @@ def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
 
 def _fencing_parameters(pair: Pair, change: PairChange, confirm: Callable[[str, str], None]
                         ) -> dict[str, dict[str, str]]:
-    """Query each node's power with the new values, and return the new device parameters."""
+    """Query each node's power state with the new values, and return the new device parameters."""
     current = bmcs(pair.site)
     values = {name: {parameter: value for parameter, value in (
         ("ip", change.bmcs.get(name, "")), ("username", change.user))
         if value not in ("", device.parameters.get(parameter))} for name, device in current.items()}
-    candidates = {name: fencing_changes.with_password(replace(device, parameters={
-        **device.parameters, **values[name]}), change.passwords)
-            for name, device in current.items()}
+    candidates = {
+        name: fencing_changes.with_password(
+            replace(device, parameters={**device.parameters, **values[name]}), change.passwords)
+        for name, device in current.items()}
     for name, device in candidates.items():
         if values[name] or BMC_PASSWORD in change.passwords:
             values[name].update(fencing_changes.read_power(
@@ -164,9 +169,9 @@ def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
 
 
 def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
-    """Return the steps for the addresses.
+    """Return the steps that change the addresses.
 
-    The files change before the IPv4 address, so the MTA starts with the new one.
+    The files are changed before the IPv4 address, so that the MTA starts with the new address.
     """
     site = pair.site
     ip, ip6 = change.address or site.ip, change.address6 or site.ip6

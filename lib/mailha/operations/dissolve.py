@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Turn a finished pair back into one machine: the checks, the plan and the steps.
 
-The cluster disappears halfway through. So everything that the steps need is first recorded on both
+The cluster disappears halfway through, so everything that the steps need is first recorded on both
 nodes.
 """
 
@@ -36,7 +36,7 @@ MANUAL_REMEDY = "follow the runbook 'Back to one machine' in /usr/share/doc/mail
 
 
 def read(machine: Machine) -> SingleMachine | None:
-    """Return the record of an undo that is not finished."""
+    """Return the record of an unfinished undo, if there is one."""
     return documents.read(machine, RECORD, SingleMachine)
 
 
@@ -69,7 +69,7 @@ def plan(pair: Pair) -> SingleMachine:
     names = [resource.identifier for resource in used if resource.identifier in in_cluster(running)]
     for name in names:
         if model.locate(active, name) != site.active:
-            raise errors.Failed(f"'{name}' does not run on {active.name}; nothing was changed",
+            raise errors.Failed(f"'{name}' is not running on {active.name}; nothing was changed",
                                 remedy="'mailha status' shows why")
     resources = [resource.value("drbd_resource") for resource in all_resources(running)
                  if resource.agent == mirrors.AGENT]
@@ -91,7 +91,7 @@ def plan(pair: Pair) -> SingleMachine:
 
 
 def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> dict[str, str]:
-    """Return the active node's backing disk of each mounted DRBD device. Raises errors.Failed.
+    """Return the active node's backing disk for each mounted DRBD device. Raises errors.Failed.
 
     DRBD stores its metadata after the file system, so the backing disk can be mounted directly.
     """
@@ -136,7 +136,7 @@ def _script(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]) ->
 
 def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
             ) -> Iterator[tuple[list[str], list[str]]]:
-    """Yield the mount and unmount commands of each mount, disks first."""
+    """Yield the mount and unmount commands for each mount, disks first."""
     binds = []
     for resource in used:
         if resource.agent == FILESYSTEM:
@@ -151,8 +151,8 @@ def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
     binds += [("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
               for resource in used if POSTFIX.runs(resource)]
     for function, source, place in binds:
-        kept = {*(path[len(source) + 1:] for path in pair.active.call(_mounted_below,
-                                                                      directory=source)),
+        kept = {*(path[len(source) + 1:]
+                  for path in pair.active.call(_mounted_below, directory=source)),
                 *(path[len(place) + 1:] for path in pair.site.contents.machine
                   if path.startswith(f"{place}/"))}
         yield [function, source, place, *sorted(kept)], ["umount", "--recursive", place]
@@ -174,18 +174,21 @@ def _addresses(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str]
 
 
 def guard_steps(pair: Pair) -> list[Step]:
-    """Return the steps that complete the guards of the standby. They need the cluster."""
+    """Return the steps that install any missing guards on the standby. They need the cluster."""
     products = list(in_cluster(model.configuration(pair.active)))
     return [*([units.GuardStandby(pair)] if pair.site.contents.group else []),
             cluster.GuardProducts(pair.standby, products)]
 
 
 def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
-    """Return the steps. nodes: this machine first."""
+    """Return the steps of the undo.
+
+    nodes: both machines, with this one first.
+    """
     active, standby = sorted(nodes, key=lambda node: node.name != planned.node)
     leaving: list[Step] = [single.LeaveCluster(node, planned) for node in (standby, active)]
     if planned.has_watchdog:
-        # Without the standby's vote, a witness that is away would reset the active node.
+        # Without the standby's vote, the active node would reset if the witness were unreachable.
         leaving = [watchdog.StopPacemaker(standby), *reversed(leaving)]
     return [*([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
             single.StopTimer(standby), single.StopTimer(active), *leaving,
@@ -196,9 +199,12 @@ def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
 
 
 class FinishUndo(Step):
-    """Remove the remaining files and keys of the pair. nodes: this machine first."""
+    """Remove the pair's remaining files and keys.
 
-    title = "remove the list of the site, and the keys of both machines"
+    nodes: both machines, with this one first.
+    """
+
+    title = "remove the site list, and the keys of both machines"
 
     def __init__(self, nodes: Sequence[SiteNode]) -> None:
         super().__init__(nodes[0])
@@ -209,7 +215,7 @@ class FinishUndo(Step):
         return False
 
     def apply(self) -> None:
-        """Remove the files, those of this machine last."""
+        """Remove the files, first on the other machine and then on this one."""
         for node, other in zip(self._nodes[::-1], self._nodes):
             node.run(f"mailha sync pair {other.name} --remove >/dev/null 2>&1 || :\n"
                      f"rm -f {contents.FILE} {DIRECTORY}/answers {RECORD}")

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Add the new services and data of the active node to a running pair.
+"""Add the active node's new services and data to a running pair.
 
-A pair of an earlier release is converted in the same way: it gets the resources of the site, and
-everything that has no resource yet counts as new. There is no copy to rehearse on, so the test is a
-switchover.
+A pair from an earlier release is converted in the same way: the site's resources are added, and
+everything that does not have a resource yet counts as new. There is no copy to rehearse on, so the
+result is tested with a switchover.
 """
 
 from __future__ import annotations
@@ -33,8 +33,10 @@ from mailha.steps.step import Step
 class Extension(NamedTuple):
     """The planned state of a pair.
 
-    pair: with the new contents. before: the contents so far. converts: True if the pair still lacks
-    the resources of the site. survey: the survey of the active node.
+    pair: the pair with the new contents.
+    before: the previous contents.
+    converts: True if the pair does not have the site's resources yet.
+    survey: the survey of the active node.
     """
 
     pair: Pair
@@ -52,9 +54,9 @@ def moves_whole_site(running: Cib, site: Site) -> bool:
 
 def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = ()
          ) -> Extension:
-    """Return the pair extended by everything on its active node. Changes nothing.
+    """Return the pair, extended to include everything on its active node. Changes nothing.
 
-    stays, both, moves: the administrator's new answers, as for inventory.take().
+    stays, both, moves: the administrator's new answers; see inventory.take().
     """
     site, running = pair.site, model.configuration(pair.active)
     if not site.sync:
@@ -63,10 +65,10 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
     before = site.contents if site.contents.group else _initial_contents(pair, running)
     answered = before._replace(machine=sorted({*before.machine, *stays}),
                                both=sorted({*before.both, *both}))
-    rule = {**survey.existing_decisions(answered, running, pair.active.name), "moves": moves}
-    site_survey = survey.of_node(pair.active, **rule)
+    decisions = {**survey.existing_decisions(answered, running, pair.active.name), "moves": moves}
+    site_survey = survey.of_node(pair.active, **decisions)
     if site.database is None and MARIADB.agent.name in site_survey.products:
-        site_survey = survey.of_node(pair.active, **rule, strict=True)
+        site_survey = survey.of_node(pair.active, **decisions, strict=True)
     _claim(site_survey, running, before)
     place = site.volumes[-1].place
     parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
@@ -81,7 +83,7 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
 
 
 def _initial_contents(pair: Pair, running: Cib) -> Contents:
-    """Return the contents for a pair that has none yet, with the answers of earlier setups."""
+    """Return the contents for a pair that has none yet, using the answers from earlier setups."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
     stays = text_files.parse_list(
@@ -143,7 +145,7 @@ def steps(extension: Extension) -> list[Step]:
               adoption.ConfigurePrograms(pair, rows)]
     if extension.converts:
         result += [adoption.CreateSiteList(pair),
-                   cluster.ApplyPatch(active, "add the resources of the site",
+                   cluster.ApplyPatch(active, "add the site's resources",
                                       lambda: render.conversion(current_site, old=old)),
                    cluster.ApplyPatch(active, "make the mail services depend on their directories",
                                       lambda: render.mount_constraints(current_site, old=old))]
@@ -153,7 +155,7 @@ def steps(extension: Extension) -> list[Step]:
         result.append(postfix.AddPostfix(pair))
     result.append(adoption.CompleteSiteList(pair))
     if is_new:
-        result += [cluster.ApplyPatch(active, "add the resource of MariaDB", database),
+        result += [cluster.ApplyPatch(active, "add the MariaDB resource", database),
                    cluster.GuardProducts(pair.standby, [MARIADB.resource])]
     return [*result, *(configuration.RelayLocalMail(node, pair, rows) for node in pair.nodes),
             *(configuration.SetRelayOrigin(node, active) for node in pair.nodes),

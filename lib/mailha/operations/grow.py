@@ -2,7 +2,8 @@
 """Enlarge the mail disks: the possible sizes, the checks and the steps.
 
 Nothing is recorded. The file system grows last, so a run after an interruption sees the same file
-system size, computes the same goal, and plans only the layers that are still too small.
+system size, computes the same target size, and plans steps only for the layers that are still too
+small.
 """
 
 from __future__ import annotations
@@ -24,11 +25,15 @@ from mailha.steps.step import Step
 
 
 class NoRoom(errors.Failed):
-    """A mail disk cannot grow until the administrator has enlarged the storage below it."""
+    """A mail disk cannot grow until the administrator has enlarged the underlying storage."""
 
 
 class SizeRequest(NamedTuple):
-    """A size from the command line. amount: in bytes. is_added: relative to the current size."""
+    """A size from the command line.
+
+    amount: the size in bytes.
+    is_added: True if the amount is added to the current size.
+    """
 
     amount: int
     is_added: bool
@@ -45,7 +50,7 @@ class SizeRequest(NamedTuple):
 
 
 class Backing(NamedTuple):
-    """The storage of a mail disk on one node: the shared disk, or the backing disk of DRBD.
+    """The storage under a mail disk on one node: the shared disk, or DRBD's backing disk.
 
     group: its volume group, if it is a logical volume that can be extended.
     """
@@ -63,7 +68,8 @@ class Backing(NamedTuple):
 class Growth(NamedTuple):
     """The steps for one mail disk.
 
-    groups: the volume groups from which they take space. is_mirrored: True if DRBD grows.
+    groups: the volume groups from which the steps take space.
+    is_mirrored: True if the DRBD device grows.
     """
 
     steps: list[Step]
@@ -72,7 +78,10 @@ class Growth(NamedTuple):
 
 
 class GrowPlan(NamedTuple):
-    """The steps for all mail disks. remarks: sentences for the administrator."""
+    """The steps for all mail disks.
+
+    remarks: notes to show to the administrator.
+    """
 
     steps: list[Step]
     remarks: list[str]
@@ -91,15 +100,17 @@ def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | Non
         return [volumes[max(holders)[1]]]
     if request and len(volumes) > 1:
         raise errors.Failed(f"the site has several disks: {places}",
-                            remedy="name the directory of one disk before the size")
+                            remedy="specify the directory of one disk before the size")
     return list(volumes)
 
 
 def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
          request: SizeRequest | None) -> GrowPlan:
-    """Return the steps for the disks that have room. Raises errors.Failed, also if none has room.
+    """Return the steps for the disks that have room to grow.
 
-    It changes nothing, except that the kernel rescans the size of SCSI disks.
+    This changes nothing, except that the kernel rescans the size of SCSI disks.
+
+    Raises errors.Failed, for example if no disk has room.
     """
     growths, refusals = [], []
     for volume in volumes:
@@ -114,7 +125,7 @@ def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
     for group in groups:
         if groups.count(group) > 1:
             raise errors.Failed(f"several mail disks are in the volume group {group}",
-                                remedy="name one disk and its size: mailha grow DIRECTORY +SIZE")
+                                remedy="specify one disk and its size: mailha grow DIRECTORY +SIZE")
     return GrowPlan([step for growth in growths for step in growth.steps],
                     [*(f"Note: {refusal}." for refusal in refusals),
                      *([growing.NO_FAILOVER] if any(growth.is_mirrored for growth in growths)
@@ -122,7 +133,7 @@ def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
 
 
 def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest | None) -> Growth:
-    """Return the steps for one mail disk. Raises NoRoom and errors.Failed."""
+    """Return the steps for one mail disk. Raises NoRoom or errors.Failed."""
     place, path = volume.place, disks.path_of(volume.device)
     nodes, mounted = _find_mount(nodes, place)
     mirrored = _drbd_volumes(nodes, path)
@@ -140,7 +151,7 @@ def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest |
     if mirrored and not resync_error:
         steps.append(growing.ResizeMirror(mirrored, goal))
     return Growth([*steps, growing.GrowFileSystem(nodes, path, place, mounted, goal)],
-                  [f"{backing.group.name} of {backing.node.name}" for backing in backings
+                  [f"{backing.group.name} on {backing.node.name}" for backing in backings
                    if backing.group and backing.device.size < goal], mirror_grows)
 
 
@@ -158,22 +169,25 @@ def _find_mount(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], 
 
 
 def _drbd_volumes(nodes: Sequence[SiteNode], path: str) -> dict[SiteNode, DrbdVolume]:
-    """Return the DRBD volume of each node, or nothing for a shared disk. Raises errors.Failed."""
+    """Return each node's DRBD volume, or {} for a shared disk. Raises errors.Failed."""
     volumes = {node: volume for node in nodes if (volume := disks.drbd_volume(node, path))}
     if len(volumes) == 1:
         raise errors.Failed(f"{path} is a DRBD device only on {next(iter(volumes)).name}",
-                            remedy="'mailha status' shows why DRBD does not run on both nodes")
+                            remedy="'mailha status' shows why DRBD is not running on both nodes")
     return volumes
 
 
 def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
-    """Return None for a healthy mirror, and an error during a resync. Raise it for other faults."""
+    """Return None if the mirror is healthy, or an error if it is being resynchronized.
+
+    For any other fault, raise the error instead of returning it.
+    """
     mirror = drbd.status(active, resource)
     if mirror and not mirror.why_behind:
         return None
     refusal = errors.Failed(
         f"nothing was changed: the DRBD resource '{resource}' has no second copy "
-        f"({mirror.why_behind if mirror else 'it does not run'})",
+        f"({mirror.why_behind if mirror else 'it is not running'})",
         remedy="run 'mailha grow' again when 'mailha status' shows both copies up to date")
     if not mirror or not mirror.done:
         raise refusal
@@ -191,52 +205,56 @@ def _shared(node: SiteNode, path: str) -> Backing:
     if device.kind == "lvm":
         raise errors.Failed(
             f"{path} is a logical volume that moves between the nodes, and mailha cannot verify "
-            "its size on the standby", remedy="make both nodes see the new size of its disks; then "
-            f"run pvresize and 'lvextend --resizefs' on {node.name}")
+            "its size on the standby",
+            remedy="make both nodes see the new size of its disks; then run pvresize and "
+                   f"'lvextend --resizefs' on {node.name}")
     return Backing(node, device)
 
 
 def _goal(backings: Sequence[Backing], place: str, current: int, request: SizeRequest | None, *,
           is_shared: bool) -> int:
-    """Return the new size of the backing storage in bytes. Raises NoRoom and errors.Failed.
+    """Return the new size of the backing storage, in bytes.
 
-    current: the size of the file system.
+    current: the current size of the file system.
+
+    Raises NoRoom or errors.Failed.
     """
     limits = [backing.limit for backing in backings]
     extents = [backing.group.extent for backing in backings if backing.group]
     if request is None:
         # If one node sees a shared disk as smaller, it has not noticed the new size yet.
-        short = [backing for backing in backings if fills(current, backing.limit)
-                 or is_shared and backing.limit < max(limits)]
-        if is_shared and len(short) == len(backings):
-            raise NoRoom(f"{place} has {size(current)}, and no room to grow", remedy=(
-                f"enlarge the shared disk {_describe(short[0].device)} in the SAN or hypervisor"))
-        if short:
-            raise _no_room(f"{place} has {size(current)}, and no room to grow", short)
+        too_small = [backing for backing in backings if fills(current, backing.limit)
+                     or is_shared and backing.limit < max(limits)]
+        if is_shared and len(too_small) == len(backings):
+            raise NoRoom(f"{place} is {size(current)}, and has no room to grow",
+                         remedy=f"enlarge the shared disk {_describe(too_small[0].device)} in the "
+                                "SAN or hypervisor")
+        if too_small:
+            raise _no_room(f"{place} is {size(current)}, and has no room to grow", too_small)
         return min(limits)
     if not extents:
         raise errors.Failed(f"{place} is not on a logical volume that mailha can extend, so it "
                             "always fills its disk", remedy="run 'mailha grow' without a size")
     goal = request.amount + (current if request.is_added else 0)
     if goal < current:
-        raise errors.Failed(f"{place} has {size(current)} already, and mailha never shrinks a disk",
-                            remedy="name a larger size, or +SIZE to add space")
+        raise errors.Failed(f"{place} is already {size(current)}, and mailha never shrinks a disk",
+                            remedy="specify a larger size, or +SIZE to add space")
     if request.is_added and fills(current, goal):
         raise errors.Failed(f"an increase of {size(request.amount)} is too small for {place}",
-                            remedy="name a larger size")
+                            remedy="specify a larger size")
     goal += -goal % max(extents)
-    short = [backing for backing in backings if backing.limit < goal]
-    if short:
-        raise _no_room(f"{place} has {size(current)} and can grow to {size(min(limits))}, not to "
-                       f"{size(goal)}", short)
+    too_small = [backing for backing in backings if backing.limit < goal]
+    if too_small:
+        raise _no_room(f"{place} is {size(current)} and can grow to {size(min(limits))}, not to "
+                       f"{size(goal)}", too_small)
     # DRBD always uses all the space that both backing disks have.
     return max(goal, min(backing.device.size for backing in backings))
 
 
-def _no_room(reason: str, short: Sequence[Backing]) -> NoRoom:
+def _no_room(reason: str, too_small: Sequence[Backing]) -> NoRoom:
     """Return the error that says what to enlarge on each node that lacks space."""
     remedies = []
-    for node, device, group in short:
+    for node, device, group in too_small:
         remedies.append(f"on {node.name}, enlarge " + (
             f"{' or '.join(_describe(disk.device) for disk in group.disks)}, or add a disk to the "
             f"volume group {group.name} with vgextend" if group else _describe(device)))
@@ -253,7 +271,7 @@ def _describe(device: BlockDevice) -> str:
 
 
 def _steps(backing: Backing, goal: int) -> list[Step]:
-    """Return the steps that grow one node's disk to the goal."""
+    """Return the steps that grow one node's disk to the target size."""
     node, device, group = backing
     if device.size >= goal:
         return []

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """List, install and remove guards: the drop-ins that keep units from starting outside the cluster.
 
-The first start of a resource installs its guards automatically. If they are installed earlier, a
-unit cannot run even once, although its package enables or starts it. They are removed when the
+A resource installs its guards automatically when it first starts. If they are installed in advance,
+a unit cannot run even once, even if its package enables or starts it. Guards are removed when the
 cluster no longer manages a unit, and when the mailha package is removed.
 
-A file that has a guard's name but names no resource was not written by mailha. It is listed, and
-never changed.
+A file that is named like a guard but does not specify a resource was not written by mailha. It is
+listed, but never changed.
 """
 
 from __future__ import annotations
@@ -25,25 +25,29 @@ from mailha.services import guards, records
 from mailha.services.service import SYSTEMD
 
 FOREIGN = "?"
-"""The owner of a file that has a guard's name but names no resource."""
+"""The owner shown for a file that is named like a guard but does not specify a resource."""
 
 QUERY_TIMEOUT = 10.0
-"""Seconds for a systemd query whose result is only shown."""
+"""Timeout for a systemd query whose result is only displayed, in seconds."""
 
 CIB_TIMEOUT = 3.0
-"""Seconds to read the CIB. It is short, because the node may have no cluster."""
+"""Timeout for reading the CIB, in seconds. It is short, because there may be no cluster."""
 
 SYSTEMD_TIMEOUT = 60.0
-"""Seconds for any other call to systemd. A reload can be slow."""
+"""Timeout for any other call to systemd, in seconds. A reload can be slow."""
 
 LOCK_TIMEOUT = 5.0
-"""Seconds to wait for a start or stop that is in progress."""
+"""How long to wait for a start or stop that is in progress, in seconds."""
 
 Warn = Callable[[str], None]
 
 
 class GuardFile(NamedTuple):
-    """One drop-in. unit: the guarded unit. owner: its resource, or FOREIGN."""
+    """One drop-in file.
+
+    unit: the guarded unit.
+    owner: the resource that owns the guard, or FOREIGN.
+    """
 
     unit: str
     owner: str
@@ -52,8 +56,9 @@ class GuardFile(NamedTuple):
 class GuardState(NamedTuple):
     """The state of one guard.
 
-    at_boot: whether the unit is enabled, as systemd reports it; "-" if unknown. problem: why the
-    guard is not in force, "" if it is. is_active: True if its resource is active on this node.
+    at_boot: whether the unit is enabled, as systemd reports it; "-" if unknown.
+    problem: why the guard is not in force, or "" if it is in force.
+    is_active: True if its resource is active on this node.
     """
 
     unit: str
@@ -64,7 +69,10 @@ class GuardState(NamedTuple):
 
 
 class GuardedUnit(NamedTuple):
-    """A unit that install() has guarded. previous_owner: "" if it had no guard."""
+    """A unit that install() has guarded.
+
+    previous_owner: the resource that guarded it before, or "" if it had no guard.
+    """
 
     unit: Unit
     previous_owner: str
@@ -88,8 +96,9 @@ def find_ours(machine: Machine) -> list[GuardFile]:
 
 
 def _owner(machine: Machine, unit: str) -> str:
-    """Return the resource of a unit's guard, FOREIGN if it names none, "" if there is no guard.
+    """Return the resource that owns a unit's guard.
 
+    Returns FOREIGN if the file does not specify a resource, and "" if there is no guard.
     Raises errors.Failed if the guard cannot be read.
     """
     owner = guards.owner(machine, unit)
@@ -111,14 +120,15 @@ def states(machine: Machine) -> list[GuardState]:
             at_boot, problem = ("-", systemd_error) if systemd_error else _query(machine, guard)
         except SystemdUnavailable as error:
             at_boot, problem = "-", error.reason
-            systemd_error = "systemd does not respond"
-        result.append(GuardState(guard.unit, guard.owner, at_boot, problem, guard.owner != FOREIGN
-                                 and records.is_active(machine, guard.owner)))
+            systemd_error = "systemd is not responding"
+        result.append(GuardState(
+            guard.unit, guard.owner, at_boot, problem,
+            guard.owner != FOREIGN and records.is_active(machine, guard.owner)))
     return result
 
 
 def _query(machine: Machine, guard: GuardFile) -> tuple[str, str]:
-    """Return at_boot and problem of a GuardState. Raises SystemdUnavailable."""
+    """Return the at_boot and problem fields for a GuardState. Raises SystemdUnavailable."""
     try:
         unit = machine.systemd.units([guard.unit], timeout=QUERY_TIMEOUT)[guard.unit]
     except UnitError as error:
@@ -136,11 +146,11 @@ def _query(machine: Machine, guard: GuardFile) -> tuple[str, str]:
 
 
 def orphans(machine: Machine, owners: Iterable[str]) -> list[str]:
-    """Return the owners of guards that are not resources of the cluster."""
+    """Return the guard owners that do not exist as resources in the cluster."""
     try:
         configuration = cib.read(machine, CIB_TIMEOUT)
     except errors.MailhaError:
-        return []       # unknown: no cluster runs, or this user may not query it
+        return []       # unknown: no cluster is running, or this user is not allowed to query it
     return [name for name in sorted(set(owners) - {FOREIGN})
             if cib.find(configuration, name) is None and not records.is_active(machine, name)]
 
@@ -148,7 +158,12 @@ def orphans(machine: Machine, owners: Iterable[str]) -> list[str]:
 # Install
 
 def install(machine: Machine, resource: ManagedResource, services: str | None) -> list[GuardedUnit]:
-    """Guard the units of a resource. services: the value of --services. Raises errors.Failed."""
+    """Guard the units of a resource.
+
+    services: the value of --services.
+
+    Raises errors.Failed.
+    """
     units = resource.product.units_of(machine, _services(resource, services), SYSTEMD_TIMEOUT,
                                       resource)
     lock = records.lock(machine, resource.name, LOCK_TIMEOUT)
@@ -164,14 +179,14 @@ def install(machine: Machine, resource: ManagedResource, services: str | None) -
 
 def running_outside_cluster(machine: Machine, resource: ManagedResource, units: Iterable[Unit]
                             ) -> list[str]:
-    """Return the names of the units that run although the resource is not active on this node."""
+    """Return the names of the units that are running although the resource is not active here."""
     if records.is_active(machine, resource.name):
         return []
     return [unit.name for unit in units if unit.active not in ("inactive", "failed")]
 
 
 def _services(resource: ManagedResource, given: str | None) -> tuple[str, ...]:
-    """Return the given services, else those in the resource's parameter 'services'.
+    """Return the given services, or else those in the resource's 'services' parameter.
 
     An empty tuple means all services that are installed on this node.
     """
@@ -187,23 +202,24 @@ def _services(resource: ManagedResource, given: str | None) -> tuple[str, ...]:
         if not configured:
             raise errors.Failed(
                 f"the services of '{resource.name}' are unknown without the cluster's "
-                "configuration", remedy="name them with --services, as in --services "
-                                        f"{' '.join(list(valid)[:3])}")
+                "configuration",
+                remedy="specify them with --services, as in "
+                       f"--services {' '.join(list(valid)[:3])}")
         if len(configured) > 1:
             raise errors.Failed(f"the services of '{resource.name}' depend on a rule",
-                                remedy="name those that it runs on this node with --services")
+                                remedy="specify those that it runs on this node with --services")
         return configured[0]
     try:
         names: tuple[str, ...] = Words(allowed=tuple(valid)).parse(given)
     except Invalid as error:
         raise errors.Failed(f"--services: {error}",
-                            remedy="use the same names as in the parameter 'services'") from None
+                            remedy="use the same names as in the 'services' parameter") from None
     unknown = [name for name in names if configured and () not in configured
                and not any(name in services for services in configured)]
     if unknown:
         raise errors.Failed(
             f"'{resource.name}' does not run {', '.join(unknown)}: with a guard, that unit could "
-            "never start", remedy="name only services from its parameter 'services'")
+            "never start", remedy="specify only services from its 'services' parameter")
     return names
 
 
@@ -219,9 +235,9 @@ def _refuse_other_owner(machine: Machine, resource: ManagedResource, unit: str) 
     if configured or records.is_active(machine, owner):
         raise errors.Failed(
             f"{unit} is guarded for the resource '{owner}', which "
-            + ("the cluster still has" if configured else "is active on this node"),
-            remedy=f"name each service in one resource only: compare 'services' of '{owner}' and "
-                   f"'{resource.name}'; then run 'mailha guards off {owner}'")
+            + ("still exists in the cluster" if configured else "is active on this node"),
+            remedy="list each service in only one resource: compare the 'services' parameters of "
+                   f"'{owner}' and '{resource.name}'; then run 'mailha guards off {owner}'")
 
 
 def _write(machine: Machine, resource: ManagedResource, units: dict[str, Unit]) -> None:
@@ -231,7 +247,7 @@ def _write(machine: Machine, resource: ManagedResource, units: dict[str, Unit]) 
     loaded = [service for name, service in services.items() if units[name].load == "loaded"]
     changed = [guards.install(machine, service, resource.name) for service in absent]
     if any(changed):
-        # The package that installs such a unit later may not reload systemd.
+        # The package that installs such a unit later might not reload systemd.
         machine.systemd.reload(timeout=SYSTEMD_TIMEOUT)
     guards.prepare(machine, loaded, resource.name, timeout=SYSTEMD_TIMEOUT)
 
@@ -241,7 +257,9 @@ def _write(machine: Machine, resource: ManagedResource, units: dict[str, Unit]) 
 def remove(machine: Machine, files: Sequence[GuardFile], warn: Warn, *, force: bool) -> bool:
     """Remove guards, and reload systemd. Return False if systemd is not running.
 
-    force: only warn if a resource is active or locked. Raises errors.MailhaError.
+    force: if a resource is active or locked, warn instead of refusing.
+
+    Raises errors.MailhaError.
     """
     owners = sorted({guard.owner for guard in files})
     locks = []
@@ -276,8 +294,9 @@ def _refuse_active(machine: Machine, owner: str, warn: Warn, *, force: bool) -> 
     reason = (f"'{owner}' is active on this node: without the guards, systemd restarts its "
               "services by itself and kills them during a long stop")
     if not force:
-        raise errors.Failed(reason, remedy="stop it first ('crm resource stop' or 'pcs resource "
-                                           "disable') or move it away; --force removes them anyway")
+        raise errors.Failed(reason,
+                            remedy="stop it first ('crm resource stop' or 'pcs resource disable') "
+                                   "or move it away; --force removes the guards anyway")
     warn(reason)
 
 
@@ -294,7 +313,7 @@ def _reload(machine: Machine) -> bool:
 
 
 def describe_removed(machine: Machine, guard: GuardFile) -> str:
-    """Describe a unit after the removal of its guard. Another file may have the same condition."""
+    """Describe a unit after its guard has been removed. Another file may set the same condition."""
     try:
         unit = machine.systemd.units([guard.unit], timeout=SYSTEMD_TIMEOUT)[guard.unit]
     except errors.MailhaError as error:

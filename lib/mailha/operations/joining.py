@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The first SSH login on another machine, which the administrator must allow on that machine."""
+"""The first SSH login to another machine, which the administrator must allow on that machine."""
 
 from __future__ import annotations
 

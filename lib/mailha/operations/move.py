@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Migrate the site into the cluster: one transaction, in a systemd unit on the original node.
 
-So a lost connection does not end the migration, and systemd runs the rollback however the unit
-ends, even after a power cut. Until the commit, the original data are authoritative, and every exit
-of the unit starts the single server again. After the commit, systemd restarts the unit until the
-cluster runs the site.
+Because it runs in a unit, a lost connection does not end the migration, and systemd runs the
+rollback no matter how the unit ends, even after a power cut. Until the commit, the original data
+are authoritative, and the single server is started again whenever the unit exits. After the commit,
+systemd keeps restarting the unit until the cluster is running the site.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 LOG = f"{DIRECTORY}/move.log"
 
 CAUSE = f"{DIRECTORY}/cause"
-"""The file with the reason why the last migration failed."""
+"""The file that records why the last migration failed."""
 
 EARLIER_PLAN = f"{DIRECTORY}/move"
 """The plan of a migration that an earlier release has started."""
@@ -66,17 +66,19 @@ WantedBy=multi-user.target
 """
 
 STANDBY_TIMEOUT = 120.0
-"""Seconds that the rollback waits for a standby that does not respond."""
+"""How long the rollback waits for an unresponsive standby, in seconds."""
 
 POLL = 0.5
 
 
 @dataclass
 class MigrationPlan:
-    """The input of the unit.
+    """The input for the migration unit.
 
-    own, other: the addresses of the original node and of the standby. mark: identifies this setup.
-    network: the network mounts of the original node.
+    own: the address of the original node.
+    other: the address of the standby.
+    mark: identifies this setup.
+    network: the network mounts on the original node.
     """
 
     site: Site
@@ -86,7 +88,7 @@ class MigrationPlan:
     network: Sequence[str] = ()
 
     def to_json(self) -> str:
-        """Return the text of PLAN."""
+        """Return the contents of the PLAN file."""
         return json.dumps({**vars(self), "site": self.site.to_json()})
 
     @classmethod
@@ -142,7 +144,7 @@ def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
         original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
         original.write(UNIT_FILE, UNIT_TEXT.format(options=" --debug" if debug else ""))
         original.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}; sync")
-        # Write the plan last. The unit needs it, and the next run then assumes the unit exists.
+        # Write the plan last: a later run that finds the plan assumes that the unit exists.
         original.write(PLAN, plan.to_json(), 0o600)
         original.run(f"systemctl start {UNIT}")
 
@@ -150,9 +152,9 @@ def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
 def is_in_progress(node: SiteNode) -> bool:
     """Return True if the site of a node is being migrated. Raises errors.Failed."""
     if node.exists(EARLIER_PLAN):
-        raise errors.Failed(f"an earlier release of mailha has started to migrate the mail of "
-                            f"{node.name}", remedy="install that release again, and run 'mailha "
-                            "setup' to finish the migration")
+        raise errors.Failed(
+            f"an earlier release of mailha has started to migrate the mail on {node.name}",
+            remedy="install that release again, and run 'mailha setup' to finish the migration")
     return node.exists(PLAN)
 
 
@@ -166,14 +168,15 @@ def follow(original: SiteNode, show: Reporter) -> None:
         original.run(f"[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}")
         state = log.follow()
     except NodeUnreachable as error:
-        raise NodeUnreachable(error.reason,
-                              remedy=f"{original.name} finishes the migration or rolls "
-                              "it back automatically; 'mailha setup' shows the result") from None
+        raise NodeUnreachable(
+            error.reason,
+            remedy=f"{original.name} finishes the migration or rolls it back automatically; "
+                   "'mailha setup' shows the result") from None
     if state == "ended" and original.exists(COMMITTED):
         return
     cause = original.query(f"cat {CAUSE}") or "the migration was interrupted"
     if state == "ended":
-        raise errors.Failed(f"{cause}. The single server runs on {original.name} as before")
+        raise errors.Failed(f"{cause}. The single server is running on {original.name} as before")
     raise errors.Failed(cause,
                         remedy=f"{original.name} keeps trying; 'mailha setup' shows the progress")
 
@@ -185,7 +188,7 @@ def cancel(original: SiteNode) -> str:
 [ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP_TIMEOUT)
     if not original.exists(PLAN):
         return "The site is in the cluster." if original.exists(COMMITTED) else \
-            f"The single server runs on {original.name} as before."
+            f"The single server is running on {original.name} as before."
     return f"The migration continues on {original.name}; 'mailha setup' shows the progress."
 
 
@@ -198,7 +201,7 @@ class _Log:
         self._shown = 0
 
     def follow(self) -> str:
-        """Show new lines until the unit has ended or waits for a restart. Return its state."""
+        """Show new lines until the unit has ended or is waiting to restart. Return its state."""
         has_run = False
         while True:
             state, *lines = self._original.run(
@@ -215,13 +218,14 @@ class _Log:
 
 
 def check_migration(machine: Machine) -> list[Finding]:
-    """Return the finding of `mailha check` for a migration on this machine."""
+    """Return the `mailha check` finding for a migration on this machine, if there is one."""
     if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
         return []
     return [Finding("mail-moves", CRITICAL,
-                    f"{MigrationPlan.read(machine).site.title} is stopped: its mail "
-                    "is being moved to the disks of the cluster", "No client gets mail until the "
-                    "migration is finished.", "mailha setup     # shows the progress, and resumes")]
+                    f"{MigrationPlan.read(machine).site.title} is stopped: its mail is being moved "
+                    "to the cluster's disks",
+                    "No client gets mail until the migration is finished.",
+                    "mailha setup     # shows the progress, and resumes")]
 
 
 # The unit, on the original node
@@ -235,7 +239,7 @@ def run(machine: Machine, say: Reporter) -> bool:
             if machine.files.exists(BEGUN):
                 raise errors.Failed(f"{pair.active.name} restarted during the migration")
             pair.active.write(BEGUN, "")
-            # An earlier rollback may not have reached the standby.
+            # An earlier rollback might not have reached the standby.
             rehearsal.end(pair.standby, pair.site)
         runner.run(steps(pair, plan), say)
     except errors.MailhaError as error:
@@ -248,7 +252,7 @@ def run(machine: Machine, say: Reporter) -> bool:
 
 
 def _keep_copy(pair: Pair) -> None:
-    """Mark the copy as another setup's, so that the next setup asks before erasing it."""
+    """Mark the copy as belonging to another setup, so that the next one asks before erasing it."""
     for node in pair.nodes:
         if node.exists(contents.REHEARSAL):
             node.write(f"{pair.site.volumes[0].place}/{data.MOVED}", "rehearsal\n")
@@ -265,12 +269,12 @@ def roll_back(machine: Machine, say: Reporter) -> None:
     say(f"{active.name}: go back to the single server")
     rehearsal.end(active, site)
     if machine.files.exists(STOPPED):
-        # Services that still run may have read the changed configuration.
+        # Services that are still running may have read the changed configuration.
         units.stop(active, site.contents.guarded)
         configuration.restore(active)
         units.unguard(active, site.contents.guarded)
         for name in units.start(active, active.run(f"cat {STOPPED}").split()):
-            say(f"  warning: {name} does not start; see 'journalctl -u {shlex.quote(name)}'")
+            say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")
     active.run(f"rm -f {contents.FILE} {STOPPED}; sync")
     data.unmount(site, active)
 
@@ -282,8 +286,8 @@ def roll_back(machine: Machine, say: Reporter) -> None:
 
     try:
         if not wait_until(STANDBY_TIMEOUT, is_standby_stopped):
-            say(f"  warning: {standby.name} does not respond; if it still runs the rehearsal, "
-                "restart it")
+            say(f"  warning: {standby.name} is not responding; if it is still running the "
+                "rehearsal, restart it")
     finally:
         _remove(active)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The advice that `mailha setup` prints at its end."""
+"""The advice that `mailha setup` prints when it has finished."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from mailha.site.model import Pair
 from mailha.site.node import remote
 
 TIMEOUT = 10.0
-"""Seconds to read imapd.conf."""
+"""Timeout for reading imapd.conf, in seconds."""
 
 
 @remote
 def realm(machine: Machine) -> str:
-    """Return the realm of Cyrus's passwords. Without a servername it is the host name."""
+    """Return the realm of the Cyrus passwords. If servername is not set, it is the host name."""
     return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename
 
 
 def advice(pair: Pair) -> list[tuple[str, str]]:
     """Return the next steps, each with a heading."""
     site, server = pair.site, survey.product(pair.site.contents.server)
-    sender = " Outgoing mail also uses this address, so its PTR record and your SPF record must " \
-        "match." \
-        if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.rows_for_site(
-            site.contents) else ""
+    sender = (
+        " Outgoing mail also uses this address, so its PTR record and your SPF record must match."
+        if site.mta and site.mta.agent != SERVICES_AGENT
+        or programs.EXIM in programs.rows_for_site(site.contents) else "")
     users = server.new_user if server else "as before, on the active node."
     users = users.format(address=site.ip,
                          realm=shlex.quote(pair.active.call(realm)) if "{realm}" in users else "")
@@ -42,7 +42,7 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
         ("DNS:", f"point the names of the mail server, including its MX name, to {site.ip}."
                  + sender),
         ("Users:", users),
-        ("Changes:", f"make them on the active node, which is {pair.active.name} now. After you "
-                     "have installed a new service, run 'mailha setup' again."),
+        ("Changes:", f"make them on the active node, which is currently {pair.active.name}. After "
+                     "you have installed a new service, run 'mailha setup' again."),
         ("Every day:", f"'man {manual}' describes updates, maintenance, and how to undo setup."),
     ]

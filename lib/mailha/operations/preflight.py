@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The checks of setup while the single server still runs and nothing has changed.
+"""The checks that setup runs while the single server is still up and nothing has changed.
 
 The rehearsal would also find most of these problems, but only after clients have been locked out.
 """
@@ -63,16 +63,22 @@ def require_unbound(pair: Pair, inventory: Inventory) -> None:
         raise errors.Failed(
             f"{errors.join_names(list(files))} {'contains' if len(files) == 1 else 'contain'} "
             f"{next(iter(files.values()))}, an address that only {pair.active.name} has",
-            remedy="use 127.0.0.1 or all addresses instead; in a list of trusted hosts, add "
-                   f"{standby_addresses[0]}; or answer that the file belongs to the machine")
+            remedy="use 127.0.0.1 or all addresses instead. In a list of trusted hosts, add "
+                   f"{standby_addresses[0]}. Alternatively, answer that the file belongs to the "
+                   "machine")
 
 
 def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str]) -> None:
-    """Raise errors.Failed if the standby lacks a network mount. stays: the paths to skip."""
+    """Raise errors.Failed if a network mount is missing on the standby.
+
+    stays: the paths to skip.
+    """
     for path in inventory.network:
         sources = [node.query(f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "
                               f"{shlex.quote(path)}") for node in pair.nodes]
         if path not in stays and not sources[1]:
-            raise errors.Failed(f"{sources[0]} is mounted at {path} on {pair.active.name}, but not "
-                                f"on {pair.standby.name}", remedy="add it to /etc/fstab there and "
-                                "mount it; or answer that it belongs to the machine")
+            raise errors.Failed(
+                f"{sources[0]} is mounted at {path} on {pair.active.name}, but not on "
+                f"{pair.standby.name}",
+                remedy="either add it to /etc/fstab there and mount it, or answer that it belongs "
+                       "to the machine")

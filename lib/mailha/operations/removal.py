@@ -2,8 +2,8 @@
 """Prepare a node for the removal of the mailha package.
 
 A resource whose agent is gone can be neither monitored nor stopped. Pacemaker treats "not
-installed" as a failed stop, and fences the node while mail runs on it. And a node without its fence
-agent cannot fence the other node, which goes unnoticed until a failover needs it.
+installed" as a failed stop, and fences the node while the mail service is running on it. Likewise,
+a node without its fence agent cannot fence the other node, which goes unnoticed until a failover.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ from mailha.site import watch_settings
 from mailha.sync import control, settings
 
 RECORDS = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
-"""The directories in which the agents keep one file for each resource that runs on this node."""
+"""The directories in which the agents keep one file for each resource running on this node."""
 
 CIB_TIMEOUT = 5.0
-"""Seconds to read the CIB.
+"""Timeout for reading the CIB, in seconds.
 
-A removal also waits this long if no cluster runs, because a starting cluster does not reply either.
+A removal waits this long even if no cluster is running, because that cannot be told apart from a
+cluster that is still starting.
 """
 
 SYSTEMCTL_TIMEOUT = 30.0
@@ -36,13 +37,14 @@ def obstacles(machine: Machine) -> Iterator[errors.Failed]:
         several = len(names) > 1
         listed = ", ".join(f"'{name}'" for name in names)
         yield errors.Failed(
-            f"the {'resources' if several else 'resource'} {listed} {'run' if several else 'runs'} "
-            "on this node: without the agents, Pacemaker cannot stop them and fences the node",
-            remedy="move them away first ('mailha maintenance on'; without a mail pair 'crm node "
-                   "standby', 'pcs node standby'), go back to one machine ('mailha setup --undo'), "
-                   "or stop and delete them ('crm resource stop NAME' and 'crm configure delete "
-                   "NAME', 'pcs resource delete NAME'); use 'mailha removal --force' if they no "
-                   "longer run")
+            f"the {'resources' if several else 'resource'} {listed} {'are' if several else 'is'} "
+            "running on this node: without the agents, Pacemaker cannot stop them and fences the "
+            "node",
+            remedy="move them away first ('mailha maintenance on'; outside a mail pair, 'crm node "
+                   "standby' or 'pcs node standby'), go back to one machine ('mailha setup "
+                   "--undo'), or stop and delete them ('crm resource stop NAME' and 'crm configure "
+                   "delete NAME', or 'pcs resource delete NAME'); use 'mailha removal --force' if "
+                   "they are no longer running")
     if names := _fencing_devices(machine):
         yield errors.Failed(
             f"the cluster uses mailha's fence agents ({', '.join(names)}), so this node could no "
@@ -61,7 +63,7 @@ def disable_timer(machine: Machine) -> bool:
 
 
 def _running_resources(machine: Machine) -> list[str]:
-    """Return the resources of mailha that run on this node."""
+    """Return the mailha resources that are running on this node."""
     return sorted({name for directory in RECORDS for name in _names(machine, directory)}
                   | {name for name in _names(machine, settings.RUN_DIRECTORY)
                      if control.sender_pid(machine, name)})
@@ -76,10 +78,10 @@ def _names(machine: Machine, directory: str) -> list[str]:
 
 
 def _fencing_devices(machine: Machine) -> list[str]:
-    """Return the cluster's fencing devices that use an agent of mailha."""
+    """Return the cluster's fencing devices that use a mailha agent."""
     try:
         configuration = cib.read(machine, CIB_TIMEOUT)
     except errors.MailhaError:
-        return []           # no cluster runs here, so this node does not fence
+        return []           # no cluster is running here, so this node does not fence
     return sorted(name for name, device in devices.devices(configuration).items()
                   if device.agent in FENCE_AGENTS)

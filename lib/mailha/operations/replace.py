@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Replace a node with a freshly installed machine: the checks and the steps.
 
-The node is out of service from the first step until the new machine is complete. The record exists
-until then, so the next run can resume.
+The node is out of service from the first step until the new machine is fully set up. The
+replacement is recorded until then, so that a later run can resume it.
 """
 
 from __future__ import annotations
@@ -40,20 +40,25 @@ RECORD = f"{DIRECTORY}/replace.json"
 MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
 
 JOBS = ("/etc/cron*", "/etc/anacrontab", "/var/spool/cron*")
-"""These are not copied if the pair's jobs do not move with the mail, since they would run twice."""
+"""Cron files. If the pair's jobs do not move with the mail, copying these would run them twice."""
 
 Confirm = Callable[[str, str], None]
-"""Gets a warning and a word. Raises errors.Failed unless the administrator types the word."""
+"""Called with a warning and a word. Raises errors.Failed unless the administrator types the
+word."""
 
 
 @dataclass
 class Replacement:
     """The replacement that the administrator has confirmed.
 
-    node: its name in the cluster. address, host_keys: those of the new machine's SSH server.
-    secrets: see replacement.Revoke. bmc, plug, disks: the command-line options. fencing: the new
-    parameters of the node's device. conflicts: see units.GuardStandby. softdog: True if the machine
-    uses softdog.
+    node: the node's name in the cluster.
+    address: the address of the new machine's SSH server.
+    host_keys: the host keys of that server.
+    secrets: see replacement.RevokeSecrets.
+    bmc, plug, disks: the values of the command-line options.
+    fencing: the new parameters of the node's fencing device.
+    conflicts: see units.GuardStandby.
+    softdog: True if the new machine uses softdog.
     """
 
     node: str
@@ -69,7 +74,10 @@ class Replacement:
 
 
 class NewPair(NamedTuple):
-    """The surviving node and the new machine. is_whole: True if the whole site moves."""
+    """The surviving node and the new machine.
+
+    is_whole: True if the whole site moves with the mail.
+    """
 
     pair: Pair
     inventory: Inventory
@@ -77,7 +85,7 @@ class NewPair(NamedTuple):
 
 
 def read(machine: Machine) -> Replacement | None:
-    """Return the unfinished replacement of this node, if there is one."""
+    """Return the unfinished replacement that is recorded on this node, if there is one."""
     return documents.read(machine, RECORD, Replacement)
 
 
@@ -85,13 +93,15 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
     """Return the site. Raises errors.Failed if this node cannot add a new machine."""
     situation, here = view.situation, view.situation.here
     if node == here:
-        raise errors.Failed(f"{node} is this node", remedy="run the command on the node that stays")
+        raise errors.Failed(f"{node} is this node", remedy="run the command on the remaining node")
     if node in situation.status.online and not read(machine):
-        raise errors.Failed(f"{node} is online", remedy=f"run 'mailha maintenance on {node}', shut "
-                            "it down, and install the new machine with its name and addresses")
+        raise errors.Failed(f"{node} is online",
+                            remedy=f"run 'mailha maintenance on {node}', shut it down, and install "
+                                   "the new machine with its name and addresses")
     if view.active != here:
-        raise errors.Failed(f"{here} is not the active node", remedy=f"power off the new {node}, "
-                            "and run 'mailha takeover' first; 'mailha status' shows the details")
+        raise errors.Failed(f"{here} is not the active node",
+                            remedy=f"power off the new {node}, and run 'mailha takeover' first; "
+                                   "'mailha status' shows the details")
     site = model.read(local(machine))
     configured = watchdog.read_config(local(machine))
     reason = "has no config-sync" if not site.sync else \
@@ -116,14 +126,14 @@ def is_off(machine: Machine, view: View, node: str) -> bool:
 
 
 def links(view: View, node: str) -> list[str]:
-    """Return the addresses that Corosync has for a node."""
+    """Return a node's addresses from the Corosync configuration."""
     return [value for entry in quorum.settings(view.situation.corosync)[1]
             if node in (entry.get("name"), entry.get("ring0_addr"))
             for key, value in sorted(entry.items()) if key.endswith("_addr")] or [node]
 
 
 def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
-    """Return the pair with everything that the new machine will get. Raises errors.Failed."""
+    """Return the pair, including everything that the new machine will get. Raises errors.Failed."""
     pair = Pair(site, here, new)
     extension = extend.plan(pair)
     if not extension.converts:
@@ -138,23 +148,26 @@ def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
 
 @remote
 def _guarded_units(machine: Machine) -> dict[str, str]:
-    """Return the resource of each unit that has a guard."""
+    """Return the owning resource of each guarded unit."""
     return {unit: owner for name in machine.files.names(guards.DIRECTORY)
             for unit in [name.removesuffix(".d")] if unit != name
             for owner in [guards.owner(machine, unit)] if owner}
 
 
 def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resumed: bool) -> None:
-    """Raise errors.Failed unless the new machine is suitable. nodes: this node first."""
+    """Raise errors.Failed unless the new machine is suitable.
+
+    nodes: this node and the new machine, in that order.
+    """
     here, new = nodes
     if (name := new.run("hostname -s")) != new.name:
         raise errors.Failed(f"the machine at {new.address} is named {name}, not {new.name}",
                             remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}")
     preflight.require_tools(nodes)
     if not is_resumed and new.test(f"grep -q '<primitive' {corosync.CIB}/cib.xml"):
-        raise errors.Failed(f"{new.name} has a cluster configuration, so it is not freshly "
-                            "installed", remedy="if it is the old machine, run 'systemctl start "
-                            "corosync pacemaker' on it")
+        raise errors.Failed(
+            f"{new.name} has a cluster configuration, so it is not freshly installed",
+            remedy="if it is the old machine, run 'systemctl start corosync pacemaker' on it")
     for link in links(view, site.standby):
         address = here.query(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
         if not new.query(f"ip -oneline address show to {shlex.quote(address)}"):
@@ -183,7 +196,7 @@ def require_shared_disks(view: View, pair: Pair) -> None:
 
 
 def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str]:
-    """Return the new machine's disks for DRBD: the named ones, else those of the old machine.
+    """Return the new machine's disks for DRBD: the given ones, or else those of the old machine.
 
     Changes nothing. Raises errors.Failed.
     """
@@ -192,7 +205,8 @@ def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str
         device.split("/")[2] if os.path.basename(device) == disk.VOLUME else device
         for device in pair.site.backing[pair.site.standby]]
     if len(set(chosen)) != len(sizes):
-        raise errors.Failed(f"DRBD mirrors {len(sizes)} disks", remedy="give --disk once for each")
+        raise errors.Failed(f"DRBD mirrors {len(sizes)} disks",
+                            remedy="specify --disk once for each")
     if drbd.has_metadata(new, [disk.device(answer) for answer in chosen]):
         return chosen
     for answer, size in zip(chosen, sizes):
@@ -200,11 +214,12 @@ def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str
         if not disk.exists(new, device) and answer not in disk.volume_groups(new):
             free = "; ".join(f"{name} ({description})"
                              for name, description in disk.free_disks(new).items())
-            raise errors.Failed(f"{new.name} has no disk or volume group {answer}", remedy=(
-                f"name a disk of {size >> 20} MiB with --disk; available: {free or 'none'}"))
+            raise errors.Failed(f"{new.name} has no disk or volume group {answer}",
+                                remedy=f"specify a disk of {size >> 20} MiB with --disk; "
+                                       f"available: {free or 'none'}")
         if (room := disk.capacity(new, answer)) < size:
             raise errors.Failed(f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs "
-                                f"{size >> 20} MiB", remedy="name a larger disk with --disk")
+                                f"{size >> 20} MiB", remedy="specify a larger disk with --disk")
         if disk.exists(new, device):
             replacement.require_other_disk(pair, device)
             disk.require_free([new], device)
@@ -218,8 +233,8 @@ def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str
 def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dict[str, str]:
     """Return the new parameters of the node's fencing device. Raises errors.Failed.
 
-    This only queries the power. A fencing test with a wrong address could power off the active
-    node.
+    This only queries the power state. A fencing test with a wrong address could power off the
+    active node.
     """
     site, name = pair.site, pair.site.standby
     if not site.fencing:
@@ -242,8 +257,9 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
         except errors.Failed as error:
             raise errors.Failed(
                 f"the fencing device {device.place} does not report {name} as on: {error.reason}",
-                remedy="give the device the user and password of the old one; name a new address "
-                       "with --bmc, and a new outlet or virtual machine with --plug"
+                remedy="configure the device with the same user and password as the old one; "
+                       "specify a new address with --bmc, and a new outlet or virtual machine with "
+                       "--plug"
             ) from None
         values.update(learned)
         is_proven = not device.plug and fencing_changes.is_proven(
@@ -338,5 +354,5 @@ class FinishReplacement(Step):
 
 
 def conflicts(new_pair: NewPair) -> list[str]:
-    """Return the new machine's units that listen on a port of the site."""
+    """Return the new machine's units that listen on one of the site's ports."""
     return survey.conflicts(new_pair.inventory, survey.of_node(new_pair.pair.standby).inventory)

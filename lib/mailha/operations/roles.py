@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Switchover, and maintenance of a node: the checks and the steps."""
+"""Switchover and node maintenance: the checks and the steps."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mailha.steps.step import Step
 
 
 def read_view(machine: Machine) -> View:
-    """Return this node's view of the cluster. Raises errors.Failed if no cluster runs."""
+    """Return this node's view of the cluster. Raises errors.Failed if no cluster is running."""
     view = gather.read_view(machine)
     if isinstance(view, Finding):
         raise errors.Failed(view.found, remedy=view.remedy)
@@ -28,13 +28,13 @@ def read_view(machine: Machine) -> View:
 
 
 def node_named(view: View, name: str) -> str:
-    """Return the name that the cluster has for a node. Raises errors.Failed."""
+    """Return a node's name as the cluster spells it. Raises errors.Failed."""
     nodes = view.situation.status.nodes
     for node in nodes:
         if name.lower() in (node.lower(), node.lower().partition(".")[0]):
             return node
     raise errors.Failed(f"this cluster has no node '{name}'",
-                        remedy=f"name one of {errors.join_names(nodes)}")
+                        remedy=f"specify one of {errors.join_names(nodes)}")
 
 
 def other_node(view: View, node: str) -> str:
@@ -42,8 +42,8 @@ def other_node(view: View, node: str) -> str:
     others = [name for name in view.situation.status.nodes if name != node]
     if len(others) != 1:
         raise errors.Failed(f"this cluster is not a pair: it has {len(others) + 1} nodes",
-                            remedy="name the target with 'mailha switchover NODE'; use crm or pcs "
-                                   "for other tasks")
+                            remedy="specify the target with 'mailha switchover NODE'; use crm or "
+                                   "pcs for other tasks")
     return others[0]
 
 
@@ -57,8 +57,8 @@ def require_active(view: View) -> str:
 
 def default_target(view: View) -> str:
     """Return the standby, or the target of a switchover that was interrupted."""
-    return pending_switchover(view.situation.cib, view.service) or other_node(view,
-                                                                              require_active(view))
+    return pending_switchover(view.situation.cib, view.service) \
+        or other_node(view, require_active(view))
 
 
 def switchover(machine: Machine, view: View, target: str, ignored: Collection[str]) -> list[Step]:
@@ -73,8 +73,8 @@ def switchover(machine: Machine, view: View, target: str, ignored: Collection[st
 def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[str]) -> list[Step]:
     """Return the steps that take a node out of service.
 
-    An active node first does a switchover. In standby mode it could not take the mail back if the
-    start failed on the other node.
+    If the node is active, a switchover is done first. Once in standby mode, the node could not take
+    the mail service back if it failed to start on the other node.
     """
     leaving = switchover(machine, view, other_node(view, node), ignored) \
         if view.active == node else []
@@ -82,17 +82,18 @@ def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[
 
 
 def require_ready(machine: Machine, view: View, target: str, ignored: Collection[str]) -> None:
-    """Raise errors.Failed unless the target node is ready to run the mail.
+    """Raise errors.Failed unless the target node is ready to run the mail service.
 
     If the target is already active, only DRBD and config-sync are checked, because the standby must
-    not leave with an old copy.
+    not go out of service with an outdated copy.
     """
     status = view.situation.status
     if target not in status.online or target in status.standby:
         raise errors.Failed(
             f"{target} is {'out of service' if target in status.online else 'not online'}, so the "
-            "mail could not run anywhere", remedy=f"mailha maintenance off {target}"
-            if target in status.online else f"power on {target} first")
+            "mail service could not run anywhere",
+            remedy=f"mailha maintenance off {target}" if target in status.online
+            else f"power on {target} first")
     topics = Topics.of(view.situation.cib, False)
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
     for finding in sorted(safety.run_checks(machine, [], login=True).findings, key=topics.order):
@@ -101,14 +102,16 @@ def require_ready(machine: Machine, view: View, target: str, ignored: Collection
             _blocks_switchover(topics, finding))
         if is_relevant and name not in ignored:
             override = "" if topics.blocks_takeover(finding) else f" (or --ignore {name})"
-            raise errors.Failed(f"nothing was changed: {finding.found}", remedy=(
-                finding.node and f"on {finding.node}: ") + finding.remedy + override)
+            # update.WaitForStandby strips the prefix "nothing was changed: " from this message.
+            raise errors.Failed(
+                f"nothing was changed: {finding.found}",
+                remedy=(finding.node and f"on {finding.node}: ") + finding.remedy + override)
 
 
 def _blocks_switchover(topics: Topics, finding: Finding) -> bool:
     """Return True if a finding blocks a switchover, which needs neither fencing nor a witness."""
-    if topics.topic(finding) in (FENCING, WITNESS) or finding.check in ("two-node", "node-offline",
-                                                                        "node-standby"):
+    if topics.topic(finding) in (FENCING, WITNESS) \
+            or finding.check in ("two-node", "node-offline", "node-standby"):
         return finding.check == "fencing" and finding.level == CRITICAL
     return topics.blocks_takeover(finding) or topics.endangers_takeover(finding) \
         or finding.check in ("disk-mounted", "disk-errors", "active-twice", "address-twice")

@@ -21,10 +21,11 @@ from mailha.steps.users import CreateUsers
 
 
 def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()) -> list[Step]:
-    """Return the steps that install the software of the site on the standby.
+    """Return the steps that install the site's software on the standby.
 
     The guards come first, because a package enables its units. The users come next, so that no
-    package takes a uid or gid that the site uses for another user.
+    package takes a uid or gid that the site uses for a different user.
+
     conflicts: see units.GuardStandby.
     """
     return [units.GuardStandby(pair, conflicts), CreateUsers(pair.standby, pair.active),
@@ -32,14 +33,17 @@ def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (
 
 
 def cluster_steps(nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> list[Step]:
-    """Return the steps that make two machines a cluster without resources."""
+    """Return the steps that turn two machines into a cluster without resources."""
     return [*(corosync.ConfigureCorosync(node, nodes, links) for node in nodes),
             *map(corosync.StartCluster, nodes), corosync.WaitForCluster(nodes)]
 
 
 def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
                   ) -> list[fencing.VerifyFencing]:
-    """Return the fencing test of each node. nodes: this machine first; it restarts last."""
+    """Return the fencing test for each node.
+
+    nodes: both machines, with this one first. This machine is restarted last.
+    """
     by_name = {node.name: node for node in nodes}
     return [fencing.VerifyFencing(machine, node, by_name, site.fencing[node.name],
                                   site.contents if node.name == site.active else None)
@@ -48,7 +52,10 @@ def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
 
 def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callable[[], str]
                ) -> list[Step]:
-    """Return the last steps before the migration. mirror: returns the DRBD resource definition."""
+    """Return the last steps before the migration.
+
+    mirror: a function that returns the DRBD resource definition.
+    """
     site, server = pair.site, survey.product(pair.site.contents.server)
     mirroring = [*(volumes.CreateMirror(node, pair, mirror) for node in nodes),
                  volumes.StartMirror(pair)]
@@ -60,7 +67,7 @@ def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callabl
 
 
 def prove(machine: Machine, here: SiteNode, site: Site) -> str:
-    """Simulate every fault of the site's configuration, and return a summary.
+    """Simulate every fault with the site's configuration, and return a summary.
 
     Raises errors.Failed if the configuration is not valid, or if a fault endangers the data.
     """
@@ -72,7 +79,7 @@ def prove(machine: Machine, here: SiteNode, site: Site) -> str:
             raise errors.Failed(
                 f"this configuration would not be safe: {finding.story}",
                 remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' shows the details")
-    return f"Pacemaker's scheduler has simulated {report.single} faults of this configuration: " \
-        f"the data are never active on two nodes. The mail recovers automatically from " \
+    return f"Pacemaker's scheduler has simulated {report.single} faults with this configuration: " \
+        "the data are never active on two nodes. The mail service recovers automatically from " \
         f"{report.single - report.with_outage} of them; 'mailha prove {cluster.DRAFT}' lists the " \
         "others."

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Start the mail on a node that is alone: the checks, and the steps after the fencing."""
+"""Start the mail service on the only surviving node: the checks, and the steps after fencing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from mailha.steps.takeover import ContinueAlone, RaiseEpoch, UseLocalCopy, WaitF
 ACCEPT = "--accept-data-loss"
 
 RESPONSE_TIMEOUT = 3.0
-"""Seconds to wait for a response from the other node."""
+"""How long to wait for a response from the other node, in seconds."""
 
 BOOT_TIMEOUT = 300.0
 
@@ -30,7 +30,7 @@ PORTS = (22, 25, 143)
 
 
 def wait_for_boot(machine: Machine, say: Reporter) -> None:
-    """Wait while the cluster starts on this node, as it does in the first minute after a boot."""
+    """Wait if the cluster is still starting on this node, as in the first minute after a boot."""
     def is_starting() -> bool:
         return not isinstance(gather.read_view(machine), View) and local(machine).test(
             "systemctl --quiet is-active pacemaker || systemctl list-jobs | grep -q pacemaker")
@@ -45,12 +45,13 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
     situation = view.situation
     if other in situation.status.online:
         raise errors.Failed(f"{other} is online, so no takeover is needed",
-                            remedy="use 'mailha switchover' to change the active node, and 'mailha "
-                                   "status' to see it")
+                            remedy="use 'mailha switchover' to change the active node; 'mailha "
+                                   "status' shows which node is active")
     sign = _sign_of_life(machine, view, other)
     if sign:
-        raise errors.Failed(f"{other} may still be running: {sign}", remedy="start the cluster on "
-                            f"{other} (systemctl start corosync pacemaker), or power it off")
+        raise errors.Failed(f"{other} may still be running: {sign}",
+                            remedy=f"start the cluster on {other} (systemctl start corosync "
+                                   "pacemaker), or power it off")
     # Watchdog fencing only waits for a timeout. That proves nothing on a node without quorum.
     if situation.votes.device_votes and not situation.status.quorate:
         raise errors.Failed(f"{situation.here} can reach neither {other} nor the witness, so it "
@@ -59,11 +60,11 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
 
 
 def _sign_of_life(machine: Machine, view: View, other: str) -> str:
-    if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) in (pacemaker.ONLINE,
-                                                                            pacemaker.STOPPED):
-        return "it is a member of Corosync"
-    if _drbd_resources(view) and any(mirror.peer
-                                     for mirror in drbd.status(machine, QUERY_TIMEOUT).values()):
+    if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) \
+            in (pacemaker.ONLINE, pacemaker.STOPPED):
+        return "it is a Corosync member"
+    if _drbd_resources(view) \
+            and any(mirror.peer for mirror in drbd.status(machine, QUERY_TIMEOUT).values()):
         return "DRBD is connected to it"
     _, nodes, _ = quorum.settings(view.situation.corosync)
     candidates = [value for node in nodes
@@ -79,14 +80,14 @@ def _sign_of_life(machine: Machine, view: View, other: str) -> str:
 
 
 def _responds(machine: Machine, address: str, port: int) -> bool:
-    """Return True if a TCP port is open. Port 0 means: if the address responds to ping."""
+    """Return True if a TCP port is open. For port 0, test whether the address responds to ping."""
     try:
         if port:
             socket.create_connection((address, port), RESPONSE_TIMEOUT).close()
         else:
-            machine.children.run(["ping", "-c", "1", "-W", f"{RESPONSE_TIMEOUT:.0f}", "--",
-                                  address],
-                                 timeout=3 * RESPONSE_TIMEOUT)
+            machine.children.run(
+                ["ping", "-c", "1", "-W", f"{RESPONSE_TIMEOUT:.0f}", "--", address],
+                timeout=3 * RESPONSE_TIMEOUT)
     except (OSError, errors.Failed):
         return False
     return True
@@ -99,13 +100,14 @@ def _drbd_resources(view: View) -> list[str]:
 
 
 def data_loss_risk(machine: Machine, view: View, other: str) -> str:
-    """Return why this node's DRBD copy may lack mail, "" if it is proven to be the newest.
+    """Return why this node's DRBD copy may be missing mail, or "" if it is provably the newest.
 
-    DRBD reports both a stale copy and the newest one as Consistent. Raises errors.Failed for a copy
-    that cannot be used at all.
+    DRBD reports both a stale copy and the newest one as Consistent.
+
+    Raises errors.Failed for a copy that cannot be used at all.
     """
     running = drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
-    doubts = []
+    risks = []
     for name in _drbd_resources(view):
         # DRBD 8.4 prints "OWN/PEER" for each volume, from the metadata if the resource is down.
         states = set(running[name].own) if name in running else {
@@ -119,16 +121,16 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
                 remedy=f"repair {other}, or restore a backup")
         newest = mirrors.newest(view.situation.cib, name)
         if "Outdated" in states or newest not in ("", view.situation.here):
-            doubts.append(f"this node's copy of the DRBD resource '{name}' is older than the copy "
-                          f"on {other}")
+            risks.append(f"this node's copy of the DRBD resource '{name}' is older than the copy "
+                         f"on {other}")
         elif not newest and not (name in running and running[name].is_up_to_date):
-            doubts.append(f"this node's copy of the DRBD resource '{name}' may be older than the "
-                          f"copy on {other}")
-    return next(iter(doubts), "")
+            risks.append(f"this node's copy of the DRBD resource '{name}' may be older than the "
+                         f"copy on {other}")
+    return next(iter(risks), "")
 
 
 def steps(machine: Machine, view: View) -> list[Step]:
-    """Return the steps that start the mail when the other node is off."""
+    """Return the steps that start the mail service once the other node is off."""
     here = view.situation.here
     return [RaiseEpoch(machine),
             *(UseLocalCopy(machine, name, here) for name in _drbd_resources(view)),

@@ -92,12 +92,12 @@ def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
 
 
 def show_final_status(machine: Machine, terminal: Terminal) -> None:
-    """Wait until mail flows, and show the status. Raises errors.Failed if mail does not flow."""
+    """Wait until mail flows, and show the status. Raises errors.Failed if mail is not flowing."""
     report = remote.when_mail_flows(machine)
     terminal.say()
     status_screen.show(terminal, report)
     if report.is_mail_down:
-        raise errors.Failed("the steps are done, but mail does not flow",
+        raise errors.Failed("the steps are done, but mail is not flowing",
                             remedy="the status above shows the cause")
 
 

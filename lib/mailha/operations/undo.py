@@ -31,9 +31,9 @@ def undo(hosts: Sequence[SiteNode]) -> None:
     """
     for host in hosts:
         if move.is_in_progress(host):
-            raise errors.Failed(f"{host.name} is migrating its mail", remedy="'mailha setup' shows "
-                                f"the progress; 'systemctl stop {move.UNIT}' on {host.name} aborts "
-                                "the migration")
+            raise errors.Failed(f"{host.name} is migrating its mail",
+                                remedy="'mailha setup' shows the progress; 'systemctl stop "
+                                       f"{move.UNIT}' on {host.name} aborts the migration")
         for test, reason in ((f"[ -e {COMMITTED} ]", "the mail has already moved"),
                              (f"grep -q '<primitive' {corosync.CIB}/cib.xml",
                               "the cluster has resources")):

@@ -2,7 +2,7 @@
 """Run a task as a transient systemd unit, so that it survives the loss of its terminal.
 
 A switchover kills every shell whose working directory is on the mail disk, and ends every SSH
-connection to the floating address. So the command only starts the unit and shows its output.
+connection to the floating address. The command therefore only starts the unit and shows its output.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ DIRECTORY = "/run/mailha/task"
 LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 
 IN_UNIT = "--in-unit"
-"""The option with which the unit runs the command."""
+"""The option that tells the command that it is running inside the unit."""
 
 SUCCEED = "--succeed"
-"""The option with which a node takes over a task. Every later release must keep it."""
+"""The option that makes a node take over a task. Every later release must keep it."""
 
 TIMEOUT, POLL = 30.0, 0.5
 
@@ -42,7 +42,11 @@ class HandedOver(errors.Failed):
 
 @dataclass
 class TaskRecord:
-    """The last task since the boot. arguments: those of `mailha`. error: why it ended early."""
+    """The most recent task since the boot.
+
+    arguments: the arguments that `mailha` was called with.
+    error: why the task ended early.
+    """
 
     arguments: list[str]
     is_done: bool = False
@@ -67,7 +71,7 @@ def require_none_elsewhere(machine: Machine) -> None:
 
 
 def start(machine: Machine, arguments: Sequence[str]) -> None:
-    """Start the unit. Raises errors.Failed, also if it is already running."""
+    """Start the unit. Raises errors.Failed, for example if it is already running."""
     documents.write(machine, RECORD, TaskRecord(list(arguments)))
     machine.files.write_atomic(LOG, b"", 0o600)
     machine.children.run(
@@ -81,10 +85,14 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
 
 def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Reporter,
               explain: Callable[[errors.MailhaError], str] = str) -> None:
-    """Apply the steps inside the unit, and record the result. explain: formats an error."""
+    """Apply the steps inside the unit, and record the result.
+
+    explain: a function that formats an error.
+    """
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
-        # If two tasks start at once, at least one sees the other. An undo may have no cluster.
+        # If two tasks start at once, at least one sees the other. An undo may run without a
+        # cluster, so a failure is ignored.
         with contextlib.suppress(errors.Failed):
             pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
         require_none_elsewhere(machine)
@@ -100,7 +108,8 @@ def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Report
 def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event: str) -> NoReturn:
     """Start the task on the other node. Raises HandedOver or errors.Failed.
 
-    arguments: those of `mailha`. event: what happens to this node, as in "bob reboots".
+    arguments: the arguments for `mailha`.
+    event: what happens to this node, as in "bob reboots".
     """
     pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
     other.run(shlex.join(["mailha", *arguments, SUCCEED]))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Update the packages of both nodes: the checks, and the order of the steps.
 
-The standby gets everything first, so old software never opens newer data. The active node gets the
-site's packages while it is active, because their scripts need the data. The plan depends only on
-the current state of the nodes, so a second run continues where the first one ended.
+The standby is fully updated first, so that old software never opens newer data. The site's packages
+are updated on the active node while it is active, because their scripts need the data. The plan
+depends only on the current state of the nodes, so a second run continues where the first one ended.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and '
     "maintenance off'"
 
 READY_TIMEOUT = 900.0
-"""Seconds for a returning standby to become ready to take over, including the DRBD resync."""
+"""How long a returning standby may take to become ready, including the DRBD resync, in seconds."""
 
 DIFFERENCES = (CONFIG_SYNC, "version-differs", "file-differs")
 """The findings that are normal while the nodes have different packages."""
@@ -45,7 +45,7 @@ _disturbs_mail = matcher("""corosync* pacemaker* libqb kronosnet drbd* sbd dlm* 
     multipath-tools network-manager ifupdown* netplan* watchdog""".split())
 """Matches source packages that restart the cluster, the disks or the network.
 
-A node gets them only while it is out of service, and is then rebooted.
+They are installed only while a node is out of service, and the node is then rebooted.
 """
 
 _serves_mail = matcher(["postfix", "exim4", "dovecot", "cyrus-imapd", "kopano*", "mariadb*",
@@ -69,7 +69,8 @@ _DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
 class Member(NamedTuple):
     """A node of the pair.
 
-    name: its name in the cluster. is_paused: True if an update has paused its config-sync.
+    name: its name in the cluster.
+    is_paused: True if an update has paused config-sync on it.
     """
 
     name: str
@@ -81,10 +82,13 @@ class Member(NamedTuple):
 class UpdatePlan(NamedTuple):
     """What one update does.
 
-    in_place: the packages that the active node gets first. rest: those that it gets afterwards.
-    needs_move: True if a switchover must come before the rest. differing: the packages with synced
-    configuration whose versions differ between the nodes now. new_release: the approved new release
-    of the mail server, if any. sync: the config-sync resource, "" if there is none.
+    in_place: the packages that are updated first on the active node.
+    rest: the packages that are updated there afterwards.
+    needs_move: True if a switchover is needed before the rest is installed.
+    differing: the packages whose configuration is replicated and whose versions currently differ
+        between the nodes.
+    new_release: the approved new release of the mail server, if any.
+    sync: the config-sync resource, or "" if there is none.
     """
 
     view: View
@@ -132,21 +136,21 @@ def require_supported(view: View) -> str:
         raise errors.Failed("this cluster has several mail servers, so no node is the standby",
                             remedy=MANUAL_REMEDY)
     if other not in situation.status.online:
-        raise errors.Failed(f"{other} is not online", remedy="wait until it has booted, or power "
-                            "it on; if it is up, run 'systemctl start corosync pacemaker' on "
-                            f"{other}")
+        raise errors.Failed(f"{other} is not online",
+                            remedy="wait until it has booted, or power it on; if it is up, run "
+                                   f"'systemctl start corosync pacemaker' on {other}")
     roles.require_active(view)
     return other
 
 
 def require_tools(nodes: Sequence[SiteNode]) -> None:
-    """Raise errors.Failed unless each node has apt, and a mailha that knows this command."""
+    """Raise errors.Failed unless each node has apt and a mailha release with this command."""
     for node in nodes:
         if not node.test(f"[ -s {DPKG}/status ] && command -v apt-get"):
-            raise errors.Failed(f"{node.name} has no apt, and this command supports neither dnf "
-                                "nor zypper", remedy=MANUAL_REMEDY)
+            raise errors.Failed(f"apt is missing on {node.name}, and this command supports neither "
+                                "dnf nor zypper", remedy=MANUAL_REMEDY)
         if not node.test("mailha update --help"):
-            raise errors.Failed(f"mailha on {node.name} is too old: it has no command 'update'",
+            raise errors.Failed(f"mailha on {node.name} is too old: it has no 'update' command",
                                 remedy=f"install this release of mailha on {node.name} first")
 
 
@@ -190,10 +194,11 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
 
 
 def _synced_packages(offer: UpgradeOffer, staying: Collection[str]) -> set[str]:
-    """Return the packages whose configuration config-sync copies, and others of the same source.
+    """Return the packages whose configuration config-sync copies, plus their sibling packages.
 
-    That includes the base system. If the active node got these packages only after a switchover,
-    config-sync would already have replaced the standby's new files with the old ones, permanently.
+    Siblings are built from the same source package. The result includes the base system. If these
+    packages were updated on the active node only after a switchover, config-sync would by then have
+    permanently replaced the standby's new files with the old ones.
     """
     sources = {package.source for name, package in offer.installed.items()
                if kind_of(name, package.source) != MACHINE} \
@@ -202,13 +207,16 @@ def _synced_packages(offer: UpgradeOffer, staying: Collection[str]) -> set[str]:
 
 
 def _refuse_conversions(member: Member) -> None:
-    """Raise errors.Failed for a new distribution, and for a database that converts its data."""
+    """Refuse a new distribution release, or a database version that converts its data.
+
+    Raises errors.Failed.
+    """
     offer = member.offer
     installed = offer.installed.get("base-files")
     if installed and offer.system \
             and _distribution(offer.system) != _distribution(installed.version):
         raise errors.Failed(
-            f"the repositories of {member.name} have a new distribution (base-files "
+            f"the repositories on {member.name} offer a new distribution release (base-files "
             f"{installed.version} would become {offer.system})",
             remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}")
     servers = list(filter(matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
@@ -223,19 +231,21 @@ def _refuse_conversions(member: Member) -> None:
         raise errors.Failed(
             f"{member.name} would get {majors[0]}, a major version that converts the data",
             remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/site.md; 'apt-mark hold' "
-                   "on both nodes leaves a package out")
+                   "on both nodes excludes a package")
 
 
 def _distribution(version: str) -> str:
-    """Return the distribution's number in a base-files version: 12.4+deb12u5, 13ubuntu10."""
+    """Return the release number in a base-files version such as 12.4+deb12u5 or 13ubuntu10."""
     return version.partition("ubuntu")[0] if "ubuntu" in version else re.split(r"\D", version)[0]
 
 
 def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]:
     """Return the source package and the name of an approved new release of the mail server.
 
-    Both are "" if there is no new release. Raises errors.Failed if the release is not approved. An
-    approval names the installed version, so the administrator must install it on the standby first.
+    Both are "" if there is no new release. An approval applies to the installed version, so the
+    administrator must install the release on the standby first.
+
+    Raises errors.Failed if the release is not approved.
     """
     resource = view.service.server
     product = in_cluster(view.situation.cib).get(resource)
@@ -282,9 +292,9 @@ def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[s
         witness.require_spare_vote(machine, "the update")
         updating.require_spare_vote(planned.active.node)
     if not updating.is_taken_out(planned.view.situation.cib, planned.standby.name):
-        is_begun = planned.is_resumed or planned.differing
+        has_begun = planned.is_resumed or planned.differing
         roles.require_ready(machine, planned.view, planned.standby.name,
-                            [*ignored, *(DIFFERENCES if is_begun else ())])
+                            [*ignored, *(DIFFERENCES if has_begun else ())])
 
 
 def arguments(ignored: Collection[str]) -> list[str]:
@@ -315,8 +325,8 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
         yield from install(member, versions, in_place=False)
         if needs_reboot(member.offer) or asks_for_reboot(member):
             other = active if member is standby else standby
-            yield HandOverUpdate(machine, other.node,
-                                 ignored) if member.name == view.situation.here \
+            yield HandOverUpdate(machine, other.node, ignored) \
+                if member.name == view.situation.here \
                 else Reboot(machine, service, member.node, member.name)
         yield SetService(machine, member.name, in_service=True)
         yield WaitForStandby(machine, member.name, ignored)
@@ -369,7 +379,7 @@ class WaitForStandby(ClusterStep):
         return False
 
     def apply(self) -> None:
-        """Wait. Raises errors.Failed with the finding that remains."""
+        """Wait. Raises errors.Failed with the remaining finding if time runs out."""
         machine = self._machine
         deadline = machine.clock.monotonic() + READY_TIMEOUT
         while True:
@@ -379,15 +389,16 @@ class WaitForStandby(ClusterStep):
                 return
             except errors.Failed as error:
                 if machine.clock.monotonic() > deadline:
-                    raise errors.Failed(f"{self._name} cannot take over: " + error.reason
-                                        .removeprefix("nothing was changed: "),
+                    # The prefix comes from roles.require_ready(), and is not true at this point.
+                    raise errors.Failed(f"{self._name} cannot take over: "
+                                        + error.reason.removeprefix("nothing was changed: "),
                                         remedy=error.remedy) from None
             machine.clock.sleep(10)
 
     def _require_ready(self) -> None:
         view = roles.read_view(self._machine)
         roles.require_ready(self._machine, view, self._name, self._ignored)
-        # The constraint may outlast the resync until the next monitor of the guard.
+        # After the resync, the constraint may remain until the guard's next monitor operation.
         for resource in all_resources(view.situation.cib):
             name = resource.value("drbd_resource")
             if resource.agent == mirrors.AGENT and mirrors.newest(view.situation.cib, name):
@@ -415,13 +426,13 @@ class HandOverUpdate(ClusterStep):
 
 
 def explain(machine: Machine, error: errors.MailhaError) -> str:
-    """Format an error, with the state of both nodes and the next command."""
+    """Format an error, adding the state of both nodes and the command to run next."""
     try:
         view = roles.read_view(machine)
     except errors.Failed:
-        return f"{error}. The update has stopped; 'mailha status' shows what runs."
+        return f"{error}. The update has stopped; 'mailha status' shows what is running."
     status = view.situation.status
-    state = [f"{view.service.title} runs on {view.active or 'no node'}", *(
+    state = [f"{view.service.title} is running on {view.active or 'no node'}", *(
         f"{name} is out of service, so no failover is possible" if name in status.standby
         else f"{name} is {'in service' if name in status.online else 'not online'}"
         for name in status.nodes if name != view.active)]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One run of the timer: probe the mail on the active node, send alerts, write the metrics.
+"""One run of the timer: check mail flow on the active node, send alerts, write the metrics.
 
 The active node sends the alerts. If there is none, the first online node sends them. A node that
 sees no cluster sends its own alerts, so a split cluster may send an alert twice.
@@ -29,10 +29,13 @@ from mailha.status.report import StatusReport
 from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE, Topics
 
 FAULT_TO_START = 300.0
-"""A start on this node counts as a failover within this many seconds of a fault on the other."""
+"""The maximum time from a fault on the other node to a start on this one, in seconds.
+
+A start within this time counts as a failover.
+"""
 
 MAX_QUEUED_ALERTS = 20
-"""How many unsent alerts are kept. The oldest ones are dropped."""
+"""The maximum number of unsent alerts to keep. The oldest ones are dropped."""
 
 Log = Callable[[str], None]
 
@@ -61,7 +64,7 @@ def run(machine: Machine, log: Log) -> None:
 
 
 def _record_failover(machine: Machine, view: View) -> None:
-    """Record a failover if this node became active after a fault of the other node."""
+    """Record a failover if this node became active after a fault on the other node."""
     status, here = view.situation.status, view.situation.here
     since, last = view.service.since(status), history.last_failover(machine)
     if since is None or last and last.time >= since:
@@ -94,7 +97,7 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
             record.outbox = [*record.outbox[1 - MAX_QUEUED_ALERTS:], _compose(decision, report)]
     else:
         record.runs.clear()
-    # Save first: a run that is killed while it sends must not lose the alert.
+    # Save first, so that the alert is not lost if this run is killed while sending.
     records.save(machine, record)
     if record.outbox:
         _send(machine, settings, record, log)
@@ -105,8 +108,8 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport, topic
              ledger: states.Ledger) -> states.RunObservation:
     """Convert a status report to the input of states.decide()."""
     topics = topics._replace(
-        is_updating="update" in pacemaker.attributes(machine, pacemaker.TASK,
-                                                     QUERY_TIMEOUT).values())
+        is_updating="update" in pacemaker.attributes(
+            machine, pacemaker.TASK, QUERY_TIMEOUT).values())
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != parts.ALERT_FAILED])
     summary = f"{parts.how_mail_flows(report)} on {report.mail.node}"
@@ -120,7 +123,7 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport, topic
         and compared is not None and compared.is_current(report.time, view.layout)
     status = view.situation.status
     if report.unknown or set(status.nodes) != set(status.online):
-        # A problem on a node is not resolved just because that node does not respond.
+        # A problem on a node is not resolved just because that node is not responding.
         current = {problem.topic for problem in problems}
         problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
                      for topic, reported in ledger.reported.items()

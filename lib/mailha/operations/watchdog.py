@@ -2,9 +2,9 @@
 """Turn watchdog fencing on or off: the checks, and the order of the steps.
 
 The order keeps every intermediate state safe:
-- Pacemaker relies on the watchdogs only while both are tested and held by sbd.
+- Pacemaker relies on the watchdogs only after both have been tested, and while sbd holds them open.
 - sbd runs without a disk only while the pair has a witness.
-- A node is stopped only while it is the standby. That needs one switchover.
+- A node is stopped only while it is the standby. This requires one switchover.
 """
 
 from __future__ import annotations
@@ -35,8 +35,11 @@ KINDS = (NONE, WITNESS, DISK)
 class WatchdogConfig:
     """The watchdog settings of a pair.
 
-    kind: one of KINDS. witness: its address. authority: its CA. disk: the sbd disk. softdog: the
-    nodes for which the administrator has accepted softdog.
+    kind: one of KINDS.
+    witness: the address of the witness.
+    authority: the witness's CA certificate.
+    disk: the sbd disk.
+    softdog: the nodes for which the administrator has accepted softdog.
     """
 
     kind: str = NONE
@@ -47,7 +50,7 @@ class WatchdogConfig:
 
 
 def read_config(node: SiteNode) -> WatchdogConfig:
-    """Return the settings that setup has configured on a node, even if only in part."""
+    """Return the settings that setup has configured on a node, even if they are incomplete."""
     settings, host = watchdog.settings(node), witness.address(node)
     if settings and settings.disks:
         return WatchdogConfig(DISK, disk=settings.disks[0])
@@ -61,12 +64,12 @@ def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
             raise errors.Failed(
                 f"{node.name} is a virtual machine on a shared disk. Its watchdog stops while it "
                 "is paused, so it can destroy mail when it resumes",
-                remedy="fence it through the hypervisor, with the watchdog as the last resort; or "
-                       "use DRBD")
+                remedy="either fence it through the hypervisor, with the watchdog as the last "
+                       "resort, or use DRBD")
 
 
 def require_compatible_sbd(nodes: Sequence[SiteNode], kind: str) -> None:
-    """Raise errors.Failed for an sbd that setup has not configured, or that is of another kind."""
+    """Raise errors.Failed if sbd was not configured by setup, or uses a different tie-breaker."""
     for node in nodes:
         configured = read_config(node).kind
         if not watchdog.settings(node) and watchdog.is_running(node):
@@ -94,7 +97,7 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
                             remedy="'mailha check' shows how to fix that")
     if kind == NONE and pair.site.watchdog and not all(
             render.power_devices(running, node) for node in running.members()):
-        raise errors.Failed("the watchdog is the only fencing of these nodes",
+        raise errors.Failed("the watchdog is the only fencing method for these nodes",
                             remedy="add a fencing device for each node first, or remove the "
                                    "cluster with 'mailha setup --undo'")
     if kind != NONE and not pair.site.watchdog:
@@ -110,14 +113,17 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
 
 
 def validate_disk(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
-    """Return the problem with an sbd disk, "" if there is none. Raises errors.Failed if in use."""
+    """Return the problem with an sbd disk, "" if there is none.
+
+    Raises errors.Failed if the disk is in use.
+    """
     if not re.fullmatch(r"/dev/[\w./:+@-]+", device):
         return "that is not a device"
     if re.fullmatch(r"/dev/(sd|vd|xvd|nvme|dm-)[a-z0-9]+", device):
-        return "that name can change at a boot; use one in /dev/disk/by-id or /dev/mapper"
+        return "that name can change after a reboot; use one in /dev/disk/by-id or /dev/mapper"
     for node in nodes:
-        if _device_numbers(node, [device]) & _device_numbers(node, [volume.device
-                                                                    for volume in site.volumes]):
+        if _device_numbers(node, [device]) \
+                & _device_numbers(node, [volume.device for volume in site.volumes]):
             return "that is the mail disk, or a part of it; sbd needs a separate disk"
         if len(node.query(f"lsblk --noheadings --list --output NAME {device}").splitlines()) > 1:
             return f"{node.name} has partitions or volumes on that disk"
@@ -149,7 +155,7 @@ def _install(node: SiteNode, planned: WatchdogConfig) -> list[Step]:
 
 def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig, *,
             switchover: Callable[[], list[Step]] | None) -> list[Step]:
-    """Return the steps that change the watchdog on both nodes, in the order of nodes.
+    """Return the steps that change the watchdog on both nodes, in the order given by `nodes`.
 
     switchover: returns the steps of a switchover to the first node; None in a new pair.
     """
@@ -199,9 +205,11 @@ def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Wa
 
 def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig
                    ) -> list[Step]:
-    """Return the steps for a cluster without resources. nodes: this machine first.
+    """Return the steps for a cluster without resources.
 
-    Pacemaker relies on the watchdogs only from the start of the site: see render.new_pair().
+    Pacemaker relies on the watchdogs only once the site has started; see render.new_pair().
+
+    nodes: both machines, with this one first.
     """
     if planned.kind == NONE and not any(map(watchdog.settings, nodes)):
         return []

@@ -2,7 +2,7 @@
 """The third machine of a pair: it runs corosync-qnetd, and signs the certificate of each pair.
 
 Nothing here needs Pacemaker. corosync-qnetd identifies a cluster only by its name, and would give a
-single vote to two pairs with the same name. So the nodes of each name are recorded.
+single vote to two pairs with the same name. The nodes of each cluster are therefore recorded.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ CLUSTERS = "/var/lib/mailha/witness"
 """A directory with one file for each cluster, which lists its nodes."""
 
 LIFETIME = 24 * 3600
-"""Seconds for which the key of a setup is accepted."""
+"""How long the SSH key from setup remains valid, in seconds."""
 
 MAX_REQUEST_SIZE = 1 << 14
 """The maximum size of a certificate request in bytes."""
@@ -51,7 +51,10 @@ def require_name(cluster: str) -> None:
 
 
 def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> None:
-    """Raise errors.Failed unless this machine can be the witness. nodes: each as NAME=ADDRESS."""
+    """Raise errors.Failed unless this machine can be the witness.
+
+    nodes: the nodes of the pair, each as NAME=ADDRESS.
+    """
     local_addresses = set(map(canonical, machine.sockets.local_addresses()))
     for name, _, address in (node.partition("=") for node in nodes):
         if canonical(address) in local_addresses:
@@ -81,7 +84,10 @@ SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UN
 
 
 def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, program: str) -> None:
-    """Record the cluster, and authorize a key to run serve(). program: the path of `mailha`."""
+    """Record the cluster, and authorize a key to run serve().
+
+    program: the path of `mailha`.
+    """
     machine.files.make_directory(CLUSTERS.rpartition("/")[0])
     machine.files.make_directory(CLUSTERS)
     machine.files.write_atomic(f"{CLUSTERS}/{cluster}", f"{' '.join(sorted(nodes))}\n".encode())
@@ -92,11 +98,12 @@ def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, progra
 
 
 def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
-    """Return the answer to a request of the pair. Raises errors.Failed for any other request."""
+    """Return the answer to a request from the pair. Raises errors.Failed for an invalid request."""
     if request == AUTHORITY:
         return machine.files.read(f"{DATABASE}/qnetd-cacert.crt").decode()
     if request != SIGN:
-        raise errors.Failed("this key may only fetch the CA, and have one certificate signed")
+        raise errors.Failed("this key may only fetch the CA certificate, and have one certificate "
+                            "signed")
     try:
         binary = base64.b64decode(body)
     except (binascii.Error, ValueError):
