@@ -15,11 +15,11 @@ from mailha.services.stop import stop
 
 def actions(server: Callable[[Call, Machine], MailServer], *, to_start: int, to_stop: int,
             to_answer: int = 60) -> tuple[Action, ...]:
-    """Return the actions of an agent with their advised timeouts, in seconds.
+    """Return the actions of an agent with their recommended timeouts, in seconds.
 
-    server: the class of the mail server. Its agent must have the parameters require_stonith and
-    manual_node, and also data_dir unless it passes a directory to VersionCheck.
-    to_answer: the timeout of the monitor that checks banners.
+    server: the MailServer subclass. Its agent must have the 'require_stonith' and 'manual_node'
+        parameters. It also needs 'data_dir', unless it passes a directory to VersionCheck.
+    to_answer: the timeout for the monitor that checks banners.
     """
     def run(action: Callable[[MailServer], None]) -> Callable[[Call, Machine], None]:
         return lambda call, machine: action(server(call, machine))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check that a service sends the banner of a working service.
+"""Check that a service is working by reading its banner.
 
-An open port proves little: Kopano's ports are open but unresponsive while its server upgrades the
-database or waits for it. So the check reads the first reply that only a working service sends. It
-sends nothing that would log a failed login.
+An open port proves little: Kopano's ports are open but unresponsive while its server is upgrading
+the database or waiting for it. The check therefore reads up to the first reply that only a working
+service would send. It sends nothing that would be logged as a failed login.
 
 Addresses with the protocol "tls" (implicit TLS) are not checked, because an aborted handshake logs
 an error. Addresses with the protocol "tcp" have no known banner, and are not checked either.
@@ -43,8 +43,8 @@ _QUIT_COMMANDS = {"lmtp": b"QUIT\r\n", "smtp": b"QUIT\r\n", "imap": b"a LOGOUT\r
 
 # PostgreSQL's protocol 3.0 (protocol-message-formats.html): the first message has no type.
 _VERSION_3 = 196608
-# Every PostgreSQL has this user, so no failed login is logged. We disconnect when it asks for the
-# password, and it treats that as a cancelled login.
+# This user exists in every PostgreSQL installation, so no failed login is logged. We disconnect
+# when the server asks for the password, which it treats as a cancelled login.
 _USER = b"postgres"
 _STARTING_UP = b"57P03"
 
@@ -60,10 +60,10 @@ TimeLeft = Callable[[], float]
 
 
 class BadBanner(errors.Failed):
-    """A service did not send the banner of a working service.
+    """A service did not send a valid banner.
 
-    cause: a cause of ConnectionFailed ("timeout", "refused"...), "answer" for a wrong reply, or
-    "starting" if the service reports that it is not ready yet (PostgreSQL during recovery).
+    cause: one of the ConnectionFailed causes ("timeout", "refused"...), "answer" for a wrong reply,
+        or "starting" if the service reports that it is not ready yet (PostgreSQL during recovery).
     """
 
     def __init__(self, reason: str, cause: str = "answer") -> None:
@@ -81,8 +81,10 @@ def check(machine: Machine, service: Service, timeout: float,
           without: Collection[str] = ()) -> None:
     """Raise BadBanner unless the service sends a valid banner at every address.
 
-    The reason names the service, the address and the reply. timeout: seconds for all addresses
-    together. without: protocols to skip.
+    The error message includes the service, the address and the reply.
+
+    timeout: the total time for all addresses, in seconds.
+    without: protocols to skip.
     """
     deadline = machine.clock.monotonic() + timeout
     checked = set()
@@ -100,8 +102,8 @@ def check(machine: Machine, service: Service, timeout: float,
 def reachable_address(machine: Machine, host: str, port: int) -> str:
     """Return an address at which this node can reach a listener.
 
-    For the host ANYWHERE, prefer loopback, because a firewall (such as bm-iptables) may block every
-    other address. Otherwise use the address that the listener is bound to.
+    If the host is ANY_ADDRESS, prefer loopback, because a firewall (such as bm-iptables) may block
+    every other address. Otherwise use the address that the listener is bound to.
     """
     if host != ANY_ADDRESS:
         return {"*": "127.0.0.1", "": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(
@@ -124,8 +126,8 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
         return max(0.1, deadline - machine.clock.monotonic())
 
     try:
-        with machine.sockets.connect((host, listening.port) if listening.port else host, timeout
-                                     ) as connection:
+        endpoint = (host, listening.port) if listening.port else host
+        with machine.sockets.connect(endpoint, timeout) as connection:
             if listening.protocol in ("postgresql", "milter"):
                 problem = probe_postgresql(connection, left) \
                     if listening.protocol == "postgresql" else probe_milter(connection, left)
@@ -160,7 +162,7 @@ def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: 
 
 
 def _quit(connection: ClientSocket, command: bytes, left: TimeLeft) -> None:
-    """Send the quit command, then read until the service closes, for at most one second.
+    """Send the quit command, then wait up to one second for the service to close the connection.
 
     Kopano logs an error if the client disconnects earlier (measured). The banner was valid, so
     errors are ignored.
@@ -228,7 +230,10 @@ def _packet(content: bytes) -> bytes:
 
 
 def _receive_exactly(connection: ClientSocket, count: int, left: TimeLeft) -> bytes:
-    """Return exactly count bytes. Raises ConnectionFailed, also if the service closes early."""
+    """Return exactly `count` bytes.
+
+    Raises ConnectionFailed on any error, including a connection that is closed too early.
+    """
     received = b""
     while len(received) < count:
         piece = connection.receive(count - len(received), left())
@@ -240,10 +245,10 @@ def _receive_exactly(connection: ClientSocket, count: int, left: TimeLeft) -> by
 
 # Banner checks in a deep monitor
 
-# Seconds for which a failed banner check is retried. Kopano's dagent replies 421 for a moment after
-# its server or the database is back, and a JVM on a loaded node does not respond during garbage
-# collection. A restart would add to the load. The retry is shorter if the service no longer
-# listens, because it is down then.
+# How long a failed banner check is retried, in seconds. Kopano's dagent briefly replies 421 after
+# its server or the database comes back, and a JVM on a loaded node does not respond during garbage
+# collection. A restart would only add to the load. The shorter timeout applies if the service is no
+# longer listening, because that means it is down.
 BANNER_TIMEOUT = 20.0
 LISTENER_TIMEOUT = 5.0
 PAUSE = 0.5
@@ -282,7 +287,7 @@ def retry(call: Call, machine: Machine, bad: BadBanners, without: tuple[str, ...
 
 
 def _retry_timeout(bad: BadBanners) -> float:
-    """Return for how many seconds to retry."""
+    """Return how long to keep retrying, in seconds."""
     gone = all(error.cause in ("refused", "missing") for _, error in bad)
     return LISTENER_TIMEOUT if gone else BANNER_TIMEOUT
 
@@ -290,7 +295,7 @@ def _retry_timeout(bad: BadBanners) -> float:
 def raise_if_bad(group: Group, bad: BadBanners, explain: Callable[[str], str] = str) -> None:
     """Raise errors.Failed if a required service failed, errors.Degraded if only optional ones did.
 
-    explain: may add to the reason of errors.Failed.
+    explain: a function that can add details to the errors.Failed message.
     """
     if not bad:
         return

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The list of the units, directories, files and packages that fail over with the mail.
+"""The list of units, directories, files and packages that move with the mail.
 
-The list is a file on each node instead of a resource parameter, because Pacemaker restarts a
-resource whose parameter changes, and every resource after it. `mailha setup` writes the file. The
-agents and config-sync read it.
+The list is kept in a file on each node rather than in a resource parameter, because a parameter
+change makes Pacemaker restart the resource and every resource after it. `mailha setup` writes the
+file. The agents and config-sync read it.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ SINGLE_FILE = f"/etc/systemd/system/{SINGLE_UNIT}"
 """Exists on the machine that keeps the site after `mailha setup --undo`."""
 
 REHEARSAL = "/run/mailha/rehearsal"
-"""Exists on a node while `mailha setup` runs the site there from a copy that it will discard."""
+"""Exists on a node while `mailha setup` is running the site there from a throwaway copy."""
 
 SERVICES, MAILSERVER, MTA, JOBS = PARTS = ("services", "mailserver", "mta", "jobs")
-"""The parts of a site in start order. Each part is one resource of ocf:mailha:site-services."""
+"""The parts of a site in start order. Each part is one ocf:mailha:site-services resource."""
 
 
 class SiteUnit(NamedTuple):
@@ -48,28 +48,30 @@ class SiteUnit(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """The units, directories, files and packages that fail over with the mail.
+    """The units, directories, files and packages that move with the mail.
 
     group: the prefix of the resource names.
-    server: the agent of the mail server, "" if mailha has none for it.
-    address, address6: the floating address, and the floating IPv6 address or "".
+    server: the agent for the mail server, or "" if mailha has none for it.
+    address: the floating address.
+    address6: the floating IPv6 address, or "".
     nodes: the names of both nodes.
 
     units: the units that the site starts.
-    guarded: every unit that must not start on the standby, including templates and the services of
-    timers. The value is the resource that allows its start.
+    guarded: every unit that must not start on the standby, including templates and services that
+        timers trigger. Each maps to the resource that allows it to start.
     mounts: for each directory, its source on the mail disk.
 
     files: the paths that config-sync copies in addition to /etc and /usr/local. A directory ends
-    with "/".
-    excluded: patterns of paths that config-sync does not copy.
+        with "/".
+    excluded: patterns for paths that config-sync does not copy.
     owned: the directories in /etc that belong only to the site's packages.
     packages: the packages that must have the same version on both nodes before config-sync copies
-    anything.
+        anything.
 
     machine: the units, packages and paths that belong to a machine and stay on it.
     both: the units that run on both nodes with the same configuration.
-    local: by node, the units and paths outside the site that only this node had when it joined.
+    local: for each node, the units and paths outside the site that existed only on that node when
+        it joined.
     """
 
     group: str = ""
@@ -114,7 +116,7 @@ def parse(text: str) -> Contents:
     try:
         members: dict[str, Any] = json.loads(text)
         if members["format"] != FORMAT:
-            raise errors.Failed(f"{FILE} has format {members['format']}, and this release of "
+            raise errors.Failed(f"{FILE} has format {members['format']}, but this release of "
                                 f"mailha reads format {FORMAT}",
                                 remedy="install the same release on both nodes")
         members["units"] = [SiteUnit(**_known_members(SiteUnit._fields, unit))
@@ -126,19 +128,19 @@ def parse(text: str) -> Contents:
 
 
 def read(machine: Machine) -> Contents:
-    """Read FILE on this node. Raises errors.NotInstalled and errors.Failed."""
+    """Read FILE on this node. Raises errors.NotInstalled or errors.Failed."""
     try:
         return parse(machine.files.read(FILE, LARGEST).decode("utf-8", "surrogateescape"))
     except FileNotFoundError:
-        raise errors.NotInstalled(f"{FILE} does not exist on this node",
-                                  remedy="copy it from the other node; 'mailha setup' writes it"
-                                  ) from None
+        raise errors.NotInstalled(
+            f"{FILE} does not exist on this node",
+            remedy="copy it from the other node; 'mailha setup' writes it") from None
     except OSError as error:
         raise errors.Failed(f"cannot read {FILE}: {error.strerror}") from None
 
 
 def directories(machine: Machine) -> list[str]:
-    """Return the directories that fail over with the mail, or [] if FILE cannot be read."""
+    """Return the directories that move with the mail, or [] if FILE cannot be read."""
     try:
         return list(read(machine).mounts)
     except errors.MailhaError:

@@ -16,26 +16,26 @@ from mailha.node.machine import Machine
 from mailha.services.service import Group
 
 MARKER = ".mailha-data"
-"""A file with this name marks a directory as the data directory although it is not a mount
-point."""
+"""A file with this name marks a directory as the data directory even if it is not a mount point."""
 
 MIN_FREE = 15_360_000
-"""Bytes: 1.5 times the default message_size_limit of Postfix."""
+"""The minimum free space in bytes: 1.5 times Postfix's default message_size_limit."""
 
 DISK_TIMEOUT = 5.0
-"""Seconds for checking whether the data disks are full."""
+"""Timeout for checking whether the data disks are full, in seconds."""
 
 PROBE_PREFIX = ".mailha-probe."
 """The name of the test file on file systems without O_TMPFILE. The node's name is appended,
 because nodes may share the disk (GFS2)."""
 
 _TEST_SIZE = 1 << 16
-"""Bytes allocated to test a quota. So few that no other process runs out of space meanwhile."""
+"""Bytes allocated to test a quota. This is kept small, so that the test does not cause another
+process to run out of space."""
 
 _BLOCK_SIZE = 4096
 
 _OUT_OF_RESOURCES = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
-"""Errors that the machine causes, not the disk."""
+"""Errors caused by a resource shortage on the machine rather than by the disk."""
 
 
 class DiskFailed(errors.Failed):
@@ -53,12 +53,12 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     attachments directory on the system disk, and after the next failover the mail is split between
     two disks.
 
-    The directory must be writable. It must contain MARKER, or be a mount point that is not a bind
-    mount from the root file system.
+    The directory must be writable. It must either contain MARKER or be a mount point, other than a
+    bind mount from the root file system. Symbolic links are followed only on local file systems.
 
-    Symbolic links are followed only on local file systems. timeout: seconds for each disk access.
+    timeout: the timeout for each disk access, in seconds.
 
-    Raises NotMounted, errors.Failed for an invalid path, and mailha.node.paths.DiskTimedOut.
+    Raises NotMounted, errors.Failed for an invalid path, or mailha.node.paths.DiskTimedOut.
     """
     real = paths.resolve(machine, directory, timeout=timeout,
                          accept=lambda mount: mounts.is_local(mount)
@@ -67,12 +67,13 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
     mount = table.find(real)
     name = f"'{directory}'" if real == directory else f"'{directory}' (resolves to '{real}')"
     if mount.mount_point != real and not _is_marked(machine, real, timeout):
+        alternative = "" if mount.mount_point == "/" \
+            else f", or, if this is the data disk, create '{real}/{MARKER}'"
         raise NotMounted(
             f"{name} is not a mount point: it is on {mount.source} ({mount.fstype}), mounted at "
             f"'{mount.mount_point}', and has no file {MARKER}",
             remedy="let the cluster mount the data there first (ocf:heartbeat:Filesystem, earlier "
-                   "in the group)" + ("" if mount.mount_point == "/" else ", or, if this is the "
-                                      f"data disk, create '{real}/{MARKER}'"))
+                   f"in the group){alternative}")
     if mount.mount_point == real != "/" and mount.device == table.find("/").device \
             and not _is_marked(machine, real, timeout):
         raise NotMounted(
@@ -105,12 +106,16 @@ def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
 def find_full(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
     """Write to each directory, and return a finding for the first full one; None if none is full.
 
-    Cyrus and Kopano refuse mail (451) only when a write fails. Postfix refuses all mail when its
-    queue has less than 1.5 times message_size_limit free (queue_minfree in postconf(5)). The limit
-    is absolute, because one percent of a large disk lasts for months.
+    Cyrus and Kopano refuse mail (451) only when a write fails. Postfix refuses all mail when the
+    free space for its queue is less than 1.5 times message_size_limit (queue_minfree in
+    postconf(5)). The limit used here is a size rather than a percentage, because one percent of a
+    large disk lasts for months.
 
-    A directory that cannot be tested, as on NFS with quotas, counts as not full. timeout: seconds
-    for all directories. Raises mailha.node.paths.DiskTimedOut and ChildFailed.
+    A directory that cannot be tested, for example on NFS with quotas, counts as not full.
+
+    timeout: the total time for all directories, in seconds.
+
+    Raises mailha.node.paths.DiskTimedOut or ChildFailed.
     """
     places = list(where)
 
@@ -124,20 +129,23 @@ def find_full(machine: Machine, where: Iterable[str], timeout: float) -> errors.
     message = paths.access_in_child(machine, ", ".join(places), check_all, timeout)
     if not message:
         return None
-    return errors.Degraded(os.fsdecode(message), remedy="free some space there, or run 'mailha "
-                           "grow'; the senders keep the refused mail and retry, and the cluster "
-                           "does not restart the mail server")
+    return errors.Degraded(
+        os.fsdecode(message),
+        remedy="free some space there, or run 'mailha grow'; the senders keep the refused mail and "
+               "retry, and the cluster does not restart the mail server")
 
 
 def probe_write(machine: Machine, path: str, *, timeout: float, mount_point: str) -> str:
-    """Write to the block device below a path. Return a warning if it is full, else "".
+    """Write to the disk that holds a path. Return a warning if the disk is full, otherwise "".
 
     A failed disk may serve reads from the cache for hours, and /proc and /sys do not show the
-    failure. Unlike find(), this function treats every write error as a failure of the disk.
+    failure. Unlike find_full(), this function treats every write error as a disk failure.
 
     If path is a file or does not exist, the nearest directory above it is used, up to mount_point.
-    timeout: seconds. Raises DiskFailed, paths.DiskSilent at the timeout, and errors.Failed if this
-    machine is out of memory, file descriptors or processes.
+    The timeout is in seconds.
+
+    Raises DiskFailed, paths.DiskTimedOut on timeout, or errors.Failed if this machine is out of
+    memory, file descriptors or processes.
     """
     def write() -> bytes:
         directory, top = machine.root + path, machine.root + mount_point
@@ -157,7 +165,7 @@ def probe_write(machine: Machine, path: str, *, timeout: float, mount_point: str
 
 
 def directories(call: Call, group: Group) -> list[str]:
-    """Return a directory on each disk with data of the group."""
+    """Return one directory on each disk that holds data for the group."""
     return [*group.mount_points] or [path for path in [call.parameters.get("data_dir")] if path]
 
 
@@ -207,7 +215,9 @@ def _user_of(directory: str) -> int:
 def _write(directory: str, user: int, allow_named: bool = False) -> str:
     """Write and sync a temporary file as the user. Return why the disk is full, "" if it is not.
 
-    allow_named: see _open_temporary(). Raises OSError for any other error.
+    allow_named: see _open_temporary().
+
+    Raises OSError for any other error.
     """
     file = None
     try:
@@ -231,15 +241,17 @@ def _write(directory: str, user: int, allow_named: bool = False) -> str:
 
 
 def _open_temporary(directory: str, allow_named: bool) -> int | None:
-    """Open a file that has no name. Return None if another probe is creating it at this moment.
+    """Open an unnamed file. Return None if another probe is creating the file right now.
 
     allow_named: on a file system without O_TMPFILE (GFS2, OCFS2), create a named file and unlink
-    it at once. Raises OSError.
+        it at once.
+
+    Raises OSError.
     """
     path = f"{directory}/{PROBE_PREFIX}{os.uname().nodename}"
     if allow_named:
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(path)         # left by a probe that was killed, also one of an older release
+            os.unlink(path)         # left by a killed probe, possibly from an older release
     try:
         return os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
     except OSError as error:

@@ -4,9 +4,9 @@
 A mail server on a hung disk still sends its banner, but accepts no mail. So the monitor writes to
 the disk. It reports "degraded" for as long as the storage may need to recover, and then fails.
 
-No signal kills a process that waits for the disk, so the stop will fail and the node will be
-fenced. Failing early lets the other node take over minutes sooner. A slow disk does not count as
-hung, because the process runs between two writes.
+No signal can kill a process that is waiting for the disk, so the stop will fail and the node will
+be fenced. Failing early lets the other node take over minutes sooner. A disk that is merely slow
+does not count as hung, because the process gets to run between writes.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from mailha.services import data, grace_period
 from mailha.services.health import Health
 
 DISK_TIMEOUT = 120.0
-"""Promise: a disk has at least this many seconds to recover. This is the default of open-iscsi."""
+"""Promise: a disk has at least this many seconds to recover. This is the open-iscsi default."""
 
 MULTIPATH_TIMEOUT = 600.0
-"""The same with multipath, whose own limit (no_path_retry) is long or not set."""
+"""Replaces DISK_TIMEOUT with multipath, whose own limit (no_path_retry) is long or not set."""
 
 MIN_WAIT = 8.0
 """Seconds that a stop waits for a thread in state D, even if the monitor has waited already."""
 
 UNRESPONSIVE_DIRECTORY = "/run/mailha/disk-silent"
-"""Holds a file for each resource with an unresponsive disk, with the time when that began."""
+"""Holds a file for each resource with an unresponsive disk, recording when the hang began."""
 
 EXPIRES_AFTER = 1800.0
 """Seconds after which such a file is ignored as a leftover from maintenance mode."""
@@ -47,7 +47,7 @@ _REMEDY = "check the kernel log and the storage"
 
 
 def storage_timeout(machine: Machine) -> float:
-    """Return the seconds within which this node's storage recovers or reports an error."""
+    """Return how many seconds this node's storage may take to recover or report an error."""
     has_multipath = any(text(machine, f"{BLOCK}/{name}/dm/uuid").startswith("mpath-")
                         for name in machine.files.names(BLOCK))
     # The kernel's name for replacement_timeout.
@@ -57,7 +57,7 @@ def storage_timeout(machine: Machine) -> float:
 
 
 def unresponsive_timer(call: Call, machine: Machine) -> grace_period.FaultTimer:
-    """Return the timer for an unresponsive disk of the resource."""
+    """Return the timer that tracks how long the resource's disk has been unresponsive."""
     return grace_period.FaultTimer(call, machine, UNRESPONSIVE_DIRECTORY, call.resource,
                                    EXPIRES_AFTER)
 
@@ -67,8 +67,8 @@ def timeout_error(call: Call, machine: Machine, where: str, waited: float) -> er
 
     This is errors.Degraded until the storage timeout has passed, and errors.Failed after that.
     """
-    duration, limit = unresponsive_timer(call,
-                                         machine).seconds(at_first=waited), storage_timeout(machine)
+    duration = unresponsive_timer(call, machine).seconds(at_first=waited)
+    limit = storage_timeout(machine)
     reason = f"a disk has not responded for {duration:.0f} s: {where}"
     if duration >= limit:
         return errors.Failed(reason, remedy=_REMEDY)
@@ -77,9 +77,9 @@ def timeout_error(call: Call, machine: Machine, where: str, waited: float) -> er
 
 
 def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degraded | None:
-    """Write to the disks, within half of the remaining time. Return an error if one is full.
+    """Write to the disks, using at most half of the remaining time. Return an error if one is full.
 
-    Raises the result of timeout_error() for an unresponsive disk, and errors.Failed for an I/O
+    Raises the result of timeout_error() for an unresponsive disk, or errors.Failed for an I/O
     error.
     """
     timeout = call.time_left() / 2
@@ -98,15 +98,15 @@ def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degrad
 
 
 class DiskWatch:
-    """Tracks how long each thread of some services has been in uninterruptible sleep (state D).
+    """Tracks how long each thread of the given services has been in uninterruptible sleep (D).
 
-    is_given_up: True if, at the last check, a monitor had already waited the full storage timeout.
+    timed_out: True if, at the last check, a monitor had already waited the full storage timeout.
     """
 
     def __init__(self, machine: Machine) -> None:
         self.timed_out = False
         self._machine = machine
-        # Killed processes stay in here, because the main thread exits before a hung thread does.
+        # Killed processes are kept, because the main thread exits before a hung thread does.
         self._processes: dict[tuple[int, int], tuple[Process, str]] = {}
         self._since: dict[tuple[str, str, str], float] = {}
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Measure across monitors how long a fault has lasted, for faults that fail only after a time."""
+"""Track how long a fault has lasted across monitor runs, so that it can be tolerated for a time."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from mailha.node.machine import Machine
 
 
 class FaultTimer:
-    """The timer for one such fault, stored in a file.
+    """The timer for one fault, stored in a file.
 
     directory: a directory in /run, with one file for each name.
     name: the resource name, with a suffix if the resource has several timers.
-    forgotten_after: seconds after which an old file is ignored. Monitors pause while a resource is
-    in maintenance mode.
+    forgotten_after: the age in seconds at which a file is ignored. This is needed because monitors
+        pause while a resource is in maintenance mode.
     """
 
     def __init__(self, call: Call, machine: Machine, directory: str, name: str,
@@ -33,7 +33,10 @@ class FaultTimer:
         return self._machine.files.exists(self._path)
 
     def seconds(self, at_first: float = 0.0) -> float:
-        """Return how long the fault has lasted. The first call starts the timer at at_first."""
+        """Return how long the fault has lasted, in seconds.
+
+        The first call starts the timer, with at_first as its initial value.
+        """
         duration = _read(self._machine, self._path, self._forgotten_after)
         if duration is not None:
             return duration
@@ -55,13 +58,13 @@ class FaultTimer:
 
 
 def longest(machine: Machine, directory: str, forgotten_after: float) -> float:
-    """Return the seconds of the oldest timer in a directory, or 0. Raises errors.Failed."""
+    """Return the age of the oldest timer in a directory in seconds, or 0. Raises errors.Failed."""
     return max((_read(machine, f"{directory}/{name}", forgotten_after) or 0.0
                 for name in machine.files.names(directory)), default=0.0)
 
 
 def _read(machine: Machine, path: str, forgotten_after: float) -> float | None:
-    """Return the seconds of the timer in a file, or None if it is unreadable or has expired."""
+    """Return the age of the timer in a file in seconds, or None if it is unreadable or expired."""
     try:
         duration = machine.clock.monotonic() - float(machine.files.read(path))
     except (OSError, ValueError, errors.MailhaError):

@@ -3,11 +3,11 @@
 
 A unit can be started at boot, by another unit, by a package upgrade or by the administrator. It
 would then run at the same time as the cluster's instance and damage the data. With the guard, it
-runs only where the record of an active group exists (mailha.services.records).
+can start only on a node that has the record of an active group (mailha.services.records).
 
-systemd skips a start whose condition is false, and reports success. So start verifies that the
-guard is in effect and that its condition is true. Otherwise the guard itself could block a healthy
-start.
+systemd skips a start whose condition is false, and reports success. The start action therefore
+verifies that the guard is in effect and that its condition is true. Otherwise the guard itself
+could block a legitimate start.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from mailha.node.systemd import Unit
 from mailha.services import records
 from mailha.services.service import Service
 
-# The guard is in /etc, because the node must be safe right after a boot. Its name sorts after the
-# usual names of drop-ins (override.conf), because the last value of Restart= wins.
+# The guard is in /etc, because the node must be safe right after it boots. Its name sorts after
+# common drop-in names (override.conf), because the last value of Restart= wins.
 DIRECTORY = "/etc/systemd/system"
 NAME = "zz-mailha.conf"
 
@@ -61,8 +61,11 @@ def prepare(machine: Machine, services: Sequence[Service], resource: str, *, tim
             mount_points: Sequence[str] = ()) -> None:
     """Write the guards of the services, and verify that systemd applies them.
 
-    timeout: seconds for all calls to systemd. mount_points: see set_up(). Raises errors.Failed,
-    GuardNotInEffect, errors.NotAllowedHere, and the errors of mailha.node.systemd.
+    timeout: the total time for all calls to systemd, in seconds.
+    mount_points: see install().
+
+    Raises errors.Failed, GuardNotInEffect, errors.NotAllowedHere, or an error from
+    mailha.node.systemd.
     """
     deadline = machine.clock.monotonic() + timeout
     # Build the whole list first: any() alone would stop at the first guard that changed.
@@ -83,7 +86,7 @@ def prepare(machine: Machine, services: Sequence[Service], resource: str, *, tim
 
 def _find_problems(machine: Machine, services: Sequence[Service], resource: str, deadline: float
                    ) -> dict[str, str]:
-    """Return the problem of each guard that is not in effect, by unit."""
+    """Return a description of the problem for each unit whose guard is not in effect."""
     units = machine.systemd.units([service.unit for service in services],
                                   timeout=_time_left(machine, deadline))
     problems = {name: find_problem(machine, unit, resource) for name, unit in units.items()}
@@ -101,8 +104,10 @@ def install(machine: Machine, service: Service, resource: str, mount_points: Seq
 
     mount_points: the known mount points of the group's data.
 
-    A guard of another resource is replaced, because records.refuse_sharing() has already decided
-    which resource may run the service. Raises errors.Failed.
+    A guard that belongs to another resource is replaced, because records.refuse_sharing() has
+    already decided which resource may run the service.
+
+    Raises errors.Failed.
     """
     guard = text(resource, service, mount_points)
     if content(machine, service.unit) == guard:
@@ -150,12 +155,12 @@ def content(machine: Machine, unit: str) -> str | None:
 
 
 def path_of(unit: str) -> str:
-    """Return the path of a unit's guard. unit: its real name, not an alias."""
+    """Return the path of a unit's guard. Specify the unit by its real name, not by an alias."""
     return f"{DIRECTORY}/{unit}.d/{NAME}"
 
 
 def text(resource: str, service: Service, mount_points: Sequence[str] = ()) -> str:
-    """Return the guard of a service for a resource. mount_points: see set_up()."""
+    """Return the guard text for one service of a resource. See install() for mount_points."""
     # systemd waits 10 s longer than the agent, so that the agent kills first and logs it.
     stop_timeout = f"{service.effective_stop_timeout() + 10:g}" \
         if service.effective_stop_timeout() else "infinity"

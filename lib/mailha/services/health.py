@@ -4,15 +4,15 @@
 Each service is checked in this order:
 
 1. The state of its unit. "active" does not prove that the service works, and "inactive" does not
-   prove that nothing runs.
-2. The processes in its cgroup. They decide whether anything runs.
+   prove that nothing is running.
+2. The processes in its cgroup. They determine whether anything is running.
 3. The identity of the processes. One must run the service's program, and must not be stopped by a
    signal (state T). A process that a debugger has paused (state t) counts as running. If the
    service has helpers, that process must also use the service's configuration file.
-4. Its sockets. One of those processes must listen on each address of the service.
+4. Its sockets. One of those processes must be listening on each of the service's addresses.
 
-If systemd does not respond (it is restarting or hung), only 2 to 4 are checked. Directly managed
-services get checks 3 and 4, beginning with the process that start recorded.
+If systemd does not respond (it is restarting or hung), only checks 2 to 4 are made. Directly
+managed services get checks 3 and 4, beginning with the process that the start action recorded.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ DOWN = "down"
 class Health(NamedTuple):
     """The observed state of one service.
 
-    phase: one of the constants above. It is DOWN only if no process of the service runs.
+    phase: one of the constants above. It is DOWN only if the service has no running process.
     reason: the problem, or "" if the service is ready.
     unit: the unit as systemd reports it, or None if systemd was not queried or did not respond.
     processes: its running processes.
@@ -64,7 +64,7 @@ class Health(NamedTuple):
         """True if systemd treats the unit as running and will not start it, but it has no process.
 
         A unit with RemainAfterExit, such as one generated from an init script, stays "active" after
-        its daemons have died. A unit that waits for its automatic restart is "activating".
+        its daemons have died. A unit that is waiting for its automatic restart is "activating".
         """
         return not self.processes and self.unit is not None and (
             self.unit.active in ("active", "reloading")
@@ -75,10 +75,10 @@ def read_states(machine: Machine, group: Group, *, timeout: float, sockets: bool
                 leaders: bool = False) -> list[Health]:
     """Return the state of each service, in the order of the group.
 
-    timeout: seconds for the queries to systemd.
+    timeout: the timeout for the queries to systemd, in seconds.
     sockets: also check the listening sockets. A stop needs only the processes.
-    leaders: for a service with helpers, read only its main process. A busy Cyrus has thousands of
-    processes, and a monitor has no time to read them all.
+    leaders: for a service with helpers, read only its main process. A busy Cyrus server has
+        thousands of processes, and a monitor does not have time to read them all.
 
     Raises errors.Failed if the kernel's tables cannot be read.
     """
@@ -92,7 +92,7 @@ def read_states(machine: Machine, group: Group, *, timeout: float, sockets: bool
 
 
 def poll_interval(waited: float) -> float:
-    """Return the seconds to wait before checking starting or stopping services again.
+    """Return how many seconds to wait before rechecking services that are starting or stopping.
 
     Each check runs systemctl and scans /proc on a node that is already busy, so the interval grows
     with the time waited.
@@ -106,13 +106,13 @@ def all_ready(states: list[Health]) -> bool:
 
 
 def format_problems(states: list[Health]) -> str:
-    """Return the problem of each service that is not ready, or "" if all are."""
+    """Describe the problem with each service that is not ready. Return "" if all are ready."""
     return "; ".join(f"{state.service.name}: {state.reason}"
                      for state in states if not state.is_ready)
 
 
 def is_stopped(machine: Machine, group: Group, states: list[Health]) -> bool:
-    """Return True if no process of the group runs, inside or outside its units."""
+    """Return True if the group has no running process, inside or outside its units."""
     if any(state.phase != DOWN for state in states):
         return False
     return not any(find_processes(machine, list(group.services)).values())
@@ -120,11 +120,12 @@ def is_stopped(machine: Machine, group: Group, states: list[Health]) -> bool:
 
 def find_processes(machine: Machine, services: list[Service], *, tools: bool = False
                    ) -> dict[str, list[Process]]:
-    """Return, by service, every process that runs its program with its configuration.
+    """Return, for each service, every process running its program with its configuration.
 
-    This scans /proc, so it also finds processes that are in no unit, pid file or record. For
-    example, a server that still waits for its database has no pid file yet. tools: also search for
-    the tools of the services (Service.tools).
+    This scans /proc, so it also finds processes that no unit, pid file or record lists. For
+    example, a server that is still waiting for its database has no pid file yet.
+
+    tools: also search for the services' tools (Service.tools).
     """
     programs = {service.name: service.programs(tools=tools) for service in services}
     searched = {program.path for service in services for program in service.search}
@@ -148,7 +149,7 @@ def _check_units(machine: Machine, group: Group, timeout: float, leaders: bool) 
     """Return the state of each service from its unit, cgroup and processes.
 
     An active unit whose cgroup contains the service needs no further query. The full properties are
-    queried only for the other units, because each one costs as much as starting a process.
+    queried only for the other units, because each such query costs as much as starting a process.
     """
     end = machine.clock.monotonic() + timeout
     ready: dict[str, Health] = {}
@@ -231,7 +232,7 @@ def _check_direct_service(service: Service, processes: list[Process]) -> Health:
     if not processes:
         return Health(service, DOWN, "no process is running")
     if service.helpers and not any(_is_leader(service, process) for process in processes):
-        return Health(service, BROKEN, "its main process is dead, but others still run: "
+        return Health(service, BROKEN, "its main process is dead, but others are still running: "
                       f"{_format_processes(processes)}", None, processes)
     return _check_processes(service, None, processes)
 
@@ -249,7 +250,8 @@ def _check_processes(service: Service, unit: Unit | None, processes: list[Proces
     if service.leader and not any(process.executable.rpartition("/")[2] == service.leader
                                   for process in matching):
         # systemd does not know the main process, so it still reports the unit as active.
-        return Health(service, BROKEN, f"its {service.leader} is dead, but others still run: "
+        return Health(service, BROKEN,
+                      f"its {service.leader} is dead, but others are still running: "
                       f"{_format_processes(processes)}", unit, processes)
     stopped = [process for process in matching if process.stopped]
     if stopped:
@@ -266,7 +268,7 @@ def _is_leader(service: Service, process: Process) -> bool:
 # Sockets
 
 def _check_sockets(machine: Machine, states: list[Health]) -> None:
-    """Change the phase of each running service with a missing socket, or one it does not own."""
+    """Update the phase of each running service that lacks a socket or does not own it."""
     pipes: dict[str, list[int]] | None = None
     listeners: list[TcpListener] | None = None
     for number, state in enumerate(states):
@@ -295,18 +297,18 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
         missing = [name for name, inodes in expected if not inodes]
         if missing:
             states[number] = state._replace(
-                phase=STARTING, reason=f"it does not listen on {', '.join(missing)}")
+                phase=STARTING, reason=f"it is not listening on {', '.join(missing)}")
             continue
         foreign = _not_owned(machine, state.processes, expected)
         if foreign and not any(map(machine.processes.is_same, state.processes)):
             states[number] = state._replace(phase=STARTING, reason="it exited during the check")
         elif foreign:
             states[number] = state._replace(
-                phase=BROKEN, reason=f"another process listens on {', '.join(foreign)}")
+                phase=BROKEN, reason=f"another process is listening on {', '.join(foreign)}")
 
 
 def _pipe_listeners(pipes: dict[str, list[int]], path: str) -> list[int]:
-    """Return the sockets that listen at a path. /var/run is /run on every system with systemd."""
+    """Return the sockets listening at a path. With systemd, /var/run is always the same as /run."""
     if path in pipes:
         return pipes[path]
     alias = path[4:] if path.startswith("/var/run/") else "/var" + path

@@ -15,7 +15,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, describe
 
 MAX_RESPONSE_SIZE = 1 << 18
-"""Bytes. The longest response that an agent expects has about 1,200."""
+"""The size limit in bytes. The longest response that an agent expects is about 1,200 bytes."""
 
 
 class InvalidHttpResponse(errors.Failed):
@@ -29,8 +29,10 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
          content: bytes = b"") -> tuple[int, bytes]:
     """Send a request such as "GET /state", and return the status and body of the response.
 
-    headers: additional header lines, each ending with CRLF. timeout: seconds for the whole
-    exchange. Raises ConnectionFailed and InvalidHttpResponse.
+    headers: additional header lines, each ending with CRLF.
+    timeout: the timeout for the whole exchange, in seconds.
+
+    Raises ConnectionFailed or InvalidHttpResponse.
     """
     # Imported here because it takes 15 ms or more, and most monitors send no HTTP request.
     import http.client
@@ -71,7 +73,7 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
 
 
 class _ResponseStream(io.RawIOBase):
-    """A connection as HTTPResponse reads it, limited by a deadline and by MAX_RESPONSE_SIZE.
+    """Adapts a connection for HTTPResponse, and enforces a deadline and MAX_RESPONSE_SIZE.
 
     at_end: True after the server has closed the connection.
     """

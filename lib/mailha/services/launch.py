@@ -2,9 +2,9 @@
 """Launch the services of a group, and wait until each one is ready.
 
 Services start in dependency order, independent ones in parallel. A service is ready when its
-processes run, its sockets listen, and it sends a valid banner. The exit code of the launch is
-ignored: kopano-server reports success while it still waits for its database, and kopano-dagent
-reports success when it could not bind its address and has exited.
+processes are running, its sockets are listening, and it sends a valid banner. The exit code of the
+launch is ignored: kopano-server reports success while it is still waiting for its database, and
+kopano-dagent reports success even if it could not bind its address and has exited.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from mailha.services.health import BROKEN, DOWN, STOPPING, Health
 from mailha.services.managers import CONT, KILL, TERM, Manager
 from mailha.services.service import Group, Service
 
-# Seconds for one banner check. An unresponsive service is retried instead of waited for, because
-# another service may have died in the meantime.
+# Timeout for one banner check, in seconds. The check is retried rather than left waiting on an
+# unresponsive service, because another service may have died in the meantime.
 BANNER_TIMEOUT = 2.0
 # Seconds after which the log reports which services are not ready yet.
 LOG_AFTER = 10.0
 # Seconds for which a pid file may be empty during a start. Services write it immediately.
 EMPTY_PID_FILE = 30.0
-# Seconds for a query to systemd after the deadline. The reason must still be reported in time.
+# Timeout for a query to systemd after the deadline, in seconds. It is short, because the failure
+# must still be reported in time.
 LAST_SYSTEMD_TIMEOUT = 0.5
 # The fraction of the remaining time that optional services may take.
 SHARE_OF_OPTIONAL = 0.25
@@ -45,14 +46,14 @@ def _is_empty(machine: Machine, path: str) -> bool:
 
 
 class Launcher:
-    """One start of a group.
+    """Carries out one start of a group.
 
     manager: launches the services.
-    deadline: when the start must return, by machine.clock.
+    deadline: when the start must return, according to machine.clock.
     explain: returns the last log line of a dead service or "", or raises a more specific error.
-    check_ready: raises errors.Failed while a service is not ready. It gets a timeout in seconds.
-    The default checks the banner.
-    full_disk: returns an error if a disk with the data is full.
+    check_ready: raises errors.Failed while a service is not ready. It is passed a timeout in
+        seconds. The default checks the banner.
+    full_disk: returns an error if a data disk is full.
     """
 
     def __init__(self, machine: Machine, group: Group, manager: Manager, *,
@@ -83,8 +84,8 @@ class Launcher:
         Running services are left alone, so a partly started group is completed. An optional service
         that fails to start causes only a warning.
 
-        Raises errors.Failed for the first service that fails, errors.BudgetSpent if services are
-        not ready at the deadline, and errors.NotAllowedHere.
+        Raises errors.Failed for the first service that fails, errors.ActionTimedOut if services are
+        not ready at the deadline, or errors.NotAllowedHere.
         """
         try:
             for wave in self._group.waves():
@@ -169,7 +170,7 @@ class Launcher:
             if job or (state.unit is not None and state.unit.job):
                 self._last_reason[service.name] = (
                     "its start job is still queued in systemd: 'systemctl list-jobs' shows what "
-                    f"{service.unit} waits for")
+                    f"{service.unit} is waiting for")
                 return
             self._handle_exit(state)
             return
@@ -180,7 +181,7 @@ class Launcher:
         self._check_banner(state)
 
     def _require_pid(self, state: Health) -> None:
-        """Raise errors.Failed if systemd waits for a pid file that stays empty.
+        """Raise errors.Failed if systemd is waiting for a pid file that stays empty.
 
         This happens when /run is full. PostgreSQL never rewrites the file, and its unit has no
         timeout.
@@ -191,15 +192,16 @@ class Launcher:
             return
         now = self._machine.clock.monotonic()
         if now - self._without_pid.setdefault(name, now) >= EMPTY_PID_FILE:
-            raise errors.Failed(f"{name}: its pid file {unit.pid_file} is empty, and systemd waits "
-                                "for it", remedy="check whether that file system is full")
+            raise errors.Failed(
+                f"{name}: its pid file {unit.pid_file} is empty, and systemd is waiting for it",
+                remedy="check whether that file system is full")
 
     def _handle_exit(self, state: Health) -> None:
-        """Raise errors.Failed for a service that has exited, unless the disk with its data is full.
+        """Raise errors.Failed for a service that has exited, unless its data disk is full.
 
         If the disk is full, start the service again as soon as there is free space. Failing would
-        not help: the other node has the same disk, and with both nodes banned mail would stay down
-        long after the administrator has freed space.
+        not help: the other node has the same disk, and with both nodes banned, the mail service
+        would stay down long after the administrator has freed space.
         """
         name = state.service.name
         if name in self._disk_full:
@@ -220,7 +222,7 @@ class Launcher:
         """Return True to keep waiting for a unit that systemd reports as active without a process.
 
         If we have not launched the unit yet, stop it first, because systemd treats it as started.
-        If we have, check it a second time: its process may have just died, or may not be in its
+        If we have, check it a second time: its process might have just died, or might not be in its
         cgroup yet.
         """
         service = state.service
@@ -242,8 +244,8 @@ class Launcher:
                 self._check_ready(service, min(BANNER_TIMEOUT, left))
             elif max((self._machine.processes.age(process) for process in state.processes),
                      default=0.0) < service.min_uptime:
-                self._last_reason[
-                    service.name] = f"it has run for less than {service.min_uptime:g} s"
+                self._last_reason[service.name] = (
+                    f"it has run for less than {service.min_uptime:g} s")
                 return
         except errors.Failed as error:
             self._last_reason[service.name] = error.reason
@@ -252,9 +254,9 @@ class Launcher:
         self._log.info(f"{service.name} is ready")
 
     def _stop_outside_unit(self, service: Service) -> bool:
-        """Stop the processes of a service that run outside its unit. Return True while any remain.
+        """Stop a service's processes running outside its unit. Return True while any remain.
 
-        The administrator started them by hand while this node was the standby. A probe ignores
+        Such processes were started by hand while this node was the standby. A probe ignores
         processes that cannot access the data, so they must not make a start fail either.
 
         Raises errors.Failed if the service accesses the data, because the data may be damaged.
@@ -266,7 +268,7 @@ class Launcher:
                  f"cluster (pid {processes[0].pid}, cgroup {processes[0].cgroup() or 'unknown'})")
         if service.touches_data:
             raise errors.Failed(
-                where, remedy="stop that process; a stop of the resource does that too")
+                where, remedy="stop that process, either by hand or by stopping the resource")
         now = self._machine.clock.monotonic()
         for process in processes:
             identity = (process.pid, process.start_time)
@@ -300,7 +302,7 @@ class Launcher:
             self._log.warning(f"optional service {text}")
 
     def _report_timeout(self, waiting: list[Service], seconds: float) -> None:
-        """Give up on optional services, and raise errors.BudgetSpent for required ones."""
+        """Give up on optional services, and raise errors.ActionTimedOut for required ones."""
         required = [service for service in waiting if self._group.required(service)]
         for service in waiting:
             if service not in required:

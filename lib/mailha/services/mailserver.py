@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The base class with the methods in which one mail server differs from another."""
+"""The base class for the product-specific behaviour of a mail server agent."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from mailha.services.service import Group, Service
 
 
 class MailServer:
-    """One call of an agent that runs a mail server.
+    """One invocation of an agent that runs a mail server.
 
     start(), stop() and monitor() are the same for all mail servers. Each product subclasses this
-    class, and overrides the methods in which it differs. Only the first three have no default.
+    class and overrides the methods that need to behave differently. The first three methods must
+    be overridden; all others have a default.
 
-    deadline: when the action must return, by machine.clock.
-    begin: the wall clock time at which the first service was started.
+    deadline: when the action must return, according to machine.clock.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -35,7 +35,7 @@ class MailServer:
     def bare_group(self) -> Group:
         """Return the group from the parameters alone, without reading the product's configuration.
 
-        This is enough to find its processes in a stop or a probe without a record.
+        This is enough for a stop or a probe to find the group's processes when there is no record.
         """
         raise NotImplementedError
 
@@ -44,7 +44,7 @@ class MailServer:
         raise NotImplementedError
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the check of the installed version against the one that last ran on the data.
+        """Return the check that compares the installed version with the last one to use the data.
 
         Return None if every release can read the data of every other. Raises errors.MailhaError.
         """
@@ -62,7 +62,7 @@ class MailServer:
         """Return True if two instances of this resource would damage the data."""
         return any(service.touches_data for service in self.bare_group().services)
 
-    # Start, in the order of the calls
+    # Start (listed in calling order)
 
     def prepare_start(self, group: Group) -> None:
         """Remove stale files and create what the start needs. Raises errors.Failed."""
@@ -70,7 +70,7 @@ class MailServer:
     def wait_for_dependencies(self, group: Group) -> bool:
         """Wait for external dependencies. Return True if the node must be validated again.
 
-        Raises errors.BudgetSpent, and errors.Failed if a stop is requested in the meantime.
+        Raises errors.ActionTimedOut, or errors.Failed if a stop is requested in the meantime.
         """
         return False
 
@@ -88,12 +88,12 @@ class MailServer:
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log line of a dead service or "", or raise a more specific error.
 
-        release: must be retracted if the service has refused the data.
+        release: call its retract() method if the service has refused the data.
         """
         return ""
 
     def is_still_starting(self, group: Group) -> bool:
-        """Return True if a late service is still doing work that a restart would have to repeat."""
+        """Return True if a slow service is still doing work that a restart would have to repeat."""
         return False
 
     def after_start(self, group: Group) -> None:
@@ -108,7 +108,7 @@ class MailServer:
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Connect to every service that passed the other checks, at depth 10 and above.
 
-        Raises errors.Degraded and errors.Failed.
+        Raises errors.Degraded or errors.Failed.
         """
         call, machine = self.call, self.machine
         bad = banners.check_all(call, machine,
@@ -127,7 +127,7 @@ class MailServer:
         return False
 
     def group_to_stop(self) -> Group:
-        """Return the services that a stop must end in addition to those that start recorded."""
+        """Return the services to stop in addition to those that the start action recorded."""
         return self.bare_group()
 
     def clean_up(self, group: Group) -> None:

@@ -24,13 +24,13 @@ OUTPUT_DIRECTORY = "/var/log/mailha"
 SYSTEMD_TIMEOUT = 10.0
 
 _JOURNAL_TIMEOUT = 5.0
-_MOST_LINES = "100"
-_LONGEST_LINE = 300
+_MAX_LINES = "100"
+_MAX_LINE_LENGTH = 300
 
 
 def manager_of(machine: Machine, group: Group, environment: Callable[[], Mapping[str, str]]
                ) -> Manager:
-    """Return the manager of the group. environment: called only for a DirectManager."""
+    """Return the manager for the group. environment() is called only for a DirectManager."""
     if group.manager == SYSTEMD:
         return SystemdManager(machine, group)
     return DirectManager(machine, group, environment())
@@ -51,10 +51,10 @@ class SystemdManager:
     def prepare(self, timeout: float) -> None:
         """Write the record of the group, then the guards.
 
-        Raises errors.Failed and errors.NotAllowedHere.
+        Raises errors.Failed or errors.NotAllowedHere.
         """
         if self._machine.systemd.state(timeout=min(timeout, SYSTEMD_TIMEOUT)) == "stopping":
-            raise errors.Failed("this node is shutting down, so systemd starts no more units",
+            raise errors.Failed("this node is shutting down, so systemd will not start any units",
                                 remedy="wait until the node is back")
         records.write(self._machine, self._group)
         # systemd restarts the optional services, because Pacemaker does not.
@@ -64,7 +64,7 @@ class SystemdManager:
                        mount_points=self._group.mount_points)
 
     def launch(self, service: Service, timeout: float) -> None:
-        """Queue the start of a unit. Raises errors.Failed and errors.NotAllowedHere."""
+        """Queue the start of a unit. Raises errors.Failed or errors.NotAllowedHere."""
         # Five quick failures make systemd refuse the sixth start (StartLimitBurst).
         self._machine.systemd.reset_failed(service.unit, timeout=timeout)
         try:
@@ -72,7 +72,8 @@ class SystemdManager:
         except (NoSuchUnit, UnitMasked) as error:
             raise errors.NotAllowedHere(
                 f"cannot start {service.name}: {error.reason}",
-                remedy=f"install it, or 'systemctl unmask {shlex.quote(service.unit)}'") from None
+                remedy=f"install it, or run 'systemctl unmask {shlex.quote(service.unit)}'"
+            ) from None
 
     def pending(self, service: Service, timeout: float) -> str:
         """Return the state of our job for the unit: "waiting", "running", or "" for no job."""
@@ -82,9 +83,10 @@ class SystemdManager:
     def abandon(self, timeout: float) -> None:
         """Cancel every job that systemd has not begun yet.
 
-        Otherwise a unit could start after the agent has reported a failure, unknown to the cluster.
-        timeout: seconds for one query. The first timeout ends the loop, because little time is
-        left.
+        Otherwise a unit could start, unknown to the cluster, after the agent has reported failure.
+
+        timeout: the timeout for one query, in seconds. If a query times out, the remaining jobs are
+            skipped, because little time is left.
         """
         for job in self._jobs.values():
             try:
@@ -98,8 +100,9 @@ class SystemdManager:
     def stop(self, service: Service, timeout: float) -> None:
         """Queue the stop of a unit. Do nothing if the unit does not exist.
 
-        systemd merges a second stop job into the first, so there is no second SIGTERM. Raises
-        errors.Failed.
+        systemd merges a second stop job into the first, so there is no second SIGTERM.
+
+        Raises errors.Failed.
         """
         try:
             self._jobs[service.name] = self._machine.systemd.stop(service.unit, timeout=timeout)
@@ -141,14 +144,14 @@ class DirectManager:
     def launch(self, service: Service, timeout: float) -> None:
         """Start the program and record its process. Raises errors.Failed.
 
-        Its output goes to a file, which has the error if the service cannot open its own log.
+        Its output goes to a file, which captures the error if the service cannot open its own log.
         """
         output: str | None = output_path(self._group.resource, service)
         try:
             self._machine.files.make_directory(OUTPUT_DIRECTORY, 0o750)
             self._machine.files.write_atomic(output_path(self._group.resource, service), b"", 0o640)
         except errors.MailhaError:
-            # A full log disk must not keep mail down.
+            # A full log disk must not keep the mail service from starting.
             output = None
         pid = self._machine.children.spawn_detached(
             [service.program, *service.arguments], environment=self._environment, output=output)
@@ -169,10 +172,10 @@ class DirectManager:
         """Do nothing, because this manager has no job queue."""
 
     def stop(self, service: Service, timeout: float) -> None:
-        """Do nothing. Stop itself signals the processes that belong to no unit."""
+        """Do nothing. The Stop class itself signals processes that belong to no unit."""
 
     def kill(self, service: Service, timeout: float) -> None:
-        """Do nothing, see stop()."""
+        """Do nothing; see stop()."""
 
     def forget_failure(self, service: Service, timeout: float) -> None:
         """Do nothing, because this manager records no failures."""
@@ -193,17 +196,18 @@ def output_path(resource: str, service: Service) -> str:
 def journal_lines(machine: Machine, unit: str, since: float, priority: str = "debug") -> list[str]:
     """Return the last journal lines of a unit's processes, or [] if the journal is unreadable.
 
-    since: seconds since 1970; older lines are skipped. priority: the lowest priority to include.
+    since: a time in seconds since 1970. Older lines are skipped.
+    priority: the lowest priority to include.
     """
     try:
         finished = machine.children.run(
             ["journalctl", "--quiet", "--no-pager", "--output=cat", "--reverse",
-             f"--lines={_MOST_LINES}",
+             f"--lines={_MAX_LINES}",
              f"--priority={priority}", f"--since=@{int(since)}", f"_SYSTEMD_UNIT={unit}"],
             timeout=_JOURNAL_TIMEOUT)
     except errors.MailhaError:
         return []
-    # With --since and without --reverse systemd 252 prints the first lines.
+    # Without --reverse, systemd 252 prints the first lines instead of the last if --since is given.
     return finished.stdout.decode("utf-8", "replace").splitlines()[::-1]
 
 
@@ -214,4 +218,4 @@ def last_line(machine: Machine, unit: str, since: float) -> str:
 
 def plain(line: str) -> str:
     """Return a log line as printable text of limited length."""
-    return errors.one_line(line)[:_LONGEST_LINE]
+    return errors.one_line(line)[:_MAX_LINE_LENGTH]

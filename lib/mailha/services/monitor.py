@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The monitor and the probe of a mail server.
+"""The monitor action for a mail server, including the probe.
 
-Depth 0 needs only the record that start wrote, and no configuration file. Greater depths also write
-to the disks, and connect to every service that passed the checks of depth 0.
+Depth 0 needs only the record written by the start action, and reads no configuration file. Greater
+depths also write to the disks, and connect to every service that passed the checks at depth 0.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ PAUSE = 0.5
 
 
 def monitor(server: MailServer) -> None:
-    """Return if the group runs here. Raises as check_services(), or in a probe as probe()."""
+    """Return normally if the group is running here.
+
+    Raises the same errors as check_services(), or, during a probe, the same errors as probe().
+    """
     updating.unless_announced(server.call, server.machine, lambda: _monitor(server))
 
 
@@ -62,8 +65,8 @@ def _monitor(server: MailServer) -> None:
                          "missing: its units cannot restart until the resource is restarted")
     full = None
     if call.check_level >= 10 or disk_hang.unresponsive_timer(call, machine).is_running():
-        # Check the disk first. A service that waits for it does not respond, and a restart would
-        # not help.
+        # Check the disk first. A service that is waiting for the disk does not respond, and a
+        # restart would not help.
         full = disk_hang.check(call, machine, data.directories(call, group))
     degraded = server.check_state(group, states) or degraded
     if call.check_level >= 10:
@@ -76,7 +79,7 @@ def _monitor(server: MailServer) -> None:
 
 def _check_group(server: MailServer, group: Group, states: list[Health], *, is_recorded: bool
                  ) -> errors.Degraded | None:
-    """Return an error if the group is degraded, or None if all is well. Raises anything worse."""
+    """Return an error if the group is degraded, or None if all is well. Raise any worse error."""
     try:
         check_services(server.machine, group, states)
     except errors.Degraded as error:
@@ -89,15 +92,17 @@ def _check_group(server: MailServer, group: Group, states: list[Health], *, is_r
     if group.left_out:
         return errors.Degraded(
             f"optional services were skipped at the start: {', '.join(group.left_out)}",
-            remedy="the log of the start has the reason; 'crm_resource --restart' tries again")
+            remedy="see the log of that start for the reason; run 'crm_resource --restart' to try "
+                   "again")
     return None
 
 
 def check_services(machine: Machine, group: Group, states: list[Health]) -> None:
-    """Return if the whole group is ready.
+    """Return normally if the whole group is ready.
 
-    Raises errors.NotRunning if no process runs. Raises errors.Degraded if only optional services
-    are down, or if a running service could not be started again. Otherwise raises errors.Failed.
+    Raises errors.NotRunning if no process is running. Raises errors.Degraded if only optional
+    services are down, or if the next start of a running service would fail. Otherwise raises
+    errors.Failed.
     """
     bad = [state for state in states if not state.is_ready]
     if not bad:
@@ -110,8 +115,8 @@ def check_services(machine: Machine, group: Group, states: list[Health]) -> None
                 remedy=_remedy_for_missing(missing[0]))
         return
     if len(bad) == len(states) and health.is_stopped(machine, group, states):
-        missing_units = [state
-                         for state in states if state.missing and group.required(state.service)]
+        missing_units = [state for state in states
+                         if state.missing and group.required(state.service)]
         if missing_units:
             raise errors.Failed(f"no service is running, and {missing_units[0].reason}",
                                 remedy=_remedy_for_missing(missing_units[0]))
@@ -145,14 +150,15 @@ class LeftOver(errors.NotRunning):
 
 
 def probe(machine: Machine, group: Group, states: list[Health], *, active: bool) -> None:
-    """Return if the group is active on this node. Optional services may be down.
+    """Return normally if the group is active on this node. Optional services may be down.
 
-    active: True if the resource was started here since boot, and not stopped. If it is False, only
-    processes that access the data count. The reason: a probe that reports "running" or "failed" on
-    the standby makes Pacemaker restart the services on the active node.
+    active: True if the resource has been started here since boot, and not stopped. If it is False,
+        only processes that access the data count, because a probe that reports "running" or
+        "failed" on the standby makes Pacemaker restart the services on the active node.
 
-    Raises errors.NotRunning or its subclass LeftOver. Raises errors.NotAllowedHere if nothing runs
-    and a program or unit is missing, and errors.Failed if only a part of the group runs.
+    Raises errors.NotRunning or its subclass LeftOver if the resource is stopped,
+    errors.NotAllowedHere if nothing is running and a program or unit is missing, or errors.Failed
+    if only part of the group is running.
     """
     outside = _outside_units(machine, group, states)
     running = [service.name for service, state in zip(group.services, states)
@@ -169,13 +175,13 @@ def probe(machine: Machine, group: Group, states: list[Health], *, active: bool)
         raise errors.NotRunning("no service is running")
     if not active and not any(service.touches_data and service.name in running
                               for service in group.services):
-        raise LeftOver(f"{', '.join(running)} runs on this node, but the cluster did not start it "
-                       "here; it cannot access the data and is left alone")
+        raise LeftOver(f"{', '.join(running)} is running on this node, but the cluster did not "
+                       "start it here; it cannot access the data and is left alone")
     # A second instance that does not access the data is harmless, so it causes no restart.
     duplicated = [service.name for service in group.services
                   if service.touches_data and service.name in outside]
     if duplicated:
-        raise errors.Failed(f"{', '.join(duplicated)} runs outside of its unit")
+        raise errors.Failed(f"{', '.join(duplicated)} is running outside its unit")
     required = [state for state in states if not state.is_ready and group.required(state.service)
                 and not restarts.is_restarting(state)]
     if required:
@@ -193,7 +199,7 @@ def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list
 
 
 def _missing_program(machine: Machine, group: Group) -> str:
-    """Return a missing program of a directly managed group, or ""."""
+    """Return the path of a program that a directly managed group needs but is missing, or ""."""
     if group.manager == SYSTEMD:
         return ""
     return next((service.program for service in group.services if group.required(service)
@@ -203,10 +209,10 @@ def _missing_program(machine: Machine, group: Group) -> str:
 # Disks and addresses
 
 def _require_disks_and_addresses(call: Call, machine: Machine, group: Group) -> None:
-    """Raise errors.Failed if a disk or an address of the running services has disappeared.
+    """Raise errors.Failed if a disk or an address used by the running services has disappeared.
 
-    The services do not notice it. They keep writing to a disk that is no longer visible, and the
-    address may already be on another node.
+    The services themselves do not notice. They keep writing to a disk that is no longer visible,
+    and the address may already be on another node.
     """
     if group.mount_points and call.parameters.get("require_mount", True):
         table = mounts.mounts(machine)
@@ -225,7 +231,7 @@ def _require_mount(mount: Mount, mount_point: str) -> None:
                             remedy="find out what unmounted it")
     if mount.read_only:
         raise errors.Failed(f"the data disk {mount.source} at {mount_point} has become read-only",
-                            remedy="check the kernel log for errors of this disk")
+                            remedy="check the kernel log for errors on this disk")
 
 
 def _require_addresses(call: Call, machine: Machine, group: Group) -> None:

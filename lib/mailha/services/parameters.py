@@ -28,7 +28,10 @@ over, make sure that this node is powered off, then set the name of the other no
 
 
 def require_stonith(danger: str) -> Parameter:
-    """Return the parameter. danger: one sentence on what two active servers do to the data."""
+    """Return the 'require_stonith' parameter.
+
+    danger: one sentence that describes what two active servers would do to the data.
+    """
     return Parameter(
         "require_stonith", Boolean(), default="true", reloadable=True,
         short="require that the other nodes can be fenced",

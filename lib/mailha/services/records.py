@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The files that start and stop keep in /run: the record of an active group, locks, stop requests.
 
-Every guarded unit requires that the record (``/run/mailha/active/RESOURCE``) exists
-(ConditionPathExists). start creates it first, stop removes it first, and a power loss removes it
-too. The record also describes the started services, so a recurring monitor reads no configuration
-file of the product. A file that is edited, broken or deleted does not affect running services.
+Every guarded unit requires the record (``/run/mailha/active/RESOURCE``) to exist
+(ConditionPathExists). The start action creates it before starting any service, and the stop action
+removes it before stopping any. A power loss also removes it. The record describes the services that
+were started, so a recurring monitor does not read the product's configuration files. Editing,
+breaking or deleting such a file therefore does not affect running services.
 
 The records also show which services another resource runs on this node. Two resources never share a
 service.
@@ -32,16 +33,16 @@ PAUSE = 0.1
 # The record of an active group
 
 class RecordUnreadable(errors.Failed):
-    """The record exists but cannot be read or parsed. The group was active in any case."""
+    """The record exists but cannot be read or parsed. Its presence shows the group was active."""
 
 
-# The Service field for each keyword of the record. A list has one line for each value.
+# Maps each keyword in the record to a Service field. A list is stored as one line per value.
 _TEXTS = {"unit": "unit", "program": "program", "main": "main", "configuration": "configuration",
           "default": "default_configuration", "option": "option", "leader": "leader",
           "pidfile": "pid_file"}
 _LISTS = {"listen": "listens", "ask": "extra_banners", "pipe": "pipes", "needs": "needs",
           "daemon": "daemon_options", "tool": "tool_options"}
-# Paths of programs are many, so they are grouped: KEYWORD DIRECTORY NAME NAME...
+# There can be many program paths, so they are grouped by directory: KEYWORD DIRECTORY NAME NAME...
 _PROGRAMS = {"helpers": "helpers", "tools": "tools"}
 
 
@@ -55,7 +56,7 @@ def read(machine: Machine, resource: str) -> Group | None:
 
     The record does not list the optional services; the current parameters define them.
 
-    Raises RecordUnreadable, and errors.Failed if it is unknown whether a record exists.
+    Raises RecordUnreadable, or errors.Failed if it cannot be determined whether a record exists.
     """
     path = path_of(resource)
     try:
@@ -94,7 +95,7 @@ def _parse(lines: list[str], resource: str) -> Group:
                 left_out.append(value)
             elif word == "service":
                 # The stop timeout is not recorded. A service that is no longer in the parameters
-                # gets the whole timeout of the stop.
+                # is allowed the full timeout of the stop action.
                 services.append(Service(value, unit="", stop_timeout=0))
             elif word == "process":
                 pid, start_time = value.split(" ")
@@ -105,7 +106,7 @@ def _parse(lines: list[str], resource: str) -> Group:
         except (ValueError, IndexError):
             raise ValueError(f"invalid line '{line[:80]}'") from None
     if not manager or not services:
-        raise ValueError("it names no manager or no service")
+        raise ValueError("the manager or the services are missing")
     return Group(resource, manager, services, (), mount_points, left_out, processes)
 
 
@@ -145,7 +146,7 @@ def write(machine: Machine, group: Group) -> None:
 
 
 def _lines(service: Service) -> list[str]:
-    """Return the lines about one service."""
+    """Return the record lines that describe one service."""
     lines = [f"service {service.name}"]
     lines += [f"{word} {getattr(service, name)}" for word, name in _TEXTS.items()
               if getattr(service, name)]
@@ -167,7 +168,7 @@ def is_active(machine: Machine, resource: str) -> bool:
 
 
 def remove(machine: Machine, resource: str) -> bool:
-    """Remove the record; False if there was none. Raises errors.Failed."""
+    """Remove the record. Return False if there was none. Raises errors.Failed."""
     path = path_of(resource)
     # Check first: on a read-only file system, unlink fails even if the file does not exist.
     return machine.files.exists(path) and machine.files.remove(path)
@@ -194,8 +195,8 @@ def refuse_sharing(machine: Machine, group: Group) -> None:
             raise errors.NotAllowedHere(
                 f"service '{service.name}' is run by the cluster resource "
                 f"'{others[service.unit]}', which is active on this node",
-                remedy="name each service in one resource only: compare 'services' of "
-                       f"'{others[service.unit]}' and '{group.resource}'")
+                remedy="list each service in one resource only: compare the 'services' parameter "
+                       f"of '{others[service.unit]}' and '{group.resource}'")
 
 
 def without_others(call: Call, machine: Machine, group: Group) -> Group:
@@ -208,7 +209,7 @@ def without_others(call: Call, machine: Machine, group: Group) -> Group:
     if not taken:
         return group
     call.log.warning(f"service '{taken[0].name}' is run by the cluster resource "
-                     f"'{others[taken[0].unit]}', and is left alone; name each service in one "
+                     f"'{others[taken[0].unit]}', and is left alone; list each service in one "
                      "resource only")
     return group._replace(services=[service for service in group.services if service not in taken])
 
@@ -243,7 +244,7 @@ def services_of_others(machine: Machine, resource: str) -> list[tuple[str, Servi
 
 
 def is_running(machine: Machine, service: Service) -> bool:
-    """Return True if a process of a recorded service runs on this node.
+    """Return True if a recorded service has a process running on this node.
 
     A node without systemd has no cgroups, so its services are identified by their programs.
     """
@@ -255,7 +256,7 @@ def is_running(machine: Machine, service: Service) -> bool:
 
 
 def _has_process(machine: Machine, service: Service) -> bool:
-    """Return True if a process of the service runs, inside or outside its unit."""
+    """Return True if the service has a running process, inside or outside its unit."""
     return machine.cgroups.populated(default_path(service.unit)) or bool(service.program) and any(
         service.claims(process) for process in machine.processes.find(service.program))
 
@@ -269,12 +270,13 @@ class Busy(errors.Failed):
 def lock(machine: Machine, resource: str, timeout: float) -> FileLock:
     """Acquire and return the lock of a resource. The caller must release it.
 
-    The lock allows one start or stop at a time on this node. Pacemaker never runs two, but an
-    administrator can run `crm_resource --force-start` during a stop. The kernel releases the lock
-    when its process exits.
+    The lock allows one start or stop at a time on this node. Pacemaker never runs two at once, but
+    an administrator can run `crm_resource --force-start` during a stop. The kernel releases the
+    lock when the process that holds it exits.
 
-    timeout: seconds to wait for the lock. Raises Busy after that, and errors.Failed if the lock
-    file cannot be created.
+    timeout: how many seconds to wait for the lock.
+
+    Raises Busy on timeout, or errors.Failed if the lock file cannot be created.
     """
     return _lock_file(machine, resource_path(LOCK_DIRECTORY, resource), timeout,
                       f"another start or stop of '{resource}'")
@@ -283,8 +285,10 @@ def lock(machine: Machine, resource: str, timeout: float) -> FileLock:
 def lock_product(machine: Machine, software: str, timeout: float) -> FileLock:
     """Acquire and return the lock that all resources of one product share.
 
-    A start holds it from checking the other resources until its own record is written. The caller
-    must release it. Raises as lock().
+    A start holds this lock while it checks the other resources and writes its own record. The
+    caller must release it.
+
+    Raises the same errors as lock().
     """
     return _lock_file(machine, resource_path(COMMON_DIRECTORY, software), timeout,
                       f"another start of {software}")
@@ -303,7 +307,10 @@ def is_locked(machine: Machine, resource: str) -> bool:
 
 
 def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> FileLock:
-    """Acquire and return the lock on a file. holder: describes the holder in the error."""
+    """Acquire and return the lock on a file.
+
+    holder: a description of the lock's holder, for the error message.
+    """
     machine.files.make_directory(path.rpartition("/")[0], 0o755)
     deadline = machine.clock.monotonic() + timeout
     while True:
@@ -318,9 +325,9 @@ def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> File
 
 
 def request_stop(machine: Machine, resource: str) -> None:
-    """Request that a running start of the resource aborts, because a stop is waiting.
+    """Ask a running start of the resource to abort, because a stop is waiting.
 
-    If the request cannot be written, the stop must wait for the start. Never raises
+    If the request cannot be written, the stop has to wait for the start to finish. Never raises
     errors.MailhaError.
     """
     try:

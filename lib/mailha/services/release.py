@@ -2,11 +2,12 @@
 """Decide whether the installed version of a mail server may open the data.
 
 A newer release upgrades the database irreversibly. Older software fails on newer data, and Kopano
-even exits with 0 then. If one node is updated first and a failover starts the newer release there,
-the other node can no longer take over.
+even exits with status 0 when that happens. If one node is updated first and a failover starts the
+newer release there, the other node can no longer take over.
 
-So the version that last ran is recorded on the data's disk, where either node can read it. A newer
-release needs the administrator's approval, given on that node with ``mailha accept-version``.
+The version that last ran is therefore recorded on the data disk, where either node can read it. A
+newer release needs the administrator's approval, given with ``mailha accept-version`` on the node
+where it is installed.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from mailha.services.parameters import disk_timeout
 
 NAME = ".mailha-last-run"
 LARGEST = 4096
-"""Bytes; a record has about 150."""
+"""The maximum size of a record in bytes. A typical record is about 150 bytes."""
 
 DIRECTORY = "/var/lib/mailha/accepted"
 
@@ -41,7 +42,7 @@ class VersionCheck:
     installed: the version on this node.
     product: the product's name in messages.
     software: the product's name in the record.
-    directory: the data directory. The default is the parameter data_dir.
+    directory: the data directory. The default is the 'data_dir' parameter.
     """
 
     def __init__(self, call: Call, machine: Machine, installed: Version, *, product: str,
@@ -56,11 +57,12 @@ class VersionCheck:
         self._previous: Record | None = None
 
     def check(self) -> None:
-        """Return if this version may open the data.
+        """Return normally if this version may open the data.
 
         A missing record is only a warning, because a new installation has none. A damaged record is
         treated like a newer version, because a later mailha may have written it for later software.
-        Raises errors.NotAllowedHere, and errors.Failed if the disk does not respond.
+
+        Raises errors.NotAllowedHere, or errors.Failed if the disk does not respond.
         """
         try:
             before = read(self._machine, self._directory, disk_timeout(self._call))
@@ -72,8 +74,8 @@ class VersionCheck:
                            "data, or if you have a backup, run that command on this node and clean "
                            "up the resource") from None
             self._accepted = True
-            self._call.log.warning(f"{error.reason}; the administrator has approved that "
-                                   f"{self._product} {self._installed} opens the data")
+            self._call.log.warning(f"{error.reason}; the administrator has allowed "
+                                   f"{self._product} {self._installed} to open the data")
             return
         if before is None:
             self._call.log.warning(f"{self._directory} has no record of the version that last ran; "
@@ -95,7 +97,7 @@ class VersionCheck:
             return
         if not self._is_accepted():
             raise errors.NotAllowedHere(
-                # Within 128 characters: crm_mon shows no more.
+                # Keep this within 128 characters, which is all that crm_mon shows.
                 f"{self._product} {self._installed} on this node is a newer release than "
                 f"{before.version}: it needs {self._command()}, because it upgrades the database "
                 "irreversibly",
@@ -104,7 +106,7 @@ class VersionCheck:
         self._accepted = True
 
     def _command(self) -> str:
-        """Return the command with which the administrator gives the approval."""
+        """Return the command that the administrator runs to approve this version."""
         return f"'mailha accept-version {self._call.resource}'"
 
     def _is_accepted(self) -> bool:
@@ -113,10 +115,10 @@ class VersionCheck:
         return accepted is not None and accepted.text == self._installed.text
 
     def record(self) -> None:
-        """Record that this version runs on the data. Call this before the server opens the data.
+        """Record that this version is using the data. Call this before the server opens the data.
 
-        A full disk is tolerated if the record already has this version, because users can still
-        read and delete mail. Raises errors.Failed in every other case.
+        A full disk is tolerated if the record already contains this version, because users can
+        still read and delete mail. Raises errors.Failed for any other write failure.
         """
         node = self._call.node or "unknown"
         record = Record(self._software, self._installed, node,
@@ -154,11 +156,17 @@ class RecordDamaged(errors.Failed):
 
 
 class DiskFull(errors.Failed):
-    """The disk with the data, or a quota on it, has no space for the record."""
+    """There is no space for the record, because the data disk is full or a quota is exceeded."""
 
 
 class Record(NamedTuple):
-    """The last run: software ("kopano"), full version, node, and time in seconds since 1970."""
+    """Describes the last run on the data.
+
+    software: the product, such as "kopano".
+    version: its full version.
+    node: the node on which it ran.
+    when: the time in seconds since 1970.
+    """
 
     software: str
     version: Version
@@ -175,8 +183,8 @@ class Record(NamedTuple):
 def read(machine: Machine, directory: str, timeout: float) -> Record | None:
     """Return the record in a data directory; None if there is none.
 
-    Raises RecordDamaged, errors.Failed if the directory cannot be read, and
-    mailha.node.paths.DiskTimedOut if the disk does not respond within timeout seconds.
+    Raises RecordDamaged, errors.Failed if the directory cannot be read, or
+    mailha.node.paths.DiskTimedOut if the disk does not respond within `timeout` seconds.
     """
     path = _path(directory)
 
@@ -211,8 +219,8 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
 def write(machine: Machine, directory: str, record: Record, timeout: float) -> None:
     """Write the record into a data directory, and sync it to the disk.
 
-    Raises DiskFull, mailha.node.paths.DiskTimedOut if the disk does not respond within timeout
-    seconds, and errors.Failed for other errors. The old record stays intact in each case.
+    Raises DiskFull, mailha.node.paths.DiskTimedOut if the disk does not respond within `timeout`
+    seconds, or errors.Failed for other errors. The old record stays intact in each case.
     """
     path = _path(directory)
     data = record.content()
@@ -231,7 +239,7 @@ def write(machine: Machine, directory: str, record: Record, timeout: float) -> N
 
 
 def remove(machine: Machine, directory: str, timeout: float) -> None:
-    """Remove the record from a data directory, if there is one. Raises as write() does."""
+    """Remove the record, if any, from a data directory. Raises the same errors as write()."""
     path = _path(directory)
 
     def work() -> bytes:
@@ -252,17 +260,17 @@ def _describe_error(error: ChildFailed) -> str:
 
 
 def parse(content: bytes, path: str) -> Record:
-    """Parse a record. path: only for the error message.
+    """Parse a record. The path is used only in the error message.
 
-    Raises RecordDamaged, also for a record in a later format.
+    Raises RecordDamaged if the record is invalid or is in a later format.
     """
     if len(content) > LARGEST:
-        raise _damaged_record(path, f"it has more than {LARGEST} bytes")
+        raise _damaged_record(path, f"it is larger than {LARGEST} bytes")
     try:
         fields = dict(line.partition(" ")[::2] for line in unpack(content))
         missing = [name for name in ("software", "version", "node", "time") if not fields.get(name)]
         if missing:
-            raise ValueError(f"it has no {missing[0]}")
+            raise ValueError(f"the '{missing[0]}' field is missing")
         version = Version(fields["version"])
         when = _seconds(fields["time"])
     except (errors.MailhaError, ValueError) as error:
@@ -271,7 +279,7 @@ def parse(content: bytes, path: str) -> Record:
 
 
 def _seconds(timestamp: str) -> float:
-    """Convert a timestamp of the record to seconds since 1970."""
+    """Convert a timestamp from the record to seconds since 1970."""
     return float(calendar.timegm(time.strptime(timestamp, "%Y-%m-%dT%H:%M:%SZ")))
 
 
@@ -305,6 +313,7 @@ def accept(machine: Machine, resource: str, version: Version, *, restored: bool 
     """Approve this version for the resource on this node, replacing any earlier approval.
 
     restored: True if the data is a restored backup of this version, whatever its record contains.
+
     Raises errors.Failed if the approval cannot be written.
     """
     path = path_of(resource)
@@ -314,18 +323,22 @@ def accept(machine: Machine, resource: str, version: Version, *, restored: bool 
 
 
 def accepted_version(machine: Machine, resource: str) -> Version | None:
-    """Return the version that the administrator has approved for the resource, None without one.
+    """Return the version that the administrator has approved for the resource, or None.
 
-    Compare it with ``.text``: the approval is for exactly that version, packaging included.
+    Compare its ``.text``, because the approval is for exactly that version, including the package
+    revision.
 
-    Raises AcceptanceDamaged, and errors.Failed if the file cannot be read.
+    Raises AcceptanceDamaged, or errors.Failed if the file cannot be read.
     """
     approval = _read_approval(machine, resource)
     return None if approval is None else approval[0]
 
 
 def restored(machine: Machine, resource: str) -> bool:
-    """Return True if the approval is for restored data. Raises as accepted_version()."""
+    """Return True if the approval is for restored data.
+
+    Raises the same errors as accepted_version().
+    """
     approval = _read_approval(machine, resource)
     return approval is not None and approval[1]
 

@@ -3,8 +3,8 @@
 
 systemd restarts a service that no other service needs (mailha.services.guards), and an
 administrator may restart one after renewing a certificate. The sessions of all other services
-continue. So the monitor waits for such a restart. It also kills a hung service, because systemd
-does not notice a hang.
+continue, so the monitor waits for such a restart to finish. The monitor also kills a hung service,
+because systemd does not notice a hang.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ SYSTEMD_SHARE = 0.4
 RESTART_TIMEOUT = 15.0
 PAUSE = 0.5
 
-# Holds a file for each hung service that was killed, with the time by the monotonic clock.
+# Holds a file for each hung service that was killed, recording when (by the monotonic clock).
 KILLED_DIRECTORY = "/run/mailha/killed-alone"
-# Promise: a hung service is killed individually at most once in this many seconds. The second time
-# the whole group is restarted, because another service may be the cause.
+# Promise: a hung service is killed individually at most once in this many seconds. If it hangs
+# again within that time, the whole group is restarted, because another service may be the cause.
 KILL_INTERVAL = 600.0
 
 
@@ -38,7 +38,7 @@ def wait_for_restarts(call: Call, machine: Machine, group: Group,
                       states: list[Health]) -> list[Health]:
     """Wait for starting and stopping services, and return the new states.
 
-    A hung service is killed if systemd restarts it individually.
+    A hung service is killed, provided that systemd will restart it individually.
     """
     states = _wait(call, machine, group, states)
     hung = [state for state in states if state.processes and not state.is_ready
@@ -52,7 +52,7 @@ def wait_for_restarts(call: Call, machine: Machine, group: Group,
 def _wait(call: Call, machine: Machine, group: Group, states: list[Health]) -> list[Health]:
     """Wait until no required service is starting or stopping, and return the new states.
 
-    Returns at once if a required service is down, and at the latest after RESTART_TIMEOUT.
+    Returns at once if a required service is down, and after RESTART_TIMEOUT at the latest.
     """
     end = machine.clock.monotonic() + min(RESTART_TIMEOUT, call.time_left() / 3)
     while machine.clock.monotonic() < end:
@@ -69,7 +69,7 @@ def _wait(call: Call, machine: Machine, group: Group, states: list[Health]) -> l
 def is_restarting(state: Health) -> bool:
     """Return True if systemd is restarting the service.
 
-    A JVM needs a minute for that. systemd itself aborts a start that takes too long
+    Restarting a JVM can take a minute. systemd itself aborts a start that takes too long
     (TimeoutStartSec).
     """
     if state.unit is None:
@@ -79,10 +79,10 @@ def is_restarting(state: Health) -> bool:
 
 
 def restart_optional(call: Call, machine: Machine, group: Group, states: Iterable[Health]) -> None:
-    """Start the optional services that systemd has stopped restarting.
+    """Start the optional services that systemd has given up restarting.
 
-    systemd refuses this for ten minutes (StartLimitIntervalSec), so there is no restart loop. A
-    service that the administrator has stopped is left alone.
+    systemd refuses such a start for ten minutes (StartLimitIntervalSec), so there is no restart
+    loop. A service that the administrator has stopped is left alone.
     """
     for state in states:
         if not group.required(state.service) and state.unit is not None \
@@ -98,8 +98,9 @@ def kill_and_retry(call: Call, machine: Machine, group: Group, bad: BadBanners,
     """Kill the services whose banner check timed out. Return those that still fail afterwards.
 
     Nothing is killed if one of them sends a wrong reply, refuses connections, or is needed by other
-    services, because the cause may then be elsewhere. Raises errors.Degraded while a killed service
-    restarts.
+    services, because the cause may then be elsewhere.
+
+    Raises errors.Degraded while a killed service is restarting.
     """
     if any(error.cause != "timeout" for _, error in bad) \
             or not _kill(call, machine, group, [(service, error.reason) for service, error in bad]):
@@ -115,8 +116,9 @@ def _kill(call: Call, machine: Machine, group: Group, hung: list[tuple[Service, 
           ) -> bool:
     """Kill hung services, each at most once in KILL_INTERVAL. Return True if they were killed.
 
-    hung: each service with its problem. Nothing is killed unless systemd restarts all of them
-    individually.
+    Nothing is killed unless systemd would restart every one of them individually.
+
+    hung: the services, each with a description of its problem.
     """
     if not hung or group.manager != SYSTEMD:
         return False
@@ -128,11 +130,10 @@ def _kill(call: Call, machine: Machine, group: Group, hung: list[tuple[Service, 
     if any(unit.restart == "no" for unit in units.values()):
         return False
     if any([FaultTimer(call, machine, KILLED_DIRECTORY, f"{call.resource}-{service.name}",
-                       KILL_INTERVAL
-                       ).seconds() for service, _ in hung]):
+                       KILL_INTERVAL).seconds() for service, _ in hung]):
         return False
     for service, reason in hung:
-        call.log.warning(f"{service.name} hangs; killing it, so that systemd restarts only this "
+        call.log.warning(f"{service.name} is hung; killing it, so that systemd restarts only this "
                          f"service: {reason}")
         machine.systemd.kill(service.unit, timeout=timeout)
     return True

@@ -27,8 +27,8 @@ class Listening(NamedTuple):
     """An address that a service listens on.
 
     protocol: "lmtp", "imap", "http" and so on.
-    host: a numeric address, "localhost", "*" for all addresses, ANYWHERE if the address does not
-    matter, or the path of a unix socket.
+    host: a numeric address, "localhost", "*" for all addresses, ANY_ADDRESS if the address does
+        not matter, or the path of a unix socket.
     port: a TCP port, or 0 for a unix socket.
     """
 
@@ -45,30 +45,31 @@ class Listening(NamedTuple):
 
 
 class ProgramPattern(NamedTuple):
-    """A program to search for, to find a service that runs outside its unit.
+    """A program to search for in order to find a service that is running outside its unit.
 
     path: the program.
-    option: the option that names its data, or "" if all its processes belong to the service.
-    usual: the default value of that option.
-    below: the prefix that the value must have.
+    option: the option that specifies the program's data, or "" if all of its processes belong to
+        the service.
+    default_value: the default value of that option.
+    required_prefix: the prefix that the value must have.
     """
 
     path: str
     option: str = ""
-    usual: str = ""
-    below: str = ""
+    default_value: str = ""
+    required_prefix: str = ""
 
     def matches(self, process: Process) -> bool:
         """Return True if a process of the program uses the service's data."""
         return not self.option or configuration_of(
-            process.arguments, self.usual, self.option).startswith(self.below)
+            process.arguments, self.default_value, self.option).startswith(self.required_prefix)
 
 
 class Service(NamedTuple):
     """One service of a mail server.
 
-    A product lists each of its services once, with the fixed properties. The rest comes from the
-    configuration files and units of the node.
+    A product lists each of its services once, with the properties that never change. The other
+    properties come from the node's configuration files and units.
     """
 
     name: str
@@ -85,17 +86,17 @@ class Service(NamedTuple):
     touches_data: bool = False
     """True if it accesses the data directly, so that two instances would damage the data."""
     stop_timeout: float | None = None
-    """Seconds from SIGTERM to SIGKILL. 0 means the whole timeout of the stop, for a service that
-    upgrades or recovers a database. None means the default; see effective_stop_timeout()."""
+    """Seconds from SIGTERM to SIGKILL. 0 means the full timeout of the stop action, for a service
+    that upgrades or recovers a database. None means the default; see effective_stop_timeout()."""
     blocks_others: bool = False
-    """True if it blocks the stop of other services while it hangs. Its stop timeout then counts
-    from the beginning of the whole stop."""
+    """True if other services cannot stop while it is hung. Its stop timeout then counts from the
+    beginning of the stop action."""
     optional: bool = False
-    """True if mail works without it. This sets the default of the parameter optional_services."""
+    """True if mail works without it. This sets the default of the 'optional_services' parameter."""
     environment: str = ""
-    """A variable that its unit needs, as in "NAME=VALUE"."""
+    """An environment variable that its unit needs, in the form "NAME=VALUE"."""
 
-    # In which releases and installations it exists
+    # The releases and installations that include it
 
     since: tuple[int, int] = (0, 0)
     """The first release of the product that has it."""
@@ -118,9 +119,9 @@ class Service(NamedTuple):
     configuration: str = ""
     """Its configuration file."""
     default_configuration: str = ""
-    """The configuration file that it reads if its command line names none."""
+    """The configuration file that it reads if its command line does not specify one."""
     option: str = "-c"
-    """The option with which its programs take the configuration file."""
+    """The option that specifies the configuration file to its programs."""
     main: str = ""
     """An argument that identifies the command line of its JVM."""
     leader: str = ""
@@ -148,9 +149,9 @@ class Service(NamedTuple):
     pipes: Sequence[str] = ()
     """Paths of unix sockets on which it must listen."""
     extra_banners: Sequence[Listening] = ()
-    """Addresses that get a banner check, but that are open only while the service is ready."""
+    """Addresses whose banner is checked, but which are open only while the service is ready."""
     min_uptime: float = 1.0
-    """Seconds that it must have run to count as ready, if it has no banner."""
+    """How many seconds it must have been running to count as ready, if it has no banner."""
     ready_when_active: bool = False
     """True if it has nothing to load or recover once its unit is active, so waiting cannot help."""
     pid_file: str = ""
@@ -162,13 +163,13 @@ class Service(NamedTuple):
         return self._replace(unit=unit.name, alone=self.alone and unit.kind != "oneshot")
 
     def effective_stop_timeout(self) -> float:
-        """Return the seconds from SIGTERM to SIGKILL, or 0 for the whole timeout of the stop."""
+        """Return the seconds from SIGTERM to SIGKILL, or 0 for the stop action's full timeout."""
         if self.stop_timeout is None:
             return STOP_TIMEOUT_WITH_DATA if self.touches_data else STOP_TIMEOUT
         return self.stop_timeout
 
     def programs(self, *, tools: bool = False) -> set[str]:
-        """Return the programs that its processes may run. tools: include its tools."""
+        """Return the programs that its processes may run, including its tools if `tools` is set."""
         return {path for path in (self.program, *self.helpers, *(self.tools if tools else ()))
                 if path}
 
@@ -220,7 +221,7 @@ class Group(NamedTuple):
     manager: str
     """SYSTEMD or DIRECT."""
     services: Sequence[Service]
-    """Each once, in the order in which the administrator named them."""
+    """Its services, without duplicates, in the order in which the administrator listed them."""
     optional: Collection[str] = ()
     """The names of the services whose failure does not cause a recovery of the group."""
     mount_points: Sequence[str] = ()
@@ -266,7 +267,7 @@ def with_leaves(services: Iterable[Service]) -> list[Service]:
 
 
 def has_option(arguments: Sequence[str], options: Sequence[str]) -> bool:
-    """Return True if a command line has one of the options. "-l" also matches "-vl"."""
+    """Return True if a command line contains one of the options. "-l" also matches "-vl"."""
     return any(argument in options or argument[:1] == "-" and argument[1:].isalpha()
                and any(len(option) == 2 and option[1] in argument for option in options)
                for argument in arguments[1:])
@@ -275,8 +276,8 @@ def has_option(arguments: Sequence[str], options: Sequence[str]) -> bool:
 def is_same_file(given: str, path: str) -> bool:
     """Return True if a path from a command line may refer to the file at `path`.
 
-    A relative path matches if the file name is the same. The working directory at the start of the
-    process is unknown, and missing a running server is worse than a false match.
+    A relative path matches if the file name is the same. The directory in which the process was
+    started is unknown, and missing a running server is worse than a false match.
     """
     if not given.startswith("/"):
         return posixpath.basename(given) == posixpath.basename(path)

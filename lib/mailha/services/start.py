@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The start action of a mail server: the preconditions, checked in order before any service runs.
+"""The start action for a mail server, which checks all preconditions before any service runs.
 
-It checks first that the cluster allows this node to start, then validates the node, then waits for
+It first checks that the cluster allows this node to start, then validates the node, then waits for
 external dependencies. Nothing is changed before the record of the active group is written, so a
 refused start leaves nothing behind. launch.py then starts the services.
 """
@@ -37,12 +37,12 @@ def start(server: MailServer) -> None:
     """Start the group, and return when every service is ready.
 
     Raises errors.NotAllowedHere if this node must not run the group, errors.Failed if the start
-    failed or is not possible yet, and errors.BudgetSpent on timeout.
+    failed or is not possible yet, or errors.ActionTimedOut on timeout.
     """
     call, machine = server.call, server.machine
     lock = records.lock(machine, call.resource, call.time_left() * SHARE_OF_LOCK)
     try:
-        # Remove the request of an earlier stop that was killed before it finished.
+        # Remove a stop request left over from an earlier stop that was killed before it finished.
         records.clear_stop_request(machine, call.resource)
         _require_single_node(server)
         record = _read_record(server)
@@ -57,15 +57,16 @@ def start(server: MailServer) -> None:
 def _require_single_node(server: MailServer) -> None:
     """Raise errors.NotAllowedHere unless the cluster ensures that only this node runs the group.
 
-    Reads the parameters require_stonith and manual_node. Raises errors.WrongParameter if the
-    resource is cloned and accesses the data.
+    Reads the 'require_stonith' and 'manual_node' parameters.
+
+    Raises errors.WrongParameter if the resource is cloned and accesses the data.
     """
     call = server.call
     clone_max = call.meta("clone_max")
     if clone_max.isdigit() and int(clone_max) > 1 and server.touches_data():
         raise errors.WrongParameter(
-            f"the resource is in a clone of {clone_max} instances, and two servers destroy the "
-            "data", remedy="remove it from the clone, or set clone-max=1")
+            f"the resource is in a clone of {clone_max} instances, and two servers would destroy "
+            "the data", remedy="remove it from the clone, or set clone-max=1")
     if not call.parameters["require_stonith"]:
         return
     if not call.in_cluster:
@@ -79,7 +80,7 @@ def _require_single_node(server: MailServer) -> None:
 
 
 def _read_record(server: MailServer) -> Group | None:
-    """Return the group that an earlier start recorded, or None without a readable record."""
+    """Return the group that an earlier start recorded, or None if there is no readable record."""
     try:
         return records.read(server.machine, server.call.resource)
     except records.RecordUnreadable:
@@ -162,15 +163,18 @@ def _stop_unguarded(call: Call, machine: Machine, group: Group, manager: Manager
     """Stop running services that access the data and that the cluster did not start.
 
     On a node without guards, systemd starts enabled units at boot: after the probe, and before the
-    disks are mounted. A PostgreSQL, Postfix or Cyrus that started this way uses the directories
+    disks are mounted. A PostgreSQL, Postfix or Cyrus server started this way uses the directories
     that the mounts later hide. It sends a normal banner, but all mail that it accepts is lost at
-    the next failover. So it is restarted.
+    the next failover. Such a service is therefore restarted.
 
     A service that started after its guard was written is left alone: the cluster started it, and
     only the record is lost.
 
-    Call this when there was no record, after the guards are in effect. guard_times: from
-    _read_guard_times(). Raises errors.Failed if a service does not stop.
+    Call this if there was no record, once the guards are in effect.
+
+    guard_times: the result of _read_guard_times().
+
+    Raises errors.Failed if a service does not stop.
     """
     if group.manager != SYSTEMD:
         return
@@ -181,8 +185,8 @@ def _stop_unguarded(call: Call, machine: Machine, group: Group, manager: Manager
         return
     call.log.warning(
         f"{', '.join(service.name for service in unguarded)} is already running, but the cluster "
-        "did not start it: restarting it, because it may use files that the mounts hide; 'mailha "
-        "guards on' prevents its start at boot")
+        "did not start it: restarting it, because it may be using files that the mounts hide; "
+        "'mailha guards on' prevents it from starting at boot")
     Stop(machine, group._replace(services=unguarded), manager,
          deadline=machine.clock.monotonic() + call.time_left() * SHARE_OF_STOP, log=call.log).run()
 

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Stop a group of services in reverse order, each within its timeout, and verify the result.
 
-* Processes that a signal has stopped get SIGCONT first, in the whole group. A frozen server would
+* First, every process in the group that a signal has stopped gets SIGCONT. A frozen server would
   keep its clients from exiting, and a frozen worker would keep its master from exiting.
 * Each process gets only one SIGTERM. A second one kills a Kopano server in the middle of a database
   upgrade. The signalled processes are recorded in a file, because the agent may be killed at its
   timeout and called again.
 * A service that has not exited in time gets SIGKILL; see Stop._kill_time(). A service that may
-  upgrade or recover a database has the whole timeout, less the time for SIGKILL and verification.
-  Only a dead disk shortens that (disk_hang.py).
-* Success means that no process runs: none in the cgroups of the units, and none that runs one of
-  the programs with the group's configuration. Unit states, records and pid files do not count.
+  upgrade or recover a database is allowed the whole timeout, less the time for SIGKILL and
+  verification. Only a dead disk shortens that time (disk_hang.py).
+* Success means that no process is left: none in the units' cgroups, and none running one of the
+  programs with the group's configuration. Unit states, records and pid files do not count.
 * The stop reads no configuration and has no preconditions. A failed stop fences the node, so it
   fails only if a process is still running.
 """
@@ -31,22 +31,23 @@ from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
 from mailha.services.service import DIRECT, Group, Service
 
-# Holds a file for each resource, with the processes that have received SIGTERM.
+# Holds a file for each resource, listing the processes that have received SIGTERM.
 SIGNALLED_DIRECTORY = "/run/mailha/told"
 
 # The fraction of the timeout to wait for another start or stop.
 SHARE_OF_LOCK = 0.3
-# The maximum seconds to wait for the lock a second time, after all services have stopped.
+# Timeout for the second attempt to take the lock, after all services have stopped, in seconds.
 SECOND_LOCK_TIMEOUT = 30.0
 
 # Promise: a stop returns within its timeout. This fraction of the timeout is reserved for SIGKILL
 # and verification, with a minimum and a maximum in seconds.
 KILL_SHARE, KILL_MIN, KILL_MAX = 0.15, 1.0, 15.0
-# Seconds for a master (Service.masters) to exit after its last worker. The master of Cyrus up to
-# 3.8.4 can spin for ever at that point, without writing, if clients connected during the stop
+# Seconds for a master (Service.masters) to exit after its last worker. Up to Cyrus 3.8.4, the
+# master can spin for ever at that point, without writing, if clients connected during the stop
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
-# Seconds that a service still gets if its timeout expired while others stopped, or a disk is dead.
+# The time that a service is still allowed, in seconds, if its timeout expired while others were
+# stopping, or if a disk is dead.
 MIN_TIME = 10.0
 # Seconds between two checks for a hung disk. A normal stop finishes before the first check.
 DISK_PAUSE = 4.0
@@ -59,7 +60,7 @@ SYSTEMD_TIMEOUT, UNRESPONSIVE_TIMEOUT = 5.0, 0.5
 
 
 def stop(server: MailServer) -> None:
-    """Stop every service and verify it. Raises errors.Failed if a process is still running."""
+    """Stop every service and verify the result. Raises errors.Failed if a process is left."""
     call, machine = server.call, server.machine
     records.request_stop(machine, call.resource)
     lock, busy = _lock(call, machine)
@@ -75,7 +76,7 @@ def stop(server: MailServer) -> None:
             disk_hang.unresponsive_timer(call, machine).reset()
             server.clean_up(group)
         except Exception as error:
-            # No process runs any more, so no error may fail this stop, not even MemoryError.
+            # No process is left, so no error must make this stop fail, not even MemoryError.
             call.log.warning(f"all services have stopped, but the cleanup failed: {error}")
     finally:
         records.clear_stop_request(machine, call.resource)
@@ -84,9 +85,10 @@ def stop(server: MailServer) -> None:
 
 
 def _lock(call: Call, machine: Machine) -> tuple[FileLock | None, bool]:
-    """Return the lock or None, and True if another action holds it.
+    """Return the lock (or None), and a flag that is True if another action holds it.
 
-    The stop continues without the lock, because mail must stop when Pacemaker requests it.
+    The stop proceeds even without the lock, because the mail service must stop when Pacemaker
+    requests it.
     """
     try:
         return records.lock(machine, call.resource, call.time_left() * SHARE_OF_LOCK), False
@@ -113,7 +115,7 @@ def _stop_group(server: MailServer) -> Group:
 
 
 def _group_to_stop(server: MailServer, record: Group | None) -> Group:
-    """Return the services that start recorded together with those that the parameters name.
+    """Return the services that the start recorded, merged with those that the parameters specify.
 
     The two differ if the parameters have changed since the start, or could not be read.
     """
@@ -134,10 +136,10 @@ def _group_to_stop(server: MailServer, record: Group | None) -> Group:
 
 
 class Stop:
-    """One stop of a group.
+    """Carries out one stop of a group.
 
     manager: stops the units.
-    deadline: when the stop must return, by machine.clock.
+    deadline: when the stop must return, according to machine.clock.
     must_not_interrupt: returns True if a service may exceed its stop timeout, up to the deadline.
     """
 
@@ -185,7 +187,7 @@ class Stop:
         """Resume stopped processes, and stop units that have no process but are not inactive.
 
         Stopping such a unit removes a start job that a killed start has left in systemd's queue.
-        The guard would block that job, but the guard may have been removed when the job runs.
+        The guard would block that job, but it may have been removed by the time the job runs.
         """
         for state in self._read_health_with_strays(list(self._group.services)):
             self._resume(state)
@@ -196,8 +198,8 @@ class Stop:
     def _stop_wave(self, wave: list[Service], end: float, give_up: float) -> None:
         """Stop the services of one wave, and kill each one that exceeds its timeout.
 
-        end: when all remaining services are killed. give_up: when to stop waiting for killed
-        processes.
+        end: when to kill all remaining services.
+        give_up: when to stop waiting for killed processes.
         """
         begin = self._machine.clock.monotonic()
         has_waited = False
@@ -232,12 +234,12 @@ class Stop:
             self._kill(state)
 
     def _kill_time(self, state: Health, end: float, now: float) -> float:
-        """Return when to kill a service that was requested to stop.
+        """Return when to kill a service that has been asked to stop.
 
-        This is the end of its wave (see run()). It is earlier if the service's own timeout expires,
-        or if only its master is left. Example: Kopano with a stop timeout of 600 s. The spooler is
-        killed after 75 s. The server is killed 65 s after the stop began, or 10 s after the
-        spooler. During a database upgrade the server is killed after 525 s.
+        This is the end of its wave (see run()), or earlier if the service's own timeout expires or
+        if only its master is left. For example, take Kopano with a stop timeout of 600 s. The
+        spooler is killed after 75 s. The server is killed 65 s after the stop began, or 10 s after
+        the spooler, whichever is later. During a database upgrade it is killed after 525 s.
         """
         service = state.service
         limit = service.effective_stop_timeout()
@@ -255,7 +257,7 @@ class Stop:
         return end
 
     def _request_stop(self, state: Health) -> None:
-        """Request that a service stops. Repeated calls send no second request."""
+        """Ask a service to stop. Repeated calls do not send a second request."""
         service, now = state.service, self._machine.clock.monotonic()
         if state.phase != DOWN:
             if service.name not in self._requested:
@@ -364,8 +366,8 @@ class Stop:
         for number, state in enumerate(states):
             unit_pids = {process.pid for process in state.processes}
             states[number] = state._replace(processes=[*state.processes, *(
-                process
-                for process in outside[state.service.name] if process.pid not in unit_pids)])
+                process for process in outside[state.service.name]
+                if process.pid not in unit_pids)])
         return states
 
     def _read_health(self, services: list[Service]) -> list[Health]:
@@ -384,7 +386,7 @@ class Stop:
 
 
 class _Signalled:
-    """The processes that have received SIGTERM, also from an earlier agent that was killed."""
+    """The processes that have received SIGTERM, from this agent or an earlier, killed one."""
 
     def __init__(self, machine: Machine, resource: str) -> None:
         self._files = machine.files
@@ -420,7 +422,7 @@ class _Signalled:
 
 
 def _still_alive(running: list[Health], *, hangs: bool) -> errors.Failed:
-    """Return the error for a failed stop. hangs: True if a process is in state D."""
+    """Return the error for a failed stop. `hangs` is True if a process is in state D."""
     return errors.Failed(
         "still running: " + "; ".join(
             f"{state.service.name}: {_format_processes(state.processes) or state.reason}"

@@ -2,10 +2,11 @@
 """Enable synchronous writes in a directory, for mail servers that do not fsync their messages.
 
 Kopano stores the body of every message in a file that it does not sync, whatever
-attachment_files_fsync is set to, but its database commits. After a power loss the messages of the
-last 30 seconds are listed but empty (measured: 1,295 of 1,295). BlueMind 5 does not sync them
-either. So these directories get the flag S of chattr(1). On ext4 and XFS, new files inherit the
-flag and are written synchronously (measured: 100 of 100 were intact).
+attachment_files_fsync is set to, whereas its database does commit the message. After a power loss,
+messages from the last 30 seconds are listed but empty (measured: 1,295 of 1,295). BlueMind 5 does
+not sync its message files either. These directories therefore get the 'S' flag of chattr(1). On
+ext4 and XFS, new files inherit the flag and are written synchronously (measured: 100 of 100 were
+intact).
 """
 
 from __future__ import annotations
@@ -15,15 +16,17 @@ from mailha.node import mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 
-# File systems on which files inherit the flag S. On btrfs and tmpfs they do not (measured).
+# File systems on which files inherit the 'S' flag. On btrfs and tmpfs they do not (measured).
 _INHERITING_FILE_SYSTEMS = ("ext2", "ext3", "ext4", "xfs")
 
 
 def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
-    """Make new files below a directory synchronous. Return False if it does not exist yet.
+    """Enable synchronous writes below a directory. Return False if it does not exist yet.
 
-    levels: the depth of the subdirectories that hold the files. timeout: seconds for the disk.
-    Raises errors.Failed if this is not possible.
+    levels: the depth of the subdirectories that hold the files.
+    timeout: the total time for all disk accesses, in seconds.
+
+    Raises errors.Failed if synchronous writes cannot be enabled.
     """
     mount = mounts.mount_of(machine, path)
     if _is_synchronous_mount(mount):
@@ -77,5 +80,5 @@ def _flags(machine: Machine, path: str, timeout: float) -> str | None:
 def _not_synchronous(path: str, levels: int, reason: str) -> errors.Failed:
     return errors.Failed(
         f"a power loss can empty recent messages: {path} is not written synchronously ({reason})",
-        remedy="mount it with the option 'sync', or, on ext4 and XFS, run 'find "
+        remedy="mount it with the 'sync' option, or, on ext4 and XFS, run 'find "
                f"{path}/. -maxdepth {levels} -type d -exec chattr +S {{}} +'")

@@ -5,8 +5,8 @@ A package update on the active node stops services, and starts them again after 
 recovery would interfere with the update, and a failover would go to a node with the old version. So
 this state is "degraded", but only for a limited time, because an update may hang at a prompt.
 
-`mailha update` announces its work in a file, and restarts the services itself. Until then no
-monitor checks them, because the update of a library may restart any of them.
+`mailha update` announces its work in a file, and restarts the services itself. Until it has done
+so, no monitor checks them, because updating a library may restart any of them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ ANNOUNCEMENT = "/run/mailha/update/in-place"
 """Written by `mailha update` on the active node. The announcement expires at the file's mtime."""
 
 EXPIRES_AFTER = 600.0
-"""Seconds without an update after which the next one counts as new."""
+"""If no update has been seen for this many seconds, the next one counts as a new update."""
 
 _COMPLETE = ("installed", "config-files", "not-installed")
 _DPKG = ("dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\\n")
@@ -37,9 +37,10 @@ _RPM = ("rpm", "-qa", "--qf", "%{NAME}\\n")
 
 
 def unless_announced(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
-    """Run a monitor, but let it succeed while `mailha update` restarts the resource's services.
+    """Run a monitor, but let it succeed while `mailha update` is restarting the services.
 
-    "Degraded" would send an alert, and stay in crm_mon for minutes after the update.
+    Reporting "degraded" would send an alert, and would stay visible in crm_mon for minutes after
+    the update.
     """
     try:
         if not _is_announced(call, machine):
@@ -48,7 +49,7 @@ def unless_announced(call: Call, machine: Machine, monitor: Callable[[], None]) 
     except (errors.Failed, errors.NotRunning):
         if not _is_announced(call, machine):
             raise
-    call.log.info("'mailha update' installs packages, so the services are not checked")
+    call.log.info("'mailha update' is installing packages, so the services are not checked")
 
 
 def _is_announced(call: Call, machine: Machine) -> bool:
@@ -61,13 +62,12 @@ def _is_announced(call: Call, machine: Machine) -> bool:
 
 
 def describe_running_update(machine: Machine, resource: str, packages: Sequence[str], *,
-                            longest: float,
-                            timeout: float) -> str:
-    """Describe the running package update, or return "" if there is none or it takes too long.
+                            longest: float, timeout: float) -> str:
+    """Describe the running package update. Return "" if there is none or it has taken too long.
 
-    packages: patterns of the packages that the resource runs.
-    longest: seconds for which one update is tolerated (the parameter update_timeout).
-    timeout: seconds for the queries to the package databases.
+    packages: patterns for the packages that the resource runs.
+    longest: how long one update is tolerated, in seconds (the 'update_timeout' parameter).
+    timeout: the timeout for the queries to the package databases, in seconds.
 
     Never raises errors.MailhaError.
     """
@@ -103,7 +103,7 @@ def incomplete_packages(machine: Machine, packages: Sequence[str], timeout: floa
 
 
 def _lines(machine: Machine, command: tuple[str, ...], timeout: float) -> list[str]:
-    """Return the lines that a command prints; none if it fails or is not installed."""
+    """Return the lines that a command prints, or [] if it fails or is not installed."""
     try:
         finished = machine.children.run(command, timeout=timeout, accept=(0, 1))
     except ChildFailed:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Validate that this node can run a group: software, units, configuration, addresses and data.
 
-start fails at the first finding. validate-all reports all of them.
+The start action fails at the first finding, whereas validate-all reports all findings.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 
 class Validation:
-    """One validation of this node. Each product has a subclass.
+    """Validates that this node can run a group. Each product has a subclass.
 
     names: the services of the group. Optional services that cannot run here are removed with a
-    warning.
+        warning.
     manager: SYSTEMD or DIRECT.
     units: the unit of each service, as systemd reports it.
     mount_points: the mount points of the data that have been found so far.
 
-    Reads the parameters optional_services, data_dir and require_mount.
+    Reads the 'optional_services', 'data_dir' and 'require_mount' parameters.
     """
 
     def __init__(self, call: Call, machine: Machine, names: Iterable[str], *,
@@ -48,7 +48,7 @@ class Validation:
     # Methods that a product overrides
 
     def service(self, name: str) -> Service:
-        """Return a service as profile and configuration describe it."""
+        """Return a service as described by the profile and the configuration."""
         raise NotImplementedError
 
     def package(self, name: str) -> str:
@@ -56,7 +56,7 @@ class Validation:
         raise NotImplementedError
 
     def data_directory(self) -> str:
-        """Return the directory of the data, which must be mounted."""
+        """Return the data directory, which must be mounted."""
         return str(self._call.parameters["data_dir"])
 
     def configuration(self) -> Iterator[errors.MailhaError]:
@@ -72,7 +72,7 @@ class Validation:
         yield self.data_directory()
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
-        """Yield the data paths in addition to data_dir, each with the file that sets it."""
+        """Yield the data paths other than data_dir, each with the file that sets it."""
         return iter(())
 
     def without_units(self) -> str:
@@ -162,7 +162,10 @@ class Validation:
             yield error
 
     def mounts_of(self, directory: str) -> list[str]:
-        """Return the mount points of the disks that hold a directory. Raises as data.require()."""
+        """Return the mount points of the disks that hold a directory.
+
+        Raises the same errors as data.require().
+        """
         return [require(self._machine, directory, timeout=disk_timeout(self._call))]
 
     def unless_optional(self, name: str, finding: errors.MailhaError | None
@@ -177,7 +180,7 @@ class Validation:
             yield finding
 
     def resolved_service(self, name: str) -> Service:
-        """Return a service as profile, configuration and its unit describe it."""
+        """Return a service as described by the profile, the configuration and its unit."""
         service = self.service(name)
         if name in self.units:
             service = service.run_by(self.units[name])
@@ -193,10 +196,10 @@ class Validation:
         return unit.commands[0] if unit is not None and unit.commands else [""]
 
     def wrong_file(self, name: str) -> errors.MailhaError | None:
-        """Return an error if the unit uses a different configuration file than the agent."""
+        """Return an error if the unit and the agent use different configuration files."""
         command = self.command(name)
         service = self.service(name)
-        # The "-c" of a shell does not name a configuration file.
+        # A shell's "-c" option does not specify a configuration file.
         if not service.configuration or _basename(command[0]) != _basename(service.program):
             return None
         actual = configuration_of(command, service.default_configuration)
@@ -216,14 +219,15 @@ class Validation:
             return errors.NotInstalled(
                 f"the unit {unit} of service {name} does not exist on this node",
                 remedy=f"install {self.package(name)}, " + (
-                    f"remove {name} from the parameter services, or {direct}" if direct
-                    else f"or remove {name} from the parameter services"))
+                    f"remove {name} from the 'services' parameter, or {direct}" if direct
+                    else f"or remove {name} from the 'services' parameter"))
         if status.load != "loaded":
             return errors.NotAllowedHere(f"systemd cannot load {unit} ({status.load})",
                                          remedy=f"see 'systemctl status {shlex.quote(unit)}'")
         self.units[name] = status
         path = self.command(name)[0]
-        # systemd itself searches for a program without a directory, as in Debian 13's Postfix unit.
+        # systemd itself looks up a program given without a directory, as in Debian 13's Postfix
+        # unit.
         if path.startswith("/") and not self._machine.files.exists(path):
             return errors.NotInstalled(f"{unit} runs {path}, which does not exist",
                                        remedy=f"reinstall {self.package(name)}")
@@ -253,7 +257,7 @@ class Validation:
             raise NotMounted(
                 f"{source} keeps data in {path}, which is not below data_dir "
                 f"({directory}) and is on the node's root file system",
-                remedy="move it below data_dir, or mount a disk of the cluster there")
+                remedy="move it below data_dir, or mount a cluster disk there")
 
 
 def _basename(path: str) -> str:
