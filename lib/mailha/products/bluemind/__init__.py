@@ -9,9 +9,9 @@ validation     checks that this node can run BlueMind
 monitor        checks of the state, the banners and the index; the record of the running version
 state          the queries for bm-core's state and the index health; heap dumps
 configuration  the installed version, and the addresses in bm.ini
-product        the description of BlueMind for the mailha commands
+product        the BlueMind-specific parts of the mailha commands
 config_sync    the files that config-sync copies
 
-Statements that name a Java class come from BlueMind's published source code, the others from its
-documentation.
+Statements that cite a Java class are based on BlueMind's published source code. All others are
+based on its documentation.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:bluemind: its parameters and actions.
+"""The ocf:mailha:bluemind agent: its parameters and actions.
 
 It runs the services of a BlueMind mail server as one resource.
 """
@@ -36,13 +36,13 @@ the other services are not restarted. A start does not fail because of such a se
 the resource does not run are ignored. Set to {NONE} if all services are required."""),
     Parameter("version", Release(*sorted({release.first[0] for release in RELEASES})),
               default="auto",
-              short="release of BlueMind",
+              short="BlueMind release",
               long="""\
-The release of BlueMind, which determines the services and how they are checked. auto reads the
-version of the package bm-core. Set a release such as 4.9 if BlueMind was not installed as a
-package. It is then compared with the version that last ran on the data."""),
+The BlueMind release, which determines the services and how they are checked. auto reads the version
+of the bm-core package. Specify a release such as 4.9 if BlueMind was not installed as a package.
+That release is then compared with the version that last ran on the data."""),
     Parameter("data_dir", Path(), default=DOCUMENTS,
-              short="shared directory for the record of versions",
+              short="shared directory for the version record",
               long="""\
 The directory on the shared disk in which the version that last ran is recorded. It must exist on
 every node where bm-core runs."""),
@@ -50,18 +50,19 @@ every node where bm-core runs."""),
               short="directories that must be mounted",
               long="""\
 The directories that must be mounted before a start (see require_mount), separated by spaces. The
-default is the list for the release in BlueMind's documentation on high availability, limited to the
-directories that the resource's services use. If one were not mounted, BlueMind would silently
-create an empty directory."""),
+default is the list that BlueMind's high availability documentation gives for the release, limited
+to the directories that the resource's services use. If one were not mounted, BlueMind would
+silently create an empty directory."""),
     REQUIRE_MOUNT,
     Parameter("config_dir", Path(), default=CONFIGURATION_DIRECTORY,
-              short="directory of BlueMind's configuration",
-              long="The directory with bm.ini, bm-core.tok and mcast.id."),
+              short="BlueMind's configuration directory",
+              long="The directory that contains bm.ini, bm-core.tok and mcast.id."),
     Parameter("update_timeout", Seconds(), default="30min", reloadable=True,
               short="how long a package update is tolerated",
               long="""\
-Missing services are "degraded" and not recovered for this long, if the package manager holds its
-lock and a BlueMind package is half configured. 0 disables this."""),
+How long services may be down during a package update. While the package manager holds its lock and
+a BlueMind package is half configured, the resource is "degraded" and is not recovered. 0 disables
+this."""),
     require_stonith("BlueMind does not protect\nitself: two servers on the same data destroy it."),
     MANUAL_NODE,
 )
@@ -83,8 +84,8 @@ AGENT = Agent(
     long="""\
 Runs the services of BlueMind 3.x, 4.x and 5.x (bm-core, Cyrus or the core's own IMAP, Postfix,
 PostgreSQL, Elasticsearch, nginx and all others) as one resource. Put it last in a group, after
-ocf:mailha:fencing-guard, the Filesystems with the shared directories, the IPaddr2 with the address
-in bm.ini, and ocf:mailha:cyrus-storage.
+ocf:mailha:fencing-guard, the Filesystem resources for the shared directories, the IPaddr2 resource
+for the address in bm.ini, and ocf:mailha:cyrus-storage.
 
 start starts the units in dependency order, and returns when every service is ready. It never starts
 bluemind.target. If an administrator has set bm-core to UPGRADE, MAINTENANCE, CLONING or DEMOTED,
@@ -108,7 +109,7 @@ mailbox is damaged, or if that unit has failed.
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
 
-A guard in each unit lets only the cluster start it, so a package update on the standby starts
+A guard in each unit allows only the cluster to start it, so a package update on the standby starts
 nothing. Disable the units to avoid a warning. systemd continues to run bm-pimp, bm-iptables,
 memcached and telegraf on every node.""",
     parameters=PARAMETERS,

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The config-sync profile for BlueMind.
 
-BlueMind's high availability guide asks to replicate /etc "in real time", and six files, four of
-them in /etc. The guide calls the sixth file ca-cert.pem and the code (NodeHook.java) cacert.pem, so
-the profile includes its whole directory.
+BlueMind's high availability guide recommends replicating /etc "in real time", as well as six
+specific files, four of which are in /etc. The sixth file is called ca-cert.pem in the guide but
+cacert.pem in the code (NodeHook.java), so the profile includes its whole directory.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The installed version of BlueMind, and the addresses in its file /etc/bm/bm.ini.
+"""The installed version of BlueMind, and the addresses in /etc/bm/bm.ini.
 
 bm.ini is the same on both nodes, and bm-core binds to "host" and "hz-member-address"
-(ClusterNode.memberAddress). So both must be the floating address or loopback.
+(ClusterNode.memberAddress). Each of these must therefore be the floating address or loopback.
 """
 
 from __future__ import annotations
@@ -26,23 +26,23 @@ _PACKAGE_LIST = f"/var/lib/dpkg/info/{PACKAGE}.list"
 
 
 def installed_version(machine: Machine, timeout: float) -> Version:
-    """Return the version of the package bm-core on this node. Raises errors.NotInstalled.
+    """Return the version of the bm-core package on this node. Raises errors.NotInstalled.
 
-    No file of BlueMind contains its version, so only the package database has it.
+    No BlueMind file contains the version, so the package database is the only source.
     """
     version = packages.version(machine, PACKAGE, timeout)
     if version is None:
         raise errors.NotInstalled(
-            f"BlueMind is not installed here: the package {PACKAGE} was not found",
+            f"BlueMind is not installed here: the {PACKAGE} package was not found",
             remedy="install the version that the other node has; if BlueMind was not installed as "
-                   "a package, set the parameter version")
+                   "a package, set the 'version' parameter")
     return version
 
 
 def unpacked_at(machine: Machine, timeout: float) -> float | None:
     """Return when the package was unpacked, in seconds since 1970; None if that is not known.
 
-    A service that was started before that still runs the previous version.
+    A service that was started before that time is still running the previous version.
     """
     changed = machine.files.modified(_PACKAGE_LIST)
     if changed is not None:
@@ -57,20 +57,20 @@ def unpacked_at(machine: Machine, timeout: float) -> float | None:
 
 
 class BmIni:
-    """The settings in bm.ini except the password. values: by key."""
+    """The settings in bm.ini, except the password. `values` maps each key to its value."""
 
     def __init__(self, values: dict[str, str]) -> None:
         self.values = values
 
     def addresses(self) -> list[tuple[str, str]]:
-        """Return key and value of each address that is set."""
+        """Return the key and value of each address that is set."""
         return [(key, self.values[key]) for key in ADDRESSES if self.values.get(key)]
 
 
 def parse(content: bytes) -> BmIni:
     """Parse bm.ini in the same way as BlueMind, which uses java.util.Properties (BmIni.java).
 
-    So "host: ADDRESS" and "host ADDRESS" are settings too, and keys are case-sensitive.
+    This means that "host: ADDRESS" and "host ADDRESS" are also valid, and keys are case-sensitive.
     """
     values: dict[str, str] = {}
     for line in content.decode("latin-1").splitlines():
@@ -85,8 +85,9 @@ def absent_address(machine: Machine, key: str, value: str, local_addresses: set[
                    timeout: float) -> str:
     """Return why an address in bm.ini is not on this node, or "" if it is.
 
-    timeout: seconds to resolve a name. Raises errors.Degraded if a name cannot be resolved, because
-    the answer is unknown then.
+    timeout: the timeout for resolving a name, in seconds.
+
+    Raises errors.Degraded if a name cannot be resolved, because the answer is then unknown.
     """
     if canonical(value) or value == "localhost":
         return "" if is_local(value, local_addresses) else "is not an address of this node"

@@ -24,8 +24,8 @@ LMTPD = "lmtpd"
 def bare_group(call: Call, machine: Machine) -> Group:
     """Return the group of all services that can run here, whatever release is installed.
 
-    This is enough to find its processes in a stop without a record. It includes services that the
-    administrator has disabled, because they may still be running.
+    This is enough for a stop to find the group's processes when there is no record. It includes
+    services that the administrator has disabled, because they may still be running.
     """
     return _group(call, machine, profile.SERVICES)
 
@@ -39,8 +39,8 @@ def unrecorded_group(call: Call, machine: Machine) -> Group:
     group = records.without_others(call, machine, _group(call, machine, services(installed)))
     if call.parameters["require_mount"]:
         mounted = units.mounted_here(machine, installed.directories, disk_timeout(call))
-        # Every Debian has a local Postfix. It cannot access data that is mounted on the other node,
-        # and a probe that reported it would restart the service on the active node.
+        # Every Debian system has a local Postfix, which cannot access data mounted on the other
+        # node. A probe that reported it would cause a restart of the service on the active node.
         group = group._replace(services=[
             entry._replace(touches_data=entry.touches_data
                            and units.may_touch(installed.directories, mounted, entry.name))
@@ -51,9 +51,9 @@ def unrecorded_group(call: Call, machine: Machine) -> Group:
 
 
 def version(call: Call, machine: Machine) -> Version:
-    """Return the version of BlueMind on this node, from its package or the parameter version.
+    """Return the version of BlueMind on this node, from its package or the 'version' parameter.
 
-    Raises errors.NotInstalled, and errors.NotAllowedHere if the two contradict each other.
+    Raises errors.NotInstalled, or errors.NotAllowedHere if the two contradict each other.
     """
     parameter = call.parameters["version"]
     if parameter == _AUTO:
@@ -66,8 +66,8 @@ def version(call: Call, machine: Machine) -> Version:
     if packaged.release != configured.release:
         raise errors.NotAllowedHere(
             f"the package {profile.PACKAGE} {packaged} is installed on this node, but the "
-            f"parameter version is {parameter}",
-            remedy="set version=auto, or set the installed release")
+            f"'version' parameter is {parameter}",
+            remedy="set version=auto, or set it to the installed release")
     return packaged
 
 
@@ -76,12 +76,12 @@ def release(call: Call, machine: Machine) -> ReleaseProfile:
     try:
         return profile.of_release(version(call, machine).release)
     except errors.MailhaError:
-        # Only the ports of bm-core depend on it.
+        # Only bm-core's ports depend on the release.
         return profile.RELEASES[-1]
 
 
 def services(release: ReleaseProfile) -> dict[str, Service]:
-    """Return the services of a release and bm-lmtpd, which some releases of 5.x have again."""
+    """Return the services of a release plus bm-lmtpd, which some 5.x releases reintroduced."""
     by_name = dict(release.services)
     if LMTPD not in by_name:
         by_name[LMTPD] = profile.SERVICES[LMTPD]
@@ -89,7 +89,7 @@ def services(release: ReleaseProfile) -> dict[str, Service]:
 
 
 def service(template: Service, unit: str, *, lmtp_apart: bool = False) -> Service:
-    """Return one service under the name that its unit has on this node.
+    """Return one service, using the unit name that it has on this node.
 
     lmtp_apart: True if bm-lmtpd exists, so that bm-core does not serve LMTP.
     """
@@ -100,7 +100,7 @@ def service(template: Service, unit: str, *, lmtp_apart: bool = False) -> Servic
 
 
 def marker(call: Call, unit: str) -> str:
-    """Return the file with which an administrator disables a unit (ConditionPathExists=!)."""
+    """Return the file that an administrator creates to disable a unit (ConditionPathExists=!)."""
     return f"{call.parameters['config_dir']}/{unit[:-len('.service')]}.disabled"
 
 
@@ -132,7 +132,7 @@ def _group(call: Call, machine: Machine, available: Mapping[str, Service]) -> Gr
 
 
 def with_programs(call: Call, machine: Machine, group: Group) -> Group:
-    """Return the group with the programs by which services are found outside of their units.
+    """Return the group, adding the programs that identify services running outside their units.
 
     Only the services whose data is mounted on this node get these programs.
     """

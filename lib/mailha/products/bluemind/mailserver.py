@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The MailServer of BlueMind: how a start is prepared and checked, and which outages are
-tolerated."""
+"""The MailServer subclass for BlueMind: prepares and checks a start, and tolerates some outages."""
 
 from __future__ import annotations
 
@@ -22,22 +21,22 @@ from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import Group, Service
 
-# The packages of the services in dpkg and rpm.
+# Patterns for the services' packages, for both dpkg and rpm.
 _PACKAGES = ("bm-*", "postgresql*", "postfix*", "nginx*")
-_WANTS = f"/etc/systemd/system/{profile.TARGET}.wants"
+_WANTS_DIRECTORY = f"/etc/systemd/system/{profile.TARGET}.wants"
 # Members of the target that run on every node and access no data.
-_EVERYWHERE = ("bm-pimp.service", "bm-iptables.service")
-# Timeout of bm-pimp in seconds. It reads the size of the node's memory and writes a few files.
+_PER_NODE_UNITS = ("bm-pimp.service", "bm-iptables.service")
+# Timeout for bm-pimp, in seconds. It reads the node's memory size and writes a few files.
 _PIMP_TIMEOUT = 60.0
 _PAUSE = 0.1
-# The directory levels above a message file of BlueMind 5: by_hash/1/2/FILE.
+# The number of directory levels above a message file in BlueMind 5: by_hash/1/2/FILE.
 _LEVELS = 3
-# Seconds for which bm-core may be in the state NOT_INSTALLED while it starts.
+# How many seconds bm-core may spend in the NOT_INSTALLED state while it is starting.
 _NOT_INSTALLED_TIMEOUT = 10.0
 
 
 class BlueMind(MailServer):
-    """One call of ocf:mailha:bluemind."""
+    """One invocation of ocf:mailha:bluemind."""
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
@@ -56,7 +55,7 @@ class BlueMind(MailServer):
         return bluemind_group.unrecorded_group(self.call, self.machine)
 
     def is_complete(self, recorded: set[str]) -> bool:
-        """Return True if the record has the services of the parameter, or if that is not set."""
+        """Return True if the record matches the 'services' parameter, or the parameter is unset."""
         named = self.call.parameters["services"]
         return not named or recorded == set(named)
 
@@ -68,7 +67,10 @@ class BlueMind(MailServer):
         return group
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the version check, or None without bm-core. Only it upgrades the database."""
+        """Return the version check, or None if the group does not include bm-core.
+
+        Only bm-core upgrades the database.
+        """
         if self._version is None or all(service.name != profile.CORE for service in group.services):
             return None
         return VersionCheck(self.call, self.machine, self._version, product="BlueMind",
@@ -134,7 +136,7 @@ class BlueMind(MailServer):
         except BadBanner:
             if service.name == profile.CORE or without:
                 raise
-            # bm-core may be in another resource, or have changed its state since.
+            # bm-core may be in another resource, or its state may have changed since it was read.
             try:
                 current = state.query(machine, timeout)
             except state.CoreUnresponsive:
@@ -146,9 +148,9 @@ class BlueMind(MailServer):
         state.require_saslauthd(machine, service)
 
     def _refuse_to_initialise(self) -> None:
-        """Raise errors.NotAllowedHere once bm-core has been NOT_INSTALLED for some seconds.
+        """Raise errors.NotAllowedHere once bm-core has been NOT_INSTALLED for a few seconds.
 
-        The timeout of a start is several minutes, in which any visitor could initialise BlueMind.
+        The start timeout is several minutes, during which any visitor could initialise BlueMind.
         """
         now = self.machine.clock.monotonic()
         if self._not_installed_since is None:
@@ -156,7 +158,7 @@ class BlueMind(MailServer):
         if now - self._not_installed_since >= _NOT_INSTALLED_TIMEOUT:
             raise errors.NotAllowedHere(
                 "bm-core reports that it is not installed (state NOT_INSTALLED): its database "
-                "does not know this installation, and any visitor could create a new one",
+                "has no record of this installation, and any visitor could create a new one",
                 remedy=f"compare {self.call.parameters['config_dir']}/mcast.id with the file on "
                        "the last active node, and check which database bm-core uses")
 
@@ -190,8 +192,9 @@ class BlueMind(MailServer):
         if all(service.name != profile.CORE for service in group.services):
             return
         known_units = {name for service in profile.SERVICES.values()
-                       for name in units.candidates(self.machine, service)} | set(_EVERYWHERE)
-        unknown = [name for name in self.machine.files.names(_WANTS) if name not in known_units]
+                       for name in units.candidates(self.machine, service)} | set(_PER_NODE_UNITS)
+        unknown = [name for name in self.machine.files.names(_WANTS_DIRECTORY)
+                   if name not in known_units]
         if unknown:
             self.call.log.warning(
                 f"{profile.TARGET} wants {', '.join(unknown)}, which this resource does not know "
@@ -211,8 +214,8 @@ class BlueMind(MailServer):
     def tolerate_outage(self, group: Group, states: list[Health]) -> errors.Degraded | None:
         """Return an error that describes a running package update, or None if there is none.
 
-        This also reports heap dumps, before a recovery kills the processes that wrote them. And it
-        records the running version, before another node can take over.
+        This method also reports heap dumps before a recovery kills the processes that wrote them,
+        and records the running version before another node can take over.
         """
         call, machine = self.call, self.machine
         monitor.report_heap_dumps(call, machine, states)

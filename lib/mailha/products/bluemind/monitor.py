@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The monitor of ocf:mailha:bluemind: the state of bm-core, banners, and the running version.
+"""The monitor for ocf:mailha:bluemind: checks bm-core's state and banners, records the version.
 
 A state that an administrator has set is not a failure, because a restart would stop the wizard that
 ends this state. IMAP, LMTP and the web server refuse connections in such a state, so their banners
@@ -20,20 +20,20 @@ from mailha.services.service import Group, Service
 
 REFUSED_UNLESS_RUNNING = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
 """Protocols that BlueMind refuses or ignores in every state except RUNNING."""
-# Services that keep new connections waiting when they reach their process limit, and the number of
-# processes at which that is assumed. A flood of spam must not restart everything.
+# Services that keep new connections waiting when they reach their process limit, and the process
+# count at which the limit is assumed to be reached. A flood of spam must not restart everything.
 LIMITED_SERVICES, BUSY_PROCESS_COUNT = ("postfix", "cyrus"), 10
 # The timeout for querying the state of bm-core: in seconds, and as a fraction of the remaining
-# time. A JVM does not respond for some seconds during garbage collection.
+# time. A JVM may not respond for a few seconds during garbage collection.
 STATE_TIMEOUT, STATE_SHARE = 20.0, 0.4
-# Promise: bm-core may be in the state STARTING for this many seconds after its start.
+# Promise: bm-core may be in the STARTING state for this many seconds after it was started.
 LONGEST_START = 600.0
 # The timeout for accessing the version record: in seconds, and as a fraction of the remaining time.
 RECORD_TIMEOUT, RECORD_SHARE = 10.0, 0.15
 
 
 def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.Degraded | None:
-    """Return the error for a degraded state of bm-core, None if it is RUNNING or not in the group.
+    """Return an error if bm-core's state is degraded, or None if it is RUNNING or not in the group.
 
     Raises errors.Failed for any other state in which bm-core does not work.
     """
@@ -74,19 +74,19 @@ def administrative(core_state: str) -> errors.Degraded:
 
 
 def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
-    """Return if every running service responds correctly, and record the running version.
+    """Check that every running service responds correctly, and record the running version.
 
-    Raises errors.Degraded if only optional services do not respond or the index is incomplete, and
-    errors.Failed otherwise.
+    Raises errors.Degraded if only optional services do not respond or the index is incomplete, or
+    errors.Failed for any other fault.
     """
     report_heap_dumps(call, machine, states)
-    without = REFUSED_UNLESS_RUNNING if _current_state(machine, call) not in ("",
-                                                                              state.RUNNING) else ()
+    core_state = _current_state(machine, call)
+    without = REFUSED_UNLESS_RUNNING if core_state not in ("", state.RUNNING) else ()
     services = [status.service for status in states if status.is_ready]
     bad = banners.check_all(call, machine, services, without)
     bad = banners.retry(call, machine, bad, without)
-    # Record before raising any error. After a failed update the other node takes over, and its
-    # software may be older.
+    # Record the version before raising any error. After a failed update the other node takes over,
+    # and its software may be older.
     record_version(call, machine, states)
     if bad and not without and _current_state(machine, call) not in ("", state.RUNNING):
         # The administrator has changed the state since the first request.
@@ -120,7 +120,7 @@ def _raise_if_busy(bad: BadBanners, processes: dict[str, int]) -> None:
     reasons = [error.reason for service, error in bad]
     if any(error.cause == "starting" for _, error in bad):
         # Services that need the database do not respond during its recovery, and a restart would
-        # begin the recovery again.
+        # make the recovery start over.
         raise errors.Degraded(f"{'; '.join(reasons)}; this ends by itself when PostgreSQL has "
                               "recovered")
     if bad and all(service.name in LIMITED_SERVICES and error.cause == "timeout"
@@ -133,7 +133,7 @@ def _raise_if_busy(bad: BadBanners, processes: dict[str, int]) -> None:
 
 
 def _current_state(machine: Machine, call: Call) -> str:
-    """Return the state of the local bm-core, even in another resource; "" without a response."""
+    """Return the local bm-core's state, even if another resource runs it; "" if it is silent."""
     try:
         return state.query(machine, max(0.5, min(5.0, call.time_left() / 8)))
     except state.CoreUnresponsive:
@@ -148,13 +148,13 @@ def report_heap_dumps(call: Call, machine: Machine, states: list[Health]) -> Non
 
 
 def record_version(call: Call, machine: Machine, states: list[Health]) -> None:
-    """Record the running version of bm-core if the record has a different one.
+    """Record the running version of bm-core if the record contains a different one.
 
-    Packages are updated on the active node while BlueMind runs. BlueMind's wizard then restarts it,
-    so the agent's start does not record the new version. With the old record, the node with the
-    older software could take over the newer data. The installed version counts only if the running
-    bm-core was started from it. Errors are only logged, because they are not a reason to restart
-    BlueMind.
+    Packages are updated on the active node while BlueMind is running. BlueMind's wizard then
+    restarts it, so the agent's start action does not get to record the new version. With the old
+    record, the node with the older software could take over the newer data. The installed version
+    counts only if the running bm-core was started from it. Errors are only logged, because they are
+    not a reason to restart BlueMind.
     """
     core = next((status for status in states if status.service.name == CORE and status.is_ready),
                 None)
@@ -183,7 +183,7 @@ def record_version(call: Call, machine: Machine, states: list[Health]) -> None:
             return
         release.write(machine, directory, release.Record(
             SOFTWARE, version, call.node or "unknown", machine.clock.wall()), timeout)
-        call.log.info(f"BlueMind {version} runs on this data now"
+        call.log.info(f"BlueMind {version} is now running on this data"
                       + (f", after {previous.version}" if previous is not None else ""))
     except errors.MailhaError as error:
         call.log.warning(str(error))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of BlueMind for the mailha commands."""
+"""The BlueMind-specific parts of the mailha commands."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from mailha.products.product import MailboxState, ManagedResource, Primitive, Pr
 BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
 
 TIMEOUT = 30.0
-"""The timeout for the package database in seconds."""
+"""Timeout for querying the package database, in seconds."""
 
 
 class BluemindProduct(Product):
-    """BlueMind 3 to 5, from PostgreSQL to nginx."""
+    """BlueMind 3 to 5, including all its components from PostgreSQL to nginx."""
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
-        """Return the version of the package bm-core."""
+        """Return the version of the bm-core package."""
         return configuration.installed_version(machine, timeout)
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
@@ -39,11 +39,11 @@ class BluemindProduct(Product):
         return index_repair.states(machine, cib, self.type, unknown)
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return the directory of its PostgreSQL."""
+        """Return the data directory of BlueMind's PostgreSQL server."""
         return [profile.POSTGRESQL_DATA]
 
     def address(self, machine: Machine) -> str:
-        """Return the address under which BlueMind was installed."""
+        """Return the address that BlueMind was configured with at installation."""
         try:
             settings = configuration.parse(machine.files.read(BM_INI))
         except FileNotFoundError:       # BlueMind is installed, but not configured yet

@@ -2,7 +2,7 @@
 """The releases of BlueMind from 3 to 5: their services, their shared directories and their files.
 
 3.x has init scripts, from which systemd generates units. 4.0 and 4.1 have units. 4.2 added
-bluemind.target, which the agent never uses: 'systemctl start bluemind.target' exits with 0 although
+bluemind.target, which the agent never uses: 'systemctl start bluemind.target' succeeds even if
 members are dead, and 'systemctl stop bluemind.target' returns before any member has stopped. 5.x
 has no Cyrus, because bm-core serves IMAP, POP and LMTP itself.
 
@@ -26,7 +26,7 @@ PIMP = "bm-pimp.service"
 CORE = "core"
 STATE_PORT = 8090
 MIN_UPTIME = 2.0
-"""Seconds within which a JVM with a wrong configuration exits."""
+"""A misconfigured JVM exits within this many seconds."""
 
 CONFIGURATION_DIRECTORY = "/etc/bm"
 FILES = ("bm.ini", "bm-core.tok", "mcast.id")
@@ -47,7 +47,8 @@ OTHER_DATA = ("/var/spool/bm-filehosting", "/var/backups/bluemind")
 POSTGRESQL_DATA = "/var/lib/postgresql"
 POSTGRESQL_PROGRAMS = (("/usr/lib/postgresql", "{}/{}/bin/postgres"),
                        ("/usr", "{}/{}/bin/postgres"))
-"""Directories with a subdirectory for each version (/usr/pgsql-15), and the program's path."""
+"""Each entry is a directory with one subdirectory per version (such as /usr/pgsql-15), and a format
+string for the program's path."""
 POSTFIX_PROGRAMS = ("/usr/lib/postfix/sbin/master", "/usr/libexec/postfix/master",
                     "/usr/lib/postfix/master", "/usr/lib/postfix/bin/master")
 
@@ -60,7 +61,7 @@ def _on(protocol: str, *ports: int) -> tuple[Listening, ...]:
 
 
 # In BlueMind 5, systemd restarts each service individually (Restart=on-failure), and the services
-# reconnect. So `needs` lists only the services that hold the state of the others.
+# reconnect. So `needs` lists only those services that hold state on behalf of others.
 _CORE = ("core",)
 _BEFORE_CORE = ("postgresql", "locator", "mq", "kafka")
 _SERVE_CORE = ("elasticsearch", "node")
@@ -72,7 +73,7 @@ _SERVICES = with_leaves((
     # It uses TLS and accepts only clients with the node's certificate.
     Service("node", "bm-node.service", main="net.bluemind.node.server.nodelauncher",
             listens=_on("tls", 8022)),
-    # Every search and the webmail need it, and it writes to the shared disk.
+    # Searching and webmail depend on it, and it writes to the shared disk.
     Service("elasticsearch", "bm-elasticsearch.service", touches_data=True,
             main="org.elasticsearch.bootstrap.Elasticsearch", listens=_on("http", 9200)),
     Service("locator", "bm-locator.service", until=(5, 0), in_every_build=False,
@@ -94,7 +95,7 @@ _SERVICES = with_leaves((
             after=_SERVE_CORE, touches_data=True,
             stop_timeout=0, main=_CORE_MAIN, listens=_on("http", STATE_PORT),
             extra_banners=_on("imap", 1143) + _on("pop3", 1110) + _on("lmtp", 2400)),
-    # It creates the socket on which Cyrus and Postfix check passwords, on Postfix's own spool.
+    # It creates the socket that Cyrus and Postfix use to check passwords, in Postfix's own spool.
     Service("ysnp", "bm-ysnp.service", needs=_CORE, touches_data=True,
             main="net.bluemind.ysnp.ysnp", listens=_on("connect", 25250)),
     Service("milter", "bm-milter.service", after=("ysnp",),
@@ -131,7 +132,7 @@ _SERVICES = with_leaves((
     Service("php-fpm", "bm-php-fpm.service", optional=True, needs=_CORE),
     Service("nginx", "bm-nginx.service", other_units=("nginx.service",),
             after=("webserver", "hps", "cyrus"), listens=_on("http", 443)),
-    # In late 4.x they pass new mail from Cyrus to bm-core. Without them, bm-core shows no new mail.
+    # In late 4.x these pass new mail from Cyrus to bm-core, which otherwise shows no new mail.
     *(Service(f"syncclient{number}", f"bm-cyrus-syncclient@{number}.service",
               since=(4, 2), until=(5, 0), optional=True, wanted=True, touches_data=True,
               needs=_CORE, after=("cyrus",)) for number in range(4)),
@@ -152,7 +153,7 @@ for _service in _SERVICES:
 
 _SHARED: dict[str, tuple[str, ...]] = {
     DOCUMENTS: ("core",), "/var/spool/bm-elasticsearch": ("elasticsearch",),
-    # The archive partitions of Cyrus are in it.
+    # /var/spool/bm-hsm holds Cyrus's archive partitions.
     "/var/spool/bm-hsm": ("core", "cyrus"), "/var/spool/postfix": ("postfix", "ysnp"),
     "/var/lib/postgresql": ("postgresql",)}
 _CYRUS_DIRECTORIES: dict[str, tuple[str, ...]] = {
@@ -164,15 +165,15 @@ _SINCE_4: dict[str, tuple[str, ...]] = {
 # The releases
 
 class ReleaseProfile(NamedTuple):
-    """The properties of a range of releases of BlueMind.
+    """The properties of a range of BlueMind releases.
 
-    name: the releases as messages name them.
+    name: the name of the range in messages.
     first: the lowest release.
     directories: the directories that BlueMind's documentation puts on shared storage, each with the
-    services that use it. A directory is checked if one of its services is in the group.
-    parts: for a directory that need not be a mount itself, the subdirectories that must be mounts
-    instead.
-    unsynced: the directories with messages that are written without fsync, as by_hash/1/2/FILE.
+        services that use it. A directory is checked if one of its services is in the group.
+    parts: for a directory that need not be a mount point itself, the subdirectories that must be
+        mount points instead.
+    unsynced: the directories in which messages are written without fsync, as by_hash/1/2/FILE.
     """
 
     name: str
@@ -197,7 +198,7 @@ RELEASES = (
                    {CYRUS_SPOOL: (f"{CYRUS_SPOOL}/data",)},
                    unsynced=(f"{CYRUS_SPOOL}/data", "/var/spool/bm-hsm/data")),
 )
-"""The oldest first."""
+"""The release ranges, oldest first."""
 
 
 def of_release(release: tuple[int, int]) -> ReleaseProfile:

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Checks of BlueMind's services in addition to their banners.
 
-They cover the state of bm-core, the health of Elasticsearch, the socket of bm-ysnp, and the heap
-dumps of the JVMs.
+They cover bm-core's state, Elasticsearch's health, bm-ysnp's socket, and JVM heap dumps.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ STARTING = "STARTING"
 NOT_INSTALLED = "NOT_INSTALLED"
 """bm-core does not find its installation in the database, and lets any visitor create one."""
 ADMINISTRATIVE = ("UPGRADE", "MAINTENANCE", "CLONING", "DEMOTED")
-"""The states that an administrator sets with a wizard, which needs a running bm-core. The
+"""The states that an administrator sets with a wizard, which needs bm-core to be running. The
 remaining states, STOPPING and UNKNOWN, are not tolerated.
 """
 
@@ -51,11 +50,14 @@ def query(machine: Machine, timeout: float) -> str:
     """Return the state of bm-core without "CORE_STATE_", or "" if its response has none.
 
     bm-core reports its state to any local client (IInstallation.getSystemState). This is the best
-    single check. Its port is open and its unit is active before it is ready (ApplicationLauncher
-    notifies systemd first), and in every state except RUNNING its IMAP accepts connections but
-    sends nothing. Only the names of the states are certain, so the rest of the response is ignored.
+    single check, because its port is open and its unit is active before it is ready
+    (ApplicationLauncher notifies systemd first). In every state except RUNNING, its IMAP server
+    accepts connections but sends nothing. Only the state names are known for certain, so the rest
+    of the response is ignored.
 
-    timeout: seconds. Raises CoreUnresponsive.
+    The timeout is in seconds.
+
+    Raises CoreUnresponsive.
     """
     host = reachable_address(machine, ANY_ADDRESS, STATE_PORT)
     name = f"bm-core at {host}:{STATE_PORT}"
@@ -80,26 +82,28 @@ def parse(body: bytes) -> str:
 # The other services
 
 def require_saslauthd(machine: Machine, service: Service) -> None:
-    """Raise errors.Failed if the service is bm-ysnp and does not listen on saslauthd's socket.
+    """Raise errors.Failed if the service is bm-ysnp and is not listening on saslauthd's socket.
 
-    Cyrus and Postfix check passwords there. The socket is in Postfix's spool on the shared disk,
-    which may be dead. So this reads the kernel's socket table, which does not access the disk and
-    logs no failed login.
+    Cyrus and Postfix check passwords through this socket. It is in Postfix's spool on the shared
+    disk, which may be dead. This function therefore reads the kernel's socket table, which neither
+    accesses the disk nor logs a failed login.
     """
     if service.name != "ysnp":
         return
     if not any(path.endswith(_SASLAUTHD_SOCKET) for path in machine.sockets.unix_listeners()):
-        raise errors.Failed(f"ysnp does not listen on /var/run{_SASLAUTHD_SOCKET}, where Cyrus "
+        raise errors.Failed(f"ysnp is not listening on /var/run{_SASLAUTHD_SOCKET}, where Cyrus "
                             "and Postfix check passwords")
 
 
 def health(machine: Machine, services: list[Service], timeout: float) -> str:
-    """Return the problem with Elasticsearch's index, or "" if it is healthy or does not run here.
+    """Return the problem with Elasticsearch's index, or "" if it is healthy or not running here.
 
     The health is green, yellow (a replica is missing) or red. A single machine has no replicas, so
-    yellow is healthy, as in BlueMind's check_es.sh. Neither a restart nor a failover fixes red,
-    because the index stays the same. The administrator must repair it, and it is never a reason to
-    stop mail. timeout: seconds.
+    yellow counts as healthy, as in BlueMind's check_es.sh. Neither a restart nor a failover fixes
+    red, because the index stays the same. The administrator must repair the index, and red is never
+    a reason to stop the mail service.
+
+    The timeout is in seconds.
     """
     listening = next((address for service in services if service.name == "elasticsearch"
                       for address in service.listens), None)
@@ -113,8 +117,8 @@ def health(machine: Machine, services: list[Service], timeout: float) -> str:
         return f"Elasticsearch does not report its health: {error.reason}"
     status = parse_health(body)
     if status == "red":
-        return ("the health of Elasticsearch is red: parts of the index are missing, searches are "
-                "incomplete")
+        return ("the health of Elasticsearch is red: parts of the index are missing, so searches "
+                "are incomplete")
     return "" if status else "Elasticsearch does not report its health"
 
 
@@ -131,9 +135,11 @@ def new_heap_dumps(machine: Machine, resource: str, states: list[Health], timeou
     """Return a message for each new heap dump of a running service.
 
     A JVM that runs out of memory writes /var/log/java_pidNUMBER.hprof and keeps running, but does
-    not work properly. The dump can be matched to a service only while the process runs, so it is
-    reported at once, and only once. timeout: seconds for the disk with the logs. Errors are
-    ignored, because an unreadable directory is not a finding.
+    not work properly. The dump can be matched to a service only while the process is running, so it
+    is reported at once, and only once. Errors are ignored, because an unreadable directory is not a
+    finding.
+
+    timeout: the timeout for reading the log directory, in seconds.
     """
     try:
         pids = heap_dump_pids(machine.children.bounded(

@@ -35,7 +35,9 @@ def find(machine: Machine, services: Mapping[str, Service], timeout: float
          ) -> dict[str, Unit]:
     """Return the unit of each service; its load state is "not-found" if there is none.
 
-    timeout: seconds for the query to systemd. Raises SystemdUnavailable.
+    timeout: the timeout for the query to systemd, in seconds.
+
+    Raises SystemdUnavailable.
     """
     names = {name: candidates(machine, service) for name, service in services.items()}
     units = machine.systemd.units(list(dict.fromkeys(
@@ -48,7 +50,7 @@ def find(machine: Machine, services: Mapping[str, Service], timeout: float
 
 
 def candidates(machine: Machine, service: Service) -> list[str]:
-    """Return the names that a service's unit may have, the best first."""
+    """Return the names that a service's unit may have, in order of preference."""
     names: list[str] = []
     for unit in (service.unit, *service.other_units):
         if unit == "postgresql.service":
@@ -79,7 +81,7 @@ def _clusters(machine: Machine) -> list[tuple[str, str]]:
 
 
 def _port(machine: Machine, version: str, cluster: str) -> int:
-    """Return the port of a cluster, PostgreSQL's default if its file is missing or sets none."""
+    """Return a cluster's port, or PostgreSQL's default if its file is missing or sets no port."""
     try:
         content = machine.files.read(f"{_CLUSTERS}/{version}/{cluster}/postgresql.conf")
     except (OSError, errors.MailhaError):
@@ -107,16 +109,16 @@ def _choose(names: list[str], units: dict[str, Unit]) -> Unit:
     return present[0] if present else units[names[-1] if "@" in names[0] else names[0]]
 
 
-# Processes outside of their units
+# Processes outside their units
 
 def programs(machine: Machine, name: str) -> list[ProgramPattern]:
-    """Return the programs by which processes of a service are found outside of its unit.
+    """Return the programs that identify a service's processes outside its unit.
 
-    They run there if they were started by hand, or by an init script without systemd. Only Cyrus,
-    Postfix and PostgreSQL need this. BlueMind's Java services are identified by their class.
+    Such processes were started by hand, or by an init script without systemd. Only Cyrus, Postfix
+    and PostgreSQL need this. BlueMind's Java services are identified by their class.
     """
     if name == "cyrus":
-        # Another Cyrus on this node has another configuration file.
+        # Any other Cyrus instance on this node uses a different configuration file.
         return [ProgramPattern(path, "-C", CYRUS_FILE, CYRUS_FILE) for path in _CYRUS_PROGRAMS]
     if name == "postfix":
         return [ProgramPattern(path) for path in POSTFIX_PROGRAMS]
@@ -133,11 +135,14 @@ def mounted_here(machine: Machine, directories: Mapping[str, Sequence[str]],
                  timeout: float) -> frozenset[str]:
     """Return the shared directories that are mounted on this node.
 
-    If the data is not mounted here, the programs above belong to the node and cannot access it.
+    If the data is not mounted here, processes that match programs() belong to the node itself and
+    cannot access the data.
 
-    timeout: seconds for all directories. A directory that cannot be checked counts as mounted,
-    because missing a writing process is worse than a false alarm. After one disk has timed out no
-    other is checked, because a probe has only one minute.
+    A directory that cannot be checked counts as mounted, because overlooking a process that writes
+    to the data is worse than a false alarm. Once one disk has timed out, the others are not
+    checked, because a probe has only one minute.
+
+    timeout: the total time for all directories, in seconds.
     """
     deadline = machine.clock.monotonic() + timeout
     mounted = set()

@@ -31,7 +31,7 @@ _LARGEST = 1 << 16
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the problems that would make a start on this node fail, the most serious first.
 
-    Validation does not require root, so a finding may be that a file cannot be read.
+    Validation does not require root, so it may report a file that the current user cannot read.
     """
     try:
         yield from BlueMindValidation(call, machine).findings()
@@ -63,13 +63,13 @@ class BlueMindValidation(Validation):
         return with_programs(self._call, self._machine, super().validate())
 
     def package(self, name: str) -> str:
-        """Return the package of a service, which has the name of its unit."""
+        """Return the package for a service. It has the same name as the unit."""
         return self._profile(name).unit[:-len(".service")]
 
     def software(self) -> Iterator[errors.MailhaError]:
         """Yield the problems with the installed release and its units.
 
-        If the parameter services is set, every service in it must exist. Otherwise the group
+        If the 'services' parameter is set, every service in it must exist. Otherwise the group
         consists of the release's services whose units exist.
         """
         call, machine = self._call, self._machine
@@ -80,8 +80,8 @@ class BlueMindValidation(Validation):
             self.version = version(call, machine)
             self.release = profile.of_release(self.version.release)
             if self.version.release[0] > self.release.first[0]:
-                call.log.warning(f"this mailha does not know BlueMind {self.version}, and runs it "
-                                 f"as {self.release.name}; check for a newer mailha")
+                call.log.warning(f"this mailha release does not know BlueMind {self.version}, and "
+                                 f"runs it as {self.release.name}; check for a newer mailha")
         except errors.MailhaError as error:
             yield error
             return
@@ -112,21 +112,23 @@ class BlueMindValidation(Validation):
                                    "'unknown'; copy it from the last active node if it has one")
         upgrade = f"{self._directory}/{POSTUPGRADE}"
         if self._machine.files.exists(upgrade):
-            self._call.log.warning(f"{upgrade} exists: BlueMind upgrades PostgreSQL's data in this "
-                                   "start, which takes time and disk space and cannot be undone")
+            self._call.log.warning(
+                f"{upgrade} exists: BlueMind will upgrade PostgreSQL's data during this start, "
+                "which takes time and disk space and cannot be undone")
         clone = f"{self._directory}/{CLONE}"
         if self._machine.files.exists(clone):
             yield errors.NotAllowedHere(
                 f"{clone} exists: this node is a clone in BlueMind's own replication, and would "
-                "become a second master", remedy="end the replication, or remove the file if it "
-                "came with a copy of /etc from another machine")
+                "become a second master",
+                remedy="end the replication, or remove the file if it came with a copy of /etc "
+                       "from another machine")
 
     def addresses(self) -> Iterator[errors.MailhaError]:
         """Yield an error for each address in bm.ini that is not on this node.
 
-        bm-core binds to these addresses, so the floating address must be up. Other machines of the
-        installation have the same addresses in their file, so they are checked only where bm-core
-        runs.
+        bm-core binds to these addresses, so the floating address must be up. Other machines in the
+        installation have the same addresses in their bm.ini, so the addresses are checked only
+        where bm-core runs.
         """
         yield from super().addresses()
         if profile.CORE not in self.names:
@@ -168,7 +170,7 @@ class BlueMindValidation(Validation):
         return [mount_point for part in parts for mount_point in self.mounts_of(part)]
 
     def data(self) -> Iterator[errors.MailhaError]:
-        """Yield directories that are not mounted; warn of user data on the root file system."""
+        """Yield an error for unmounted directories, and warn of user data on the root disk."""
         yield from super().data()
         if profile.CORE not in self.names or self._call.parameters["shared_dirs"] \
                 or not self._call.parameters["require_mount"]:
@@ -178,8 +180,8 @@ class BlueMindValidation(Validation):
                 if self._machine.files.exists(path) \
                         and mounts.mount_of(self._machine, path).mount_point == "/":
                     self._call.log.warning(
-                        f"{path} is on this node's root file system, so its content is missing "
-                        "after a failover; mount it from the shared disk")
+                        f"{path} is on this node's root file system, so its content will be "
+                        "missing after a failover; mount it from the shared disk")
             except errors.MailhaError as error:
                 self._call.log.warning(str(error))
 
@@ -197,20 +199,20 @@ class BlueMindValidation(Validation):
                    for name in self.names)
 
     def _warn_of_absent(self) -> None:
-        """Warn of services of the release that have no unit here. A package may be missing."""
+        """Warn of services in the release that have no unit here, as a package may be missing."""
         absent = [name for name, service in self.release.services.items() if service.in_every_build
                   and name not in self.names and name not in optional_services(self._call)]
         if absent:
             self._call.log.warning(
-                f"this node has no units for {', '.join(absent)} of BlueMind {self.version}: mail "
-                "runs without them, unless another resource or machine runs them")
+                f"this node has no units for {', '.join(absent)} of BlueMind {self.version}: the "
+                "mail service runs without them, unless another resource or machine runs them")
 
     def _check_unknown(self, names: list[str]) -> Iterator[errors.MailhaError]:
         """Yield an error for each service that the installed release does not have."""
         for name in names:
             finding = errors.NotAllowedHere(
                 f"BlueMind {self.version} has no service {name}",
-                remedy="remove it from the parameter services")
+                remedy="remove it from the 'services' parameter")
             if name in optional_services(self._call):
                 self._call.log.warning(f"optional service {name} is skipped: {finding}")
             else:
@@ -235,12 +237,12 @@ class BlueMindValidation(Validation):
         self._all = tuple(self.names)
 
     def _check_file(self, name: str) -> Iterator[errors.MailhaError]:
-        """Yield an error if a file of the configuration is missing or empty."""
+        """Yield an error if a configuration file is missing or empty."""
         path = f"{self._directory}/{name}"
         try:
             content = self._machine.files.read(path, _LARGEST)
         except OSError as error:
-            # A user other than root may validate and not be allowed to read it.
+            # Validation may be run by a user other than root who is not allowed to read the file.
             if not isinstance(error, PermissionError) or os.geteuid() == 0:
                 yield errors.NotAllowedHere(
                     f"cannot read {path}: {error.strerror}", remedy=_remedy(name))

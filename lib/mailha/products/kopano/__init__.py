@@ -10,13 +10,13 @@ monitor        checks of the banners, the server's threads and the database
 soap           the SOAP calls to kopano-server
 busy           distinguishes a busy dagent from one that has leaked its threads
 configuration  the addresses, sockets and data directories that SERVICE.cfg sets
-cfg, options   the parser of these files; the options of each release
+cfg, options   the parser for the .cfg files, and the options that each release accepts
 files          pid files, sockets, /run/kopano and the attachment directories
 installed      the installed version
 logs           the log message that explains why a service exited
-product        the description of Kopano for the mailha commands
+product        the Kopano-specific parts of the mailha commands
 config_sync    the files that config-sync copies
 
-Statements marked "measured" were observed on Kopano 8.7.25 with MariaDB 10.5. Source files that the
-comments name belong to kopano-core.
+Statements marked "measured" were observed on Kopano 8.7.25 with MariaDB 10.5. Source files cited in
+the comments are part of kopano-core.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:kopano: its parameters and actions.
+"""The ocf:mailha:kopano agent: its parameters and actions.
 
 It runs the services of a Kopano groupware server as one resource.
 """
@@ -30,22 +30,22 @@ critical=false for gateway and ical. Two resources must not name the same servic
 The services that mail can work without. While one of them is down, monitor reports "degraded" and
 the other services are not restarted. A start does not fail because of such a service."""),
     Parameter("data_dir", Path(), default=DATA_DIRECTORY,
-              short="directory of Kopano's data",
+              short="Kopano's data directory",
               long="""\
-The directory with Kopano's attachments and search index. The version that last ran is also recorded
-here. If it were not mounted, Kopano would silently create an empty one."""),
+The directory that holds Kopano's attachments and search index. The version that last ran is also
+recorded here. If it were not mounted, Kopano would silently create an empty one."""),
     REQUIRE_MOUNT,
     Parameter("config_dir", Path(), default=CONFIGURATION_DIRECTORY,
-              short="directory of Kopano's configuration files",
-              long="The directory with server.cfg, gateway.cfg and the others."),
+              short="Kopano's configuration directory",
+              long="The directory that contains server.cfg, gateway.cfg and the other .cfg files."),
     Parameter("binary_dir", Path(), default=PROGRAM_DIRECTORY,
-              short="directory of Kopano's programs",
-              long="The directory with kopano-server, kopano-gateway and the others."),
+              short="Kopano's program directory",
+              long="The directory that contains kopano-server and the other Kopano programs."),
     Parameter("manager", Choice("systemd", "direct"), default="systemd",
               short="what runs the services",
               long="""\
-systemd runs the units kopano-SERVICE.service. Use it if your Kopano has units. With direct, the
-agent runs the programs itself. Use that for a Kopano without units."""),
+With systemd, the services run as the kopano-SERVICE.service units. Use this if your installation
+has units. With direct, the agent runs the programs itself. Use this if it has none."""),
     require_stonith("Kopano does not protect\nitself: two servers on the same data destroy it."),
     MANUAL_NODE,
 )
@@ -65,7 +65,7 @@ def contradictions(parameters: Mapping[str, Any]) -> Iterable[str]:
         unit_only = [name for name in parameters["services"] if not SERVICES[name].program]
         if unit_only:
             yield (f"{', '.join(unit_only)} can only be run by systemd; use manager=systemd, or "
-                   "remove it from the parameter services")
+                   "remove it from the 'services' parameter")
 
 
 AGENT = Agent(
@@ -73,13 +73,13 @@ AGENT = Agent(
     short="Runs the services of a Kopano groupware server",
     long="""\
 Runs the services of Kopano Core 8.x to 11.x (server, spooler, dagent, monitor, gateway, ical and
-others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem with
-/var/lib/kopano and the IPaddr2 with Kopano's address. Use an order constraint to start the database
-first.
+others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem
+resource for /var/lib/kopano and the IPaddr2 resource for Kopano's address. Use an order constraint
+to start the database first.
 
 start returns when every service is ready. It refuses to start if STONITH does not work, if the disk
-or the address is missing, if the configuration has keys of another Kopano release, or if the
-software is older than the data. A newer release needs 'mailha accept-version RESOURCE', because
+or the address is missing, if the configuration contains keys from a different Kopano release, or if
+the software is older than the data. A newer release needs 'mailha accept-version RESOURCE', because
 Kopano then upgrades its database irreversibly.
 
 monitor checks units, processes and listening sockets (depth 0), the banner of every service and the
@@ -94,9 +94,9 @@ it, or if another service has died five times within ten minutes.
 
 stop succeeds when no process is left. It sends one SIGTERM to each service, and kills a service
 that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
-end of the timeout. The timeouts of start and stop are long, so that an upgrade is not interrupted.
+end of the timeout. The start and stop timeouts are long, so that an upgrade is not interrupted.
 
-A guard in each unit lets only the cluster start it. Disable the units to avoid a warning.""",
+A guard in each unit allows only the cluster to start it. Disable the units to avoid a warning.""",
     parameters=PARAMETERS,
     actions=actions(Kopano, to_start=600, to_stop=600),
     check=contradictions,

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find out whether an unresponsive kopano-dagent is busy, or has leaked its threads.
 
-The dagent serves lmtp_max_threads sessions. A Postfix that flushes its queue opens that many and
-keeps them open, so the next client gets no banner until a session ends. A restart at that moment
-would refuse all mail, and make the next burst larger.
+The dagent serves up to lmtp_max_threads sessions. When Postfix flushes its queue, it opens that
+many and keeps them open, so the next client gets no banner until a session ends. Restarting the
+dagent at that moment would cause all mail to be refused, and make the next burst larger.
 
 With process_model = thread, the default since 9.0, a thread that has replied 421 counts as busy for
-ever (HandlerLMTP in DAgent.cpp; measured on 8.7.25). Clients then wait although fewer sessions are
-open, and only a restart of the dagent helps.
+ever (HandlerLMTP in DAgent.cpp; measured on 8.7.25). Clients then have to wait even though the
+session limit has not been reached, and only restarting the dagent helps.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MAX_THREADS = 20
 """The value of lmtp_max_threads if dagent.cfg does not set it, or sets 0."""
 
 DIRECTORY = "/run/mailha/kopano-busy"
-"""Holds a file for each resource with a busy dagent: the time when that began, and its sessions."""
+"""Holds a file for each resource with a busy dagent: when it became busy, and its sessions."""
 
 # Promise: a busy dagent counts as hung if no session has ended for this many seconds.
 HUNG_AFTER = 600.0
@@ -37,7 +37,7 @@ _TABLES = ("/proc/net/tcp", "/proc/net/tcp6")
 _LARGEST_TABLE = 1 << 26
 # The states ESTABLISHED and CLOSE_WAIT (tcp_states.h).
 _OPEN = ("01", "08")
-# The inode of every connection that still waits in the kernel's accept queue.
+# The inode shown for every connection that is still waiting in the kernel's accept queue.
 _WAITING = "0"
 
 
@@ -53,15 +53,15 @@ def describe_overload(call: Call, machine: Machine, bad: BadBanners) -> str:
     with _log_errors(call):
         threads = _max_threads(call, machine)
         sessions = _connections(machine, dagent) - {_WAITING}
-        if len(sessions) >= threads and _seconds_without_progress(call, machine, sessions,
-                                                                  threads) < HUNG_AFTER:
+        if len(sessions) >= threads \
+                and _seconds_without_progress(call, machine, sessions, threads) < HUNG_AFTER:
             return (f"dagent is busy: {len(sessions)} LMTP sessions are open, and it serves "
                     f"{threads} at a time (lmtp_max_threads)")
     return ""
 
 
 def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[str] | None:
-    """Return the open sessions if clients wait although threads should be free, else None."""
+    """Return the open sessions if clients are waiting though threads should be free, else None."""
     with _log_errors(call):
         ports = {listening.port for listening in dagent.listens}
         if any(listener.waiting and listener.port in ports
@@ -81,7 +81,7 @@ def has_accepted(call: Call, machine: Machine, dagent: Service, before: set[str]
 
 @contextmanager
 def _log_errors(call: Call) -> Iterator[None]:
-    """Log an error of the block as a warning, and continue after the block."""
+    """Log an error raised in the block as a warning, and continue after the block."""
     try:
         yield
     except (errors.MailhaError, OSError, ValueError) as error:
@@ -89,7 +89,7 @@ def _log_errors(call: Call) -> Iterator[None]:
 
 
 def _max_threads(call: Call, machine: Machine) -> int:
-    """Return how many sessions the dagent serves at a time. Raises MailhaError and ValueError."""
+    """Return how many sessions the dagent serves at a time. Raises MailhaError or ValueError."""
     settings = configuration_for_monitor(call, machine, DAGENT)
     if settings is None:
         raise errors.Failed("its configuration cannot be read")
@@ -99,7 +99,7 @@ def _max_threads(call: Call, machine: Machine) -> int:
 
 
 def _connections(machine: Machine, dagent: Service) -> set[str]:
-    """Return the inodes of the open connections to the dagent, and _WAITING if clients wait."""
+    """Return the inodes of the open connections to the dagent, plus _WAITING if any are queued."""
     ports = {f"{listening.port:04X}" for listening in dagent.listens}
     inodes = set()
     for table in _TABLES:
@@ -113,7 +113,7 @@ def _connections(machine: Machine, dagent: Service) -> set[str]:
 
 def _seconds_without_progress(call: Call, machine: Machine, sessions: set[str],
                               threads: int) -> float:
-    """Return for how many seconds the monitors have seen no thread become free."""
+    """Return how many seconds have passed without a monitor seeing a thread become free."""
     path, now = resource_path(DIRECTORY, call.resource), machine.clock.monotonic()
     try:
         since, before = unpack(machine.files.read(path))

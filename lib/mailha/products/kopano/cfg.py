@@ -17,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
 LARGEST = 1 << 20
-"""The maximum file size in bytes. The largest file that Kopano ships has 30,000."""
+"""The maximum file size in bytes. The largest file that Kopano ships is 30,000 bytes."""
 _INCLUDE_TIMEOUT = 5.0
 _MAX_FILES = 64
 _BLANKS = " \t\r\n"
@@ -62,8 +62,8 @@ def read(machine: Machine, path: str, *, indented_comments: bool = False) -> Cfg
 
     indented_comments: allow whitespace before "#", as the services written in Python do.
 
-    Raises FileNotFoundError if the file itself is missing. Raises errors.NotAllowedHere, with file
-    and line, if a file is unreadable or is not text.
+    Raises FileNotFoundError if the file itself is missing. Raises errors.NotAllowedHere, naming the
+    file and line, if a file is unreadable or is not text.
     """
     settings = CfgSettings()
     _add_file(machine, path, settings, indented_comments, {path})
@@ -72,7 +72,10 @@ def read(machine: Machine, path: str, *, indented_comments: bool = False) -> Cfg
 
 def _add_file(machine: Machine, path: str, settings: CfgSettings, indented_comments: bool,
               included: set[str], include: str = "") -> None:
-    """Add the content of one file to settings. include: the location of its !include, or ""."""
+    """Add the content of one file to settings.
+
+    include: the location of the !include line that refers to this file, or "".
+    """
     for number, line in _lines(_read_file(machine, path, include), path, indented_comments):
         if line.startswith("!"):
             directive, _, argument = line[1:].replace("\t", " ").partition(" ")
@@ -149,7 +152,7 @@ def _read_file(machine: Machine, path: str, include: str) -> bytes:
 def _included_path(machine: Machine, path: str, argument: str, where: str) -> str:
     """Return the absolute path of an included file.
 
-    A relative path starts at the directory of the including file, with links resolved.
+    A relative path is relative to the directory of the including file, with links resolved.
     """
     if argument.startswith("/"):
         return argument
@@ -175,7 +178,7 @@ class Listener(NamedTuple):
     host: "*", a numeric address or "localhost".
     path: the path of a unix socket, otherwise "".
     reachable: False if the address is bound to an interface other than lo, so that this node cannot
-    connect to it.
+        connect to it.
     """
 
     host: str
@@ -184,19 +187,23 @@ class Listener(NamedTuple):
     reachable: bool = True
 
 
-def parse_listeners(text: str, usual_port: int) -> list[Listener]:
+def parse_listeners(text: str, default_port: int) -> list[Listener]:
     """Return the addresses in a listen key, which are separated by spaces (ECChannel.cpp).
 
-    usual_port: the default port, or 0 if every address must have a port. Raises Invalid.
+    default_port: the port to use if none is specified, or 0 if every address must have a port.
+
+    Raises Invalid.
     """
-    return [_parse_listener(word, usual_port) for word in text.split()]
+    return [_parse_listener(word, default_port) for word in text.split()]
 
 
-def _parse_listener(word: str, usual_port: int) -> Listener:
-    """Return the address that one word of a listen key names.
+def _parse_listener(word: str, default_port: int) -> Listener:
+    """Parse one address from a listen key.
 
-    It is "address:port", "[IPv6 address]:port", "*:port" or "unix:PATH", each with an optional
-    "%interface" before the port. Raises Invalid.
+    The format is "address:port", "[IPv6 address]:port", "*:port" or "unix:PATH", with an optional
+    "%interface" before the port.
+
+    Raises Invalid.
     """
     if word.startswith("unix:"):
         path = word[len("unix:"):]
@@ -218,7 +225,7 @@ def _parse_listener(word: str, usual_port: int) -> Listener:
     if rest.startswith("%"):
         interface, colon, port = rest[1:].partition(":")
         rest = colon + port
-    return Listener(_parse_host(host, word), _parse_port(rest, word, usual_port), "",
+    return Listener(_parse_host(host, word), _parse_port(rest, word, default_port), "",
                     interface in ("", "lo"))
 
 
@@ -247,9 +254,9 @@ def _parse_host(host: str, word: str) -> str:
     raise Invalid(f"'{word}' is not a numeric address; write the address instead of the name")
 
 
-def _parse_port(rest: str, word: str, usual_port: int) -> int:
-    if not rest and usual_port:
-        return usual_port
+def _parse_port(rest: str, word: str, default_port: int) -> int:
+    if not rest and default_port:
+        return default_port
     text = rest[1:]
     if rest[:1] != ":" or not text.isascii() or not text.isdigit() or len(text) > 5 \
             or not 0 < int(text) < 65536:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The config-sync profile for Kopano: /etc/kopano, as its manual asks, and related services."""
+"""The config-sync profile for Kopano: /etc/kopano, as its manual advises, and related services."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 
 load() reads the file of one service in the same way as the installed version of Kopano. It raises
 an error only if the service would not start, would not work, or would use the wrong data.
-Everything else that is unusual causes a warning.
+Anything else that is unusual causes a warning.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ class ServiceConfiguration:
     values: the values in the file, except secrets. A missing key has Kopano's built-in value.
     endpoints: the TCP addresses on which the service listens.
     pipes: the paths of its unix sockets.
-    pid_file: "" if this version writes none.
-    run_as_user, run_as_group: "" for root.
-    log_file: "" if it does not log to a file.
-    data_paths: the directories with mail or with the search index.
-    database: the server's database, None for other services.
+    pid_file: its pid file, or "" if this version writes none.
+    run_as_user, run_as_group: the user and group that it runs as, or "" for root.
+    log_file: its log file, or "" if it does not log to a file.
+    data_paths: the directories that hold mail or the search index.
+    database: the server's database, or None for other services.
     read_as_user: the files that the service also reads as run_as_user.
     warnings: messages for the log.
     """
@@ -84,7 +84,7 @@ class ServiceConfiguration:
         value = self._assigned.get(key, built_in)
         if value.startswith("$"):
             raise self.key_error(key, f"'{value}' comes from the service's environment, which the "
-                                 "agent cannot read", "write the value itself")
+                                 "agent cannot read", "write the literal value")
         return value
 
     def key_error(self, key: str, problem: str, remedy: str) -> errors.NotAllowedHere:
@@ -115,21 +115,23 @@ class ServiceConfiguration:
         reads_old = options.has_bind(self.version)
         listeners = []
         if reads_new:
-            # The server of 8.5 and 8.6 reads both styles of keys, the old ones only if they are
-            # enabled. By default it listens on no TCP port (ECServer.cpp).
-            built_in = f"*:{protocol.usual}" if protocol.on and not reads_old else ""
-            # Only the server has a default for a port that is not given.
-            usual = protocol.usual if self.service == "server" else 0
-            listeners += self._parse_listeners(protocol.listen, built_in, usual)
+            # In 8.5 and 8.6 the server reads both styles of keys, but uses the old ones only if
+            # they are enabled. By default it listens on no TCP port (ECServer.cpp).
+            built_in = f"*:{protocol.default_port}" \
+                if protocol.enabled_by_default and not reads_old else ""
+            # Only the server falls back to a default port if none is specified.
+            default_port = protocol.default_port if self.service == "server" else 0
+            listeners += self._parse_listeners(protocol.listen, built_in, default_port)
         if reads_old and (self._assigned.get(protocol.enable) == "yes" if reads_new
                           else options.is_enabled(protocol, self._assigned)):
             listeners.append(Listener(
-                self._old_address(""), self._old_port(protocol.port, str(protocol.usual)), ""))
+                self._old_address(""),
+                self._old_port(protocol.port, str(protocol.default_port)), ""))
         return listeners
 
-    def _parse_listeners(self, key: str, built_in: str, usual_port: int) -> list[Listener]:
+    def _parse_listeners(self, key: str, built_in: str, default_port: int) -> list[Listener]:
         try:
-            listeners = cfg.parse_listeners(self.value(key, built_in), usual_port)
+            listeners = cfg.parse_listeners(self.value(key, built_in), default_port)
         except Invalid as error:
             raise self._invalid_value(key, error) from None
         self._require_address(key, listeners)
@@ -248,8 +250,11 @@ class ServiceConfiguration:
 def load(machine: Machine, service: str, config_dir: str, version: Version) -> ServiceConfiguration:
     """Return the configuration of a service as the installed version reads it.
 
-    service: its name without "kopano-". config_dir: the directory of SERVICE.cfg. Raises
-    errors.NotAllowedHere, with file, line and key, if the service would not start or not work.
+    service: its name without "kopano-".
+    config_dir: the directory that contains SERVICE.cfg.
+
+    Raises errors.NotAllowedHere, naming the file, line and key, if the service would not start or
+    would not work.
     """
     path = f"{config_dir.rstrip('/')}/{service}.cfg"
     try:
@@ -260,7 +265,7 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
                 for file, number in settings.skipped]
     if settings.skipped and not settings.assigned:
         raise errors.NotAllowedHere(
-            f"{path} is not a configuration file: it has no line 'key = value'",
+            f"{path} is not a configuration file: it contains no 'key = value' line",
             remedy="restore it from a backup or from the other node")
     for file, number in settings.unnamed:
         problem = f"{file} line {number}: the text before '=' is not a valid option name"
@@ -270,7 +275,8 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
                 remedy="correct the line; a comment must begin with '#' in the first column")
         warnings.append(problem)
     if service == "server" and not settings.assigned:
-        # An editor leaves an empty file on a full disk. A file with CR line ends looks empty too.
+        # An editor can leave a file empty on a full disk. A file with CR line endings also looks
+        # empty.
         raise errors.NotAllowedHere(
             f"{path} sets nothing: {_DEFAULT_DATABASE}",
             remedy="restore it from the other node, or write 'mysql_host = localhost' if you want "
@@ -283,9 +289,9 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
 
 
 def _without_file(service: str, path: str, version: Version) -> ServiceConfiguration:
-    """Return the built-in configuration of a service without a file.
+    """Return the built-in configuration of a service whose configuration file is missing.
 
-    Raises errors.NotAllowedHere if the service would not start, or would use a wrong database.
+    Raises errors.NotAllowedHere if the service would not start, or would use the wrong database.
     """
     if service == "server":
         raise errors.NotAllowedHere(
@@ -329,8 +335,8 @@ def _unknown_keys(service: str, settings: CfgSettings, version: Version) -> list
     if service not in options.IGNORING_UNKNOWN:
         raise errors.NotAllowedHere(f"{where}: {reason}, so {name} would not start", remedy=remedy)
     listens = "lmtp_listen" if options.has_listen(service, version) else "server_bind"
-    everywhere = "" if listens in settings.assigned else " and listens on every address"
-    return [f"{where}: {reason}, so {name} silently ignores it{everywhere}; {remedy}"]
+    all_addresses_note = "" if listens in settings.assigned else " and listens on every address"
+    return [f"{where}: {reason}, so {name} silently ignores it{all_addresses_note}; {remedy}"]
 
 
 def _join_with_and(words: list[str]) -> str:

@@ -20,12 +20,12 @@ _DEFAULTS_FILES = ("/etc/default/kopano", "/etc/sysconfig/kopano")
 """The defaults file on Debian, and on Red Hat and SUSE."""
 
 ATTACHMENT_LEVELS = 2
-"""The directory levels below attachment_path: "files" creates 1/2/FILE, and "files_v2" creates
-1f/2e/NEW/FILE (ECAttachmentStorage.cpp).
+"""The number of directory levels below attachment_path. The "files" storage creates 1/2/FILE, and
+"files_v2" creates 1f/2e/NEW/FILE (ECAttachmentStorage.cpp).
 """
 
 _TIMEOUT = 10.0
-_LONGEST_PID = 32
+_MAX_PID_FILE_SIZE = 32
 _LOCALE = r"[A-Za-z0-9_.@-]{1,64}"
 _SETTING = r"\s*(?:export\s+)?(KOPANO_[A-Z_]*LOCALE)=(\"[^\"]*\"|'[^']*'|[^\s#]*)"
 
@@ -39,7 +39,10 @@ def clear(machine: Machine, services: Iterable[Service], *, timeout: float = _TI
     thread. A stale upgrade lock makes the init scripts refuse every stop.
 
     The files of a running process are kept, and so is a file that does not have the expected type.
-    timeout: seconds for all files outside /run. Raises errors.Failed if a file cannot be removed.
+
+    timeout: the total time for all files outside /run, in seconds.
+
+    Raises errors.Failed if a file cannot be removed.
     """
     deadline = machine.clock.monotonic() + timeout
     with_program = [service for service in services if service.program]
@@ -62,8 +65,10 @@ def clear(machine: Machine, services: Iterable[Service], *, timeout: float = _TI
 def make_run_directory(machine: Machine) -> None:
     """Create /run/kopano as Kopano's init scripts do, if it is missing.
 
-    Without it the server cannot bind its sockets, and up to 8.7 then kills its process group
-    (measured). Raises errors.Failed.
+    Without it the server cannot bind its sockets. Up to 8.7, it then kills its whole process group
+    (measured).
+
+    Raises errors.Failed.
     """
     if machine.files.exists(RUN_DIRECTORY):
         return
@@ -102,11 +107,11 @@ def _is_stale(machine: Machine, service: Service, processes: list[Process],
               deadline: float) -> bool:
     """Return True if the pid file of a service does not name one of its running processes.
 
-    Kopano itself compares the command line. That is empty for a zombie or a kernel thread, and
-    Kopano then treats the process as its own (measured with pid 2). This function compares the
-    program.
+    Kopano itself compares the command line, which is empty for a zombie or a kernel thread. Kopano
+    then treats the process as its own (measured with pid 2). This function compares the program
+    instead.
     """
-    content = _read_small_file(machine, service.pid_file, _LONGEST_PID, deadline)
+    content = _read_small_file(machine, service.pid_file, _MAX_PID_FILE_SIZE, deadline)
     if content is None:
         return False
     text = content.strip(b" \t\r\n\0")

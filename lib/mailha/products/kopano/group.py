@@ -20,7 +20,8 @@ def installed_version(call: Call, machine: Machine, timeout: float) -> Version:
     """Return the version of the programs that the resource would run.
 
     This is the version of the server, or of the first service if the resource has no server.
-    Raises errors.NotInstalled and errors.Failed.
+
+    Raises errors.NotInstalled or errors.Failed.
     """
     names = [name for name in call.parameters["services"] if profile.SERVICES[name].program]
     name = "server" if "server" in names or not names else names[0]
@@ -30,9 +31,9 @@ def installed_version(call: Call, machine: Machine, timeout: float) -> Version:
 
 def configurations(call: Call, machine: Machine, version: Version, names: Iterable[str]
                    ) -> tuple[dict[str, ServiceConfiguration], dict[str, errors.MailhaError]]:
-    """Return the configurations of services, and the errors of those that could not be read.
+    """Return the services' configurations, and an error for each one that could not be read.
 
-    A service that has no configuration file is in neither result.
+    A service that does not use a configuration file appears in neither result.
     """
     loaded: dict[str, ServiceConfiguration] = {}
     failures: dict[str, errors.MailhaError] = {}
@@ -66,7 +67,7 @@ def manager(call: Call, machine: Machine) -> str:
 
 def service(call: Call, machine: Machine, name: str, config: ServiceConfiguration | None = None
             ) -> Service:
-    """Return one service. config: its configuration, or None if that was not read."""
+    """Return one service. `config` is its configuration, or None if that has not been read."""
     result = profile.SERVICES[name]
     if result.program:
         file = f"{call.parameters['config_dir']}/{name}.cfg"
@@ -84,7 +85,7 @@ def service(call: Call, machine: Machine, name: str, config: ServiceConfiguratio
 def _program_directory(call: Call, machine: Machine) -> str:
     """Return binary_dir, with links resolved if the agent runs the programs itself.
 
-    With two releases installed, /opt/kopano is a link such as to kopano-8.7.25, and the kernel
+    With two releases installed, /opt/kopano is a link, for example to kopano-8.7.25, and the kernel
     reports the resolved path for a process.
     """
     directory = str(call.parameters["binary_dir"])

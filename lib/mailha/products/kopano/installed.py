@@ -22,9 +22,13 @@ _VERSION_PATTERNS = (r"[Pp]roduct version:\s*v?([0-9][0-9A-Za-z.,+~^_-]*)",
 def installed_version(machine: Machine, timeout: float, path: str = SERVER) -> Version:
     """Return the version of Kopano on this node.
 
-    The package database is queried first, because it also has the build number. Without a package
-    the program is run with -V. timeout: seconds for both. path: one of Kopano's programs. Raises
-    errors.NotInstalled, and errors.Failed if the program does not print a version.
+    The package database is queried first, because it also has the build number. If there is no
+    package, the program is run with -V.
+
+    timeout: the total time for both queries, in seconds.
+    path: one of Kopano's programs.
+
+    Raises errors.NotInstalled, or errors.Failed if the program does not print a version.
     """
     deadline = machine.clock.monotonic() + timeout
     package = path.rpartition("/")[2]
@@ -38,7 +42,7 @@ def installed_version(machine: Machine, timeout: float, path: str = SERVER) -> V
         return version
     if not machine.files.exists(path):
         raise errors.NotInstalled(
-            f"Kopano is not installed here: neither the package {package} nor {path} exists",
+            f"Kopano is not installed here: neither the {package} package nor {path} exists",
             remedy="install the version that the other node has, or set binary_dir")
     try:
         # Some builds exit with a non-zero code after -V, so only the output counts.

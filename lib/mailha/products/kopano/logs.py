@@ -17,7 +17,7 @@ from mailha.services import managers
 from mailha.services.service import Service
 
 NEWER_DATA = "is newer than the server version"
-"""kopano-server logs this when it refuses a database of a later version."""
+"""kopano-server logs this when it refuses a database from a later version."""
 
 _TAIL = 64 << 10
 _TIMEOUT = 5.0
@@ -43,14 +43,16 @@ def last_message(machine: Machine, service: Service, *, since: float, log_file: 
                  output: str = "") -> str:
     """Return the last log message that explains why a service died, or "".
 
-    since: seconds since 1970; older messages are ignored. log_file: the log of the service. output:
-    the file with its standard output, "" for the journal. Only the end of each file is read, with a
-    timeout, so that a log of any size on any disk costs at most a few seconds.
+    Only the end of each file is read, with a timeout, so this takes at most a few seconds however
+    large the log is and whichever disk it is on.
+
+    since: a time in seconds since 1970. Older messages are ignored.
+    log_file: the service's log file.
+    output: the file that holds its standard output, or "" to read the journal.
     """
     # The log comes first and wins a tie, because it has more detail than standard error.
-    return max((choose(lines, since) for lines in _sources(machine, service, since, log_file,
-                                                           output)),
-               key=lambda ranked: ranked[0])[1]
+    sources = _sources(machine, service, since, log_file, output)
+    return max((choose(lines, since) for lines in sources), key=lambda ranked: ranked[0])[1]
 
 
 def user_plugin_message(machine: Machine, service: Service, *, since: float, log_file: str = "",
@@ -83,8 +85,8 @@ def choose(lines: list[str], since: float) -> tuple[int, str]:
     """Return the rank of the most informative line, and that line without time and level.
 
     The ranks are 3 for a line about newer data, 2 for the last error or warning, 1 for the last
-    line, and 0 for no line. Lines older than `since` are ignored. A line without a timestamp has
-    the time of the line above it.
+    line, and 0 if there is no line. Lines older than `since` are ignored. A line without a
+    timestamp inherits the time of the line above it.
     """
     best = (0, "")
     for level, text in _lines_since(lines, since):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The MailServer of Kopano: its services, the preparation of a start, and why a start failed."""
+"""The MailServer subclass for Kopano: lists its services, prepares a start, explains failures."""
 
 from __future__ import annotations
 
@@ -21,18 +21,19 @@ from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import DIRECT, Group, Service
 
-# Seconds between two connections to an unreachable database. MySQL blocks a host after too many
+# Seconds between attempts to connect to an unreachable database. MySQL blocks a host after too many
 # failed connections (max_connect_errors).
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 5.0
 # Seconds that one connection needs. No further attempt is made if less time is left.
 MIN_FOR_DATABASE = 1.0
-# The fraction of the remaining time for setting the flags of the attachment directories. "files"
-# has 211 directories, and "files_v2" up to 65,793. 25,857 took 7 s on a busy machine.
+# The fraction of the remaining time for setting the flags on the attachment directories. The
+# "files" storage has 211 directories, and "files_v2" up to 65,793. Setting the flags on 25,857
+# directories took 7 s on a busy machine.
 SHARE_OF_ATTACHMENTS = 0.1
 
 
 class Kopano(MailServer):
-    """One call of ocf:mailha:kopano."""
+    """One invocation of ocf:mailha:kopano."""
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
@@ -42,7 +43,7 @@ class Kopano(MailServer):
     # Services
 
     def bare_group(self) -> Group:
-        """Return the group as parameters and profile define it."""
+        """Return the group as defined by the parameters and the profile."""
         return self._group({})
 
     def unrecorded_group(self) -> Group:
@@ -81,7 +82,10 @@ class Kopano(MailServer):
         return group
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the version check, or None without the server. Only it upgrades the database."""
+        """Return the version check, or None if the group does not include the server.
+
+        Only the server upgrades the database.
+        """
         version = installed_version(self.call, self.machine, disk_timeout(self.call))
         if not _runs_server(group):
             return None
@@ -95,7 +99,7 @@ class Kopano(MailServer):
         return files.environment(self.machine)
 
     def prepare_start(self, group: Group) -> None:
-        """Remove the files of dead services, and create the directory of the sockets."""
+        """Remove the files left by dead services, and create the socket directory."""
         try:
             files.clear(self.machine, group.services)
         except errors.Failed as error:
@@ -104,16 +108,16 @@ class Kopano(MailServer):
         files.make_run_directory(self.machine)
 
     def before_launch(self) -> None:
-        """Make attachments synchronous before the first message arrives."""
+        """Enable synchronous writes for attachments before the first message arrives."""
         self._attachments_pending = not self._make_attachments_synchronous()
 
     def after_start(self, group: Group) -> None:
-        """Make attachments synchronous if the server created their directory in this start."""
+        """Enable synchronous writes if the server has only now created the attachment directory."""
         if self._attachments_pending:
             self._make_attachments_synchronous()
 
     def _make_attachments_synchronous(self) -> bool:
-        """Return False if the server has not created its attachment directory yet."""
+        """Enable synchronous writes for attachments. Return False if their directory is missing."""
         if "server" not in self._configurations:
             return True
         try:
@@ -130,7 +134,7 @@ class Kopano(MailServer):
         A server that starts without its database gives up after 90 s. While it waits it has open
         ports and no pid file, and SIGTERM ends it without a log message.
 
-        Raises errors.BudgetSpent at the deadline, and errors.Failed if a stop is requested.
+        Raises errors.ActionTimedOut at the deadline, or errors.Failed if a stop is requested.
         """
         if not _runs_server(group):
             return False
@@ -179,7 +183,8 @@ class Kopano(MailServer):
             if message:
                 raise errors.Failed(f"{error.reason}: {message}", remedy=error.remedy) from None
         except errors.Failed:
-            # The server has sent its banner, which is enough. The dagent's banner proves more.
+            # The server has sent its banner, which is enough here. The dagent's banner, which is
+            # checked later, is a stronger test.
             pass
 
     def _log_arguments(self, service: Service) -> dict[str, Any]:
@@ -195,11 +200,11 @@ class Kopano(MailServer):
         configuration = self._configurations.get(service.name)
         message = logs.last_message(self.machine, service, **self._log_arguments(service))
         if logs.newer_data(message):
-            # In the background the server exits with 0, so only its log shows this error.
+            # As a daemon the server exits with status 0, so only its log shows this error.
             if release is not None:
                 release.retract()
             raise errors.NotAllowedHere(
-                f"{service.name} refuses data of a newer version: {message}",
+                f"{service.name} refuses data from a newer version: {message}",
                 remedy="update Kopano on this node to the version of the other node")
         if logs.wrong_configuration(message) and configuration is not None:
             raise errors.NotAllowedHere(
@@ -210,7 +215,7 @@ class Kopano(MailServer):
     # Monitor and stop
 
     def check_state(self, group: Group, states: list[Health]) -> errors.Degraded | None:
-        """At depth 0, check the signs of a fault that cannot wait for the next deep monitor."""
+        """At depth 0, look for signs of a fault that cannot wait for the next deep monitor."""
         if self.call.check_level < 10:
             monitor.shallow_check(self.call, self.machine, group, states)
         return None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The monitor of ocf:mailha:kopano: banners, the server's threads, and at depth 20 its users.
+"""The monitor for ocf:mailha:kopano: checks banners, server threads and, at depth 20, users.
 
 The dagent sends "220" only after it has opened a session with the server, which queries the
 database. The banners of IMAP, POP3 and CalDAV prove only that their own service works. Each server
@@ -30,26 +30,27 @@ from mailha.services.grace_period import FaultTimer
 from mailha.services.health import Health
 from mailha.services.service import Group, Service
 
-# Calls in one sample of the server's threads. A random sample misses one dead thread of eight in
-# 2 % of the cases, so it takes two clean samples to end the state "database unusable".
+# The number of calls in one sample of the server's threads. If one thread out of eight is dead, a
+# random sample misses it 2% of the time, so two clean samples are needed to leave the "database
+# unusable" state.
 SAMPLE_SIZE = 30
-# The timeout of one sample, and the time that the monitor must have left to take one, in seconds.
+# The timeout for one sample, and the time that the monitor must have left to take one, in seconds.
 SAMPLE_TIMEOUT, MIN_FOR_SAMPLE = 5.0, 3.0
 # Services that do not respond, or refuse clients, when the database is down.
 BEHIND_DATABASE = ("server", "dagent")
-# Holds a file for each resource whose server cannot use a responding database, with the time when
-# that began. A file older than FORGOTTEN_AFTER is ignored, because monitors pause while a resource
-# is in maintenance mode.
+# Holds a file for each resource whose server cannot use its database even though the database
+# responds, recording when that began. A file older than EXPIRES_AFTER is ignored, because monitors
+# pause while a resource is in maintenance mode.
 UNUSABLE_DIRECTORY = "/run/mailha/kopano-database"
 # Promise: in that state Kopano is restarted after UNUSABLE_FOR seconds, and not earlier.
 UNUSABLE_FOR, EXPIRES_AFTER = 60.0, 3600.0
 
 
 def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
-    """Return if every running service responds correctly.
+    """Return normally if every running service responds correctly.
 
     Raises errors.Degraded if the database is unreachable or only optional services do not respond,
-    and errors.Failed if Kopano itself is at fault.
+    or errors.Failed if Kopano itself is at fault.
     """
     services = [state.service for state in states if state.is_ready]
     with _handle_unusable_database(call, machine):
@@ -59,10 +60,12 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
 
 
 def shallow_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
-    """At depth 0, connect to Kopano only if there is a sign of a fault. Raises as deep_check().
+    """At depth 0, connect to Kopano only if there is a sign of a fault.
 
-    The signs: an earlier monitor has found the database unusable, or clients wait for a dagent
-    that should have free threads.
+    There are two such signs: an earlier monitor has found the database unusable, or clients are
+    waiting for a dagent that should have free threads.
+
+    Raises the same errors as deep_check().
     """
     services = [state.service for state in states if state.is_ready]
     dagent = next((service for service in services if service.name == DAGENT), None)
@@ -75,14 +78,14 @@ def shallow_check(call: Call, machine: Machine, group: Group, states: list[Healt
 
 
 def _check_services(call: Call, machine: Machine, group: Group, services: list[Service]) -> None:
-    """Return if all banners are valid and every sampled server thread can use the database."""
+    """Check that all banners are valid and every sampled server thread can use the database."""
     bad = banners.check_all(call, machine, services)
     # Sample before any banner is retried, because each 421 may leak a thread of the dagent.
     _sample_server(call, machine, services)
     database_responds = _needs_database(bad) and _check_database(call, machine)
     overload = busy.describe_overload(call, machine, bad)
     bad = banners.retry(call, machine, _without_dagent(bad) if overload else bad)
-    # The first count may have fallen between two sessions.
+    # The first count may have been taken just between two sessions, so count again.
     overload = overload or busy.describe_overload(call, machine, bad)
     bad = restarts.kill_and_retry(call, machine, group, _without_dagent(bad) if overload else bad)
 
@@ -94,8 +97,9 @@ def _check_services(call: Call, machine: Machine, group: Group, services: list[S
 
     banners.raise_if_bad(group, bad, explain)
     if overload:
-        raise errors.Degraded(overload, remedy="other clients must wait; to keep sessions free, "
-                              "set 'lmtp_destination_concurrency_limit = 8' in Postfix")
+        raise errors.Degraded(
+            overload, remedy="other clients must wait; to keep sessions free, set "
+                             "'lmtp_destination_concurrency_limit = 8' in Postfix")
 
 
 def _needs_database(bad: BadBanners) -> bool:
@@ -104,7 +108,7 @@ def _needs_database(bad: BadBanners) -> bool:
 
 
 def _without_dagent(bad: BadBanners) -> BadBanners:
-    """Return the bad banners of the other services."""
+    """Return the failed banner checks of all services except the dagent."""
     return [(service, error) for service, error in bad if service.name != DAGENT]
 
 
@@ -112,8 +116,9 @@ def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Se
                           sessions: set[str]) -> None:
     """Restart a dagent that neither responds nor accepts connections.
 
-    sessions: its sessions before this check. A dagent that accepts connections may be waiting for
-    the server, which depth 10 checks.
+    A dagent that still accepts connections may be waiting for the server; depth 10 checks that.
+
+    sessions: the dagent's sessions before this check.
     """
     bad = banners.check_all(call, machine, [dagent])
     if not bad or bad[0][1].cause != "timeout":
@@ -128,7 +133,7 @@ def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Se
 def _sample_server(call: Call, machine: Machine, services: list[Service]) -> None:
     """Raise soap.DatabaseUnusable if a server thread reports it. Otherwise reset the timer.
 
-    A timeout or another error proves nothing and changes nothing: the server may only be busy.
+    A timeout or any other error is inconclusive and is ignored: the server may simply be busy.
     """
     pipe = _pipe(services)
     if pipe is None or call.time_left() < MIN_FOR_SAMPLE:
@@ -141,7 +146,7 @@ def _sample_server(call: Call, machine: Machine, services: list[Service]) -> Non
     except soap.DatabaseUnusable:
         raise
     except soap.LogonRefused as error:
-        # The administrator has configured this (local_admin_users), so do not restart mail.
+        # This is the administrator's choice (local_admin_users), so do not restart Kopano.
         call.log.warning(str(error))
     except errors.Failed as error:
         call.log.debug(f"the sample of the server's threads is incomplete: {error.reason}")
@@ -184,9 +189,9 @@ def unusable_timer(call: Call, machine: Machine) -> FaultTimer:
 
 
 def _check_database(call: Call, machine: Machine) -> bool:
-    """Return True if the database responds, False if the configuration does not name it.
+    """Return True if the database responds, or False if its address is unknown.
 
-    Raises as _reach().
+    Raises the same errors as _reach().
     """
     address = _database(call, machine)
     if address is not None:
@@ -215,11 +220,11 @@ def _open_store(call: Call, machine: Machine, services: list[Service]) -> None:
     try:
         soap.log_on(machine, pipe, min(15.0, max(1.0, call.time_left() / 2)))
     except (soap.UserPluginFailed, soap.UnexpectedSoapError) as error:
-        # The server responds. A directory server that is down is down for the other node too, and
-        # an unknown error may be caused by this request.
+        # The server does respond. If a directory server is down, it is also down for the other
+        # node, and an unknown error may have been caused by this request.
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     except soap.LogonRefused:
-        pass        # the sample has logged it
+        pass        # already logged by _sample_server()
     except soap.ServerUnresponsive:
         # The server also stops responding if the database host drops every packet.
         _check_database(call, machine)
@@ -233,6 +238,6 @@ def _pipe(services: list[Service]) -> str | None:
 
 
 def _database(call: Call, machine: Machine) -> DatabaseAddress | None:
-    """Return the address of the server's database, None if its configuration does not name one."""
+    """Return the address of the server's database, or None if the configuration is unreadable."""
     server = configuration_for_monitor(call, machine, "server")
     return None if server is None else server.database

@@ -17,8 +17,8 @@ RUN = "/var/run/kopano"
 IN_PYTHON = frozenset(("search", "presence", "spamd"))
 """Services written in Python, which use a different configuration parser."""
 IGNORING_UNKNOWN = frozenset(("dagent",)) | IN_PYTHON
-"""Services that start despite an unknown key. The dagent does so unless it got its file with -c,
-and then listens on port 2003 of every address (measured).
+"""Services that start despite an unknown key. The dagent does so unless its file was specified with
+-c. When it ignores an address key, it listens on port 2003 on every address (measured).
 """
 FIRST_UNLISTED = Version("11.1")
 """The first release whose options are not listed here."""
@@ -31,8 +31,8 @@ _NO_PID_FILE_SINCE = Version("10.0")
 _FILES_OPTIONAL_SINCE = Version("8.4.91")
 _ALIASES = {"server_port": "server_tcp_port", "unix_socket": "server_pipe_name"}
 
-# For each service: first release with the options, first release without them ("" for no limit),
-# their names.
+# For each service, a list of entries: the first release that has the options, the first release
+# that no longer has them ("" for no limit), and the option names.
 OPTIONS = {
     "server": (
         ("", "", """
@@ -173,17 +173,17 @@ class Protocol(NamedTuple):
 
     listen: the new-style key, a list of "address:port".
     port, enable: the old-style keys that go with server_bind. enable is "" if the protocol cannot
-    be disabled.
-    usual: the default port.
-    on: True if the protocol is enabled by default.
+        be disabled.
+    default_port: the port that is used if none is configured.
+    enabled_by_default: True if the protocol is enabled unless the file disables it.
     """
 
     name: str
     listen: str
     port: str
     enable: str
-    usual: int
-    on: bool
+    default_port: int
+    enabled_by_default: bool
 
 
 PROTOCOLS: Mapping[str, Sequence[Protocol]] = {
@@ -208,7 +208,10 @@ PROTOCOLS: Mapping[str, Sequence[Protocol]] = {
 # Differences between releases
 
 def has_listen(service: str, version: Version) -> bool:
-    """Return True if the service has the *_listen keys (RELNOTES: 8.5.0, others 8.6.81)."""
+    """Return True if the service has the *_listen keys.
+
+    According to RELNOTES, the server has had them since 8.5.0, and the other services since 8.6.81.
+    """
     since = _SERVER_LISTEN_SINCE if service == "server" else _LISTEN_SINCE
     return not version.older(since)
 
@@ -229,7 +232,7 @@ def has_pid_files(version: Version) -> bool:
 
 
 def runs_without_file(version: Version) -> bool:
-    """Return True if a service starts without its file. Up to 8.4 the start fails.
+    """Return True if a service can start without a configuration file. Up to 8.4 it cannot.
 
     Since 8.5 the packages leave /etc/kopano empty, so a missing file is normal.
     """
@@ -241,13 +244,14 @@ def is_enabled(protocol: Protocol, values: Mapping[str, str]) -> bool:
     if not protocol.enable:
         return True
     value = values.get(protocol.enable)
-    return protocol.on if value is None else value.lower() not in ("", "0", "false", "no")
+    return protocol.enabled_by_default if value is None \
+        else value.lower() not in ("", "0", "false", "no")
 
 
 # Keys that a release does not have
 
 def why_no_such_address_key(service: str, key: str, version: Version) -> str:
-    """Return why this version lacks a key for addresses, such as "unknown to Kopano since 8.7".
+    """Return why this version lacks an address key, for example "unknown to Kopano since 8.7".
 
     Return "" if it has the key, or if the key is not about addresses.
     """
@@ -259,7 +263,7 @@ def why_no_such_address_key(service: str, key: str, version: Version) -> str:
 
 
 def why_missing(service: str, key: str, version: Version) -> str:
-    """Return why this version lacks an option, "" if it has it or if that is unknown."""
+    """Return why this version lacks an option, or "" if the option exists or we cannot tell."""
     for since, until, names in OPTIONS.get(service, ()):
         if key in names.split():
             if since and version.older(Version(since)):
@@ -276,7 +280,7 @@ def is_in_no_release(service: str, key: str, version: Version) -> bool:
 
 
 def similar(service: str, key: str, version: Version) -> str:
-    """Return the option of this version that is spelt most like an unknown one, "" if none is."""
+    """Return this version's option that is spelt most like an unknown key, or "" if none is."""
     available = [name for since, until, names in OPTIONS.get(service, ())
                  if not (since and version.older(Version(since)))
                  and not (until and not version.older(Version(until))) for name in names.split()]
@@ -285,9 +289,9 @@ def similar(service: str, key: str, version: Version) -> str:
 
 
 def replacement(service: str, key: str, values: Mapping[str, str], version: Version) -> list[str]:
-    """Return the lines that replace a key of another version in this version.
+    """Return the lines that this version needs in place of a key from a different version.
 
-    values: all values of the file, for the addresses and ports in it.
+    values: all values in the file, from which the addresses and ports are taken.
     """
     if key in _listen_keys(service):
         return _in_old_keys(service, key, values)
@@ -299,7 +303,7 @@ def replacement(service: str, key: str, values: Mapping[str, str], version: Vers
             if is_enabled(protocol, values):
                 lines.append(
                     f"{protocol.listen} = {_old_address(values)}:{_old_port(protocol, values)}")
-            elif protocol.on:
+            elif protocol.enabled_by_default:
                 lines.append(f"{protocol.listen} =")
     return lines
 
@@ -319,11 +323,11 @@ def _in_old_keys(service: str, key: str, values: Mapping[str, str]) -> list[str]
     if not host:
         host, port = first, ""
     lines = [f"server_bind = {host.strip('[]')}"] if host not in ("", "*") else []
-    if protocol.enable and first and not protocol.on:
+    if protocol.enable and first and not protocol.enabled_by_default:
         lines.append(f"{protocol.enable} = yes")
     elif protocol.enable and not first:
         lines.append(f"{protocol.enable} = no")
-    if port.isdigit() and int(port) != protocol.usual:
+    if port.isdigit() and int(port) != protocol.default_port:
         lines.append(f"{protocol.port} = {port}")
     return lines
 
@@ -334,7 +338,7 @@ def _old_address(values: Mapping[str, str]) -> str:
 
 
 def _old_port(protocol: Protocol, values: Mapping[str, str]) -> str:
-    return values.get(protocol.port, "") or str(protocol.usual)
+    return values.get(protocol.port, "") or str(protocol.default_port)
 
 
 def _listen_keys(service: str) -> set[str]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of Kopano for the mailha commands."""
+"""The Kopano-specific parts of the mailha commands."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ SERVER_CFG = f"{CONFIGURATION_DIRECTORY}/server.cfg"
 LOCAL = ("", "localhost", "127.0.0.1", "::1")
 
 POSTCONF_TIMEOUT = 2.0
-"""The timeout of postconf in seconds."""
+"""Timeout for postconf, in seconds."""
 
 
 class KopanoProduct(Product):
-    """Kopano with its MariaDB on the same node, so that neither needs to know an address."""
+    """Kopano with MariaDB on the same node, so that neither needs the other's address."""
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
         """Return the version of Kopano's server."""
@@ -40,7 +40,7 @@ class KopanoProduct(Product):
         return False
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return no directories. Raises errors.Failed unless the database is on this machine."""
+        """Return []. Raises errors.Failed unless the database is on this machine."""
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:
@@ -56,15 +56,14 @@ class KopanoProduct(Product):
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
-        """Return the resource with the services that started at boot."""
-        names = [name
-                 for name, service in SERVICES.items() if name in DEFAULT_SERVICES
-                 or service.unit in units]
+        """Return the Kopano resource, including the services that were started at boot."""
+        names = [name for name, service in SERVICES.items()
+                 if name in DEFAULT_SERVICES or service.unit in units]
         return [self.primitive({} if set(names) == set(DEFAULT_SERVICES)
                                else {"services": " ".join(names)})]
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Report whether Kopano uses system accounts. It deletes users that no longer exist."""
+        """Report whether Kopano uses system accounts; if so, it deletes users who lose theirs."""
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:

@@ -16,10 +16,10 @@ SOFTWARE = "kopano"
 
 _SERVER = ("server",)
 
-# Each service has a program and a configuration file with its name.
+# Each of these services has a program and a configuration file named after it.
 _CORE = (
     # Kopano's unit allows 60 s. The server cannot exit while its database hangs. During a database
-    # upgrade it gets the whole timeout of the stop (Kopano.must_not_interrupt).
+    # upgrade it is allowed the full timeout of the stop action (Kopano.must_not_interrupt).
     Service("server", "kopano-server.service", touches_data=True, stop_timeout=65,
             blocks_others=True),
     # The index is on the data disk, and two writers corrupt it. With "--reindex" the program only

@@ -3,8 +3,8 @@
 
 The logon alone proves little, because it succeeds from the cache when the database is down. Opening
 the store queries the database (measured: error 0x80000007 without it). The third call requests the
-groups of SYSTEM. The server has them built in, so it queries no directory server, but it first
-loads the plugin for all other users (ECUserManagement.cpp).
+groups of the SYSTEM user. These are built in, so the server does not query a directory server, but
+it first loads the plugin that handles all other users (ECUserManagement.cpp).
 
 The check needs no client library and no password. The server gets the client's uid from the kernel,
 and root is a local administrator unless server.cfg changes that.
@@ -27,11 +27,12 @@ NOT_FOUND = 0x80000002
 DATABASE_ERROR = 0x80000007
 LOGON_FAILED = 0x80000009
 
-# The ID of the user SYSTEM (ECUserManagement.h).
+# The ID of the SYSTEM user (ECUserManagement.h).
 _SYSTEM = "2"
 # KOPANO_CAP_UNICODE. Since 9.0.1 the server refuses a client without it.
 _UNICODE = "512"
-# The version that this client claims. 8.0 to 11.0 refuse only clients before 6 (logon in cmd.cpp).
+# The version that this client claims to be. Servers from 8.0 to 11.0 refuse only clients older than
+# version 6 (logon in cmd.cpp).
 _CLIENT_VERSION = "8,7,25,0"
 
 _LOGOFF_TIMEOUT = 2.0
@@ -45,7 +46,7 @@ _ENVELOPE = (
 
 
 class ServerDead(errors.Failed):
-    """No process listens on the server's socket."""
+    """No process is listening on the server's socket."""
 
 
 class ServerUnresponsive(errors.Failed):
@@ -69,11 +70,13 @@ class UserPluginFailed(errors.Failed):
 
 
 def log_on(machine: Machine, pipe_path: str, timeout: float) -> None:
-    """Return if the server can use its database and its users.
+    """Return normally if the server can use its database and its user plugin.
 
-    pipe_path: server_pipe_name. timeout: seconds for all calls. Raises ServerDead,
-    ServerUnresponsive, LogonRefused, DatabaseUnusable, UserPluginFailed, UnexpectedSoapError, and
-    errors.Failed for a reply that is not from Kopano.
+    pipe_path: the server's unix socket (server_pipe_name).
+    timeout: the total time for all calls, in seconds.
+
+    Raises ServerDead, ServerUnresponsive, LogonRefused, DatabaseUnusable, UserPluginFailed or
+    UnexpectedSoapError. Raises errors.Failed for a reply that is not from Kopano.
     """
     with _session(machine, pipe_path, timeout) as (server, session):
         _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
@@ -81,11 +84,11 @@ def log_on(machine: Machine, pipe_path: str, timeout: float) -> None:
 
 
 def sample_threads(machine: Machine, pipe_path: str, timeout: float, count: int) -> None:
-    """Open a store count times, and raise as log_on() at the first call that fails.
+    """Open a store `count` times. If a call fails, raise the same errors as log_on().
 
     Each server thread has its own database connection, and idle threads take calls in turn
-    (ECThreadPool.cpp). So the calls share one session and follow each other directly. If the four
-    calls of log_on() ran in a loop, the same two of eight threads would open every store.
+    (ECThreadPool.cpp). The calls therefore share one session and are made back to back. If the four
+    calls in log_on() ran in a loop, the same two threads out of eight would open every store.
     """
     with _session(machine, pipe_path, timeout) as (server, session):
         for _ in range(count):
@@ -146,7 +149,8 @@ def _require_users(server: _Server, session: str) -> None:
     try:
         body = server.call("getGroupListOfUser", (("ulSessionId", session), ("ulUserId", _SYSTEM)))
     except ServerUnresponsive:
-        # It has just opened the store, so it hangs in the plugin, perhaps on a directory server.
+        # The server has just opened the store, so it must be stuck in the plugin, perhaps waiting
+        # for a directory server.
         body = b""
     except errors.Failed:
         return
@@ -199,10 +203,10 @@ class _Server:
 
     def _failure(self, call: str, error: ConnectionFailed) -> errors.Failed:
         if error.cause in ("refused", "missing"):
-            return ServerDead(f"kopano-server does not listen at {self._path}: {error.reason}")
+            return ServerDead(f"kopano-server is not listening at {self._path}: {error.reason}")
         if error.cause == "timeout":
             return ServerUnresponsive(f"kopano-server at {self._path} does not reply to {call} "
-                                      f"within {self._timeout:.3g} s: it hangs, waits for its "
-                                      "database, or upgrades it")
+                                      f"within {self._timeout:.3g} s: it is hung, or is waiting "
+                                      "for or upgrading its database")
         return errors.Failed(f"the connection to kopano-server failed at {call}: {error.reason}",
                              remedy="see its log")

@@ -26,7 +26,7 @@ _PRINT_UNREADABLE = 'for file do [ -r "$file" ] || echo "$file"; done'
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the problems that would make a start on this node fail, the most serious first.
 
-    Validation does not require root, so a finding may be that a file cannot be read.
+    Validation does not require root, so it may report a file that the current user cannot read.
     """
     validation = KopanoValidation(call, machine)
     try:
@@ -60,7 +60,7 @@ class KopanoValidation(Validation):
         return f"kopano-{name}"
 
     def without_units(self) -> str:
-        """Return how Kopano is run without units."""
+        """Return the remedy for running Kopano without units."""
         return "set manager=direct"
 
     def configuration(self) -> Iterator[errors.MailhaError]:
@@ -87,8 +87,9 @@ class KopanoValidation(Validation):
     def _unreadable(self) -> dict[str, errors.MailhaError]:
         """Return an error for each service whose user cannot read one of its files.
 
-        The service would exit with "Permission denied", or run without TLS. A process of that user
-        tests the files, which covers groups, ACLs and all parent directories.
+        The service would exit with "Permission denied", or run without TLS. The files are tested by
+        a process running as that user, which takes groups, ACLs and parent directories into
+        account.
         """
         failures: dict[str, errors.MailhaError] = {}
         for name, config in self.configurations.items():
@@ -100,7 +101,8 @@ class KopanoValidation(Validation):
                      "--init-groups", "sh", "-c", _PRINT_UNREADABLE, "sh", *config.read_as_user],
                     timeout=disk_timeout(self._call))
             except errors.MailhaError:
-                # No such user, or an old setpriv: the start of the service will show it.
+                # The user does not exist, or setpriv is too old. If there is a real problem, the
+                # service will report it when it starts.
                 continue
             path = finished.stdout.decode("utf-8", "replace").partition("\n")[0]
             if path:
@@ -112,7 +114,7 @@ class KopanoValidation(Validation):
         return failures
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
-        """Yield each directory with mail, and the configuration file that names it."""
+        """Yield each directory that holds mail, with the configuration file that specifies it."""
         for name in self.names:
             configuration = self.configurations.get(name)
             if configuration is None:
@@ -124,4 +126,4 @@ class KopanoValidation(Validation):
                     self._call.log.warning(
                         f"{path} is on the node's root file system, and {configuration.path} has "
                         "attachment_storage = auto: if the database selects file storage, "
-                        "attachments are missing after a failover")
+                        "attachments will be missing after a failover")

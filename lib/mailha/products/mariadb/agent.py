@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:mariadb, which runs the database server and restarts it when it hangs.
+"""The ocf:mailha:mariadb agent, which runs the database server and restarts it when it hangs.
 
-Pacemaker's systemd:mariadb checks only that the unit is active, and the unit of a hung server is
-active. This agent also reads the server's banner on its local socket. Any reply means that the
-server works, because a restart would not fix "Too many connections". Only a timeout counts as a
-failure. A missing socket, or one without a listener, may just mean a different configuration.
+Pacemaker's systemd:mariadb checks only that the unit is active, but the unit stays active when the
+server hangs. This agent also reads the server's banner on its local socket. Any reply means that
+the server is working, because a restart would not fix "Too many connections". Only a timeout counts
+as a failure. A missing socket, or one without a listener, may just mean a different configuration.
 """
 
 from __future__ import annotations
@@ -44,22 +44,22 @@ UNRESPONSIVE_LIMIT = 300.0
 """Seconds without a banner after which the monitor fails."""
 
 STOP_TIMEOUT_WHEN_HUNG = 60.0
-"""The stop timeout of such a server in seconds. InnoDB survives SIGKILL like a power loss."""
+"""The stop timeout for a hung server, in seconds. InnoDB handles SIGKILL like a power loss."""
 
 UNRESPONSIVE_DIRECTORY = "/run/mailha/mariadb-silent"
-"""Holds a file for each resource whose server is unresponsive, with the time when that began."""
+"""Holds a file for each resource whose server is unresponsive, recording when the hang began."""
 
 SETTINGS_DIRECTORY = "/run/mailha/mariadb-settings"
 """Holds a file for each resource: when the server's settings were queried, and the result."""
 
 SETTINGS_INTERVAL = 600.0
-"""Seconds between two queries of the settings, which can change while the server runs."""
+"""Seconds between queries of the settings, which can change while the server is running."""
 
 
 def _start(call: Call, machine: Machine) -> None:
     """Start the unit, and return when systemd reports it as active, which means that it is ready.
 
-    An InnoDB recovery that exceeds the timeout is not interrupted, because it would begin again.
+    An InnoDB recovery that exceeds the timeout is not interrupted, because it would start over.
     The start then succeeds, and the monitor reports "degraded" until the server is ready.
     """
     deadline = machine.clock.monotonic() + call.time_left()
@@ -70,7 +70,7 @@ def _start(call: Call, machine: Machine) -> None:
         unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
         if unit.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
-                                      remedy="install MariaDB, or correct the parameter unit")
+                                      remedy="install MariaDB, or correct the 'unit' parameter")
         _unresponsive_timer(call, machine).reset()
         FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
         # Use the unit's real name instead of an alias, so that systemd finds its guard.
@@ -105,18 +105,18 @@ def _first_error(machine: Machine, unit: str, since: float) -> str:
     if not machine.systemd.units([unit])[unit].assertion:
         raise errors.Failed(f"an assertion of {unit} failed, possibly because its disk is not "
                             "mounted", remedy=f"see 'systemctl status {shlex.quote(unit)}'")
-    # The first error is the cause. Later ones are like "Unknown/unsupported storage engine:
-    # InnoDB".
+    # The first error is the cause. Later ones, such as "Unknown/unsupported storage engine:
+    # InnoDB", are only consequences.
     return next((line.partition("[ERROR] ")[2]
                  for line in managers.journal_lines(machine, unit, since)
                  if "[ERROR] " in line), "")
 
 
 class MariaDB(MailServer):
-    """One call of ocf:mailha:mariadb. It is a MailServer only to share the stop action."""
+    """One invocation of ocf:mailha:mariadb. It subclasses MailServer only to share stop()."""
 
     def bare_group(self) -> Group:
-        """Return the unit as a group of one service, with a short stop timeout if it hangs."""
+        """Return the unit as a group of one service, with a short stop timeout if it is hung."""
         group = _group(self.call, self.machine)
         timer = _unresponsive_timer(self.call, self.machine)
         if timer.is_running() and timer.seconds() >= UNRESPONSIVE_LIMIT:
@@ -131,7 +131,7 @@ class MariaDB(MailServer):
 
 
 def _stop(call: Call, machine: Machine) -> None:
-    """Stop the unit and return when no process is left. Kill them shortly before the timeout."""
+    """Stop the unit and wait for its processes to exit, killing them shortly before the timeout."""
     stop(MariaDB(call, machine))
 
 
@@ -140,10 +140,10 @@ def _monitor(call: Call, machine: Machine) -> None:
 
 
 def _check(call: Call, machine: Machine) -> None:
-    """Return if the server responds. A probe checks only that the unit has a process.
+    """Return normally if the server responds. A probe checks only that the unit has a process.
 
-    Raises errors.NotRunning if the server is stopped, and errors.Failed if it has been unresponsive
-    for too long. Raises errors.Degraded before that, and for any other fault of a running server.
+    Raises errors.NotRunning if the server is stopped, or errors.Failed if it has been unresponsive
+    for too long. Raises errors.Degraded until then, and for any other fault in a running server.
     """
     [state] = health.read_states(machine, _group(call, machine), timeout=call.time_left() / 3,
                                  sockets=False)
@@ -171,7 +171,7 @@ def _check(call: Call, machine: Machine) -> None:
 
 
 def _check_banner(call: Call, machine: Machine) -> None:
-    """Return if the server responds. Raises errors.Degraded, and later errors.Failed."""
+    """Check that the server responds. Raises errors.Degraded at first, and later errors.Failed."""
     socket = _socket(call, machine)
     try:
         database.probe(machine, DatabaseAddress("localhost", 0, socket, "", ""),
@@ -182,12 +182,12 @@ def _check_banner(call: Call, machine: Machine) -> None:
         if error.cause:
             raise errors.Degraded(
                 f"MariaDB is running but does not accept connections at {socket}",
-                remedy="if that is not its socket, set the parameter socket") from None
+                remedy="if that is not its socket, set the 'socket' parameter") from None
     _unresponsive_timer(call, machine).reset()
 
 
 def _check_settings(call: Call, machine: Machine) -> None:
-    """Raise errors.Degraded while the server has settings that lose acknowledged mail."""
+    """Raise errors.Degraded while the server has settings that could lose acknowledged mail."""
     path = resource_path(SETTINGS_DIRECTORY, call.resource)
     now = machine.clock.monotonic()
     try:
@@ -207,7 +207,7 @@ def _check_settings(call: Call, machine: Machine) -> None:
 
 
 def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
-    """Return the first dangerous setting of the server and the remedy, "" for none.
+    """Return the server's first dangerous setting and the remedy, or ("", "") if there is none.
 
     If the settings or the CIB cannot be read, no danger is reported.
     """
@@ -221,8 +221,9 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
             dangers = durability.find_dangers(machine, settings, shared)
     except errors.MailhaError as error:
         call.log.info(f"cannot check all settings of MariaDB: {error}")
-    return (f"{dangers[0].setting}: {dangers[0].damage}", dangers[0].remedy) if dangers else ("",
-                                                                                              "")
+    if not dangers:
+        return "", ""
+    return f"{dangers[0].setting}: {dangers[0].damage}", dangers[0].remedy
 
 
 def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
@@ -230,10 +231,10 @@ def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
     duration = _unresponsive_timer(call, machine).seconds()
     reason = f"MariaDB is running but has sent no banner at {socket} for {duration:.0f} s"
     if duration >= UNRESPONSIVE_LIMIT:
-        raise errors.Failed(reason, remedy="it hangs and is restarted")
+        raise errors.Failed(reason, remedy="it is hung and will be restarted")
     raise errors.Degraded(reason,
-                          remedy=f"it is restarted after {UNRESPONSIVE_LIMIT:.0f} s; see its "
-                          "log, and check that its disk responds")
+                          remedy=f"it will be restarted after {UNRESPONSIVE_LIMIT:.0f} s; see its "
+                                 "log, and check that its disk responds")
 
 
 def _socket(call: Call, machine: Machine) -> str:
@@ -277,7 +278,7 @@ monitor logs in as root. If root needs a password, MariaDB logs "Access denied" 
 unix_socket authentication prevents that.
 
 monitor writes an unnamed temporary file to the data directory. A full or unresponsive disk is
-"degraded". A disk that stays unresponsive fails after two minutes, or later with iSCSI or
+"degraded". If the disk stays unresponsive, monitor fails after two minutes, or later with iSCSI or
 multipath.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
@@ -285,11 +286,11 @@ monitor also reads the server's settings, after a start and then every ten minut
 that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
 
 stop succeeds when no process of the unit is left. It kills the processes shortly before its
-timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB survives
-that like a power cut.
+timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers
+from that as it does from a power cut.
 
-A guard lets only the cluster start the unit. Add a drop-in with AssertPathIsMountPoint= for the
-data directory; the examples have one.
+A guard allows only the cluster to start the unit. Add a drop-in with AssertPathIsMountPoint= for
+the data directory; the examples include one.
 """,
     parameters=(
         Parameter(
@@ -304,7 +305,7 @@ on RHEL.
             short="The server's unix socket",
             long="""
 The unix socket on which the server listens, as set in its configuration. The default is the first
-that exists of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL) and
+of these that exists: /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL),
 /run/mysql/mysql.sock (SUSE).
 """),
     ),

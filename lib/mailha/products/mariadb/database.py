@@ -16,7 +16,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, addresses_of, canonical
 
 USER = b"mailha-probe"
-"""The user name for the check. No such user exists, and the name explains the login in MySQL's log.
+"""The user name for the check. No such user exists; the name identifies the check in MySQL's log.
 
 Measured on MariaDB 10.11 with max_connect_errors = 3, name resolution on, from a remote address:
 
@@ -35,7 +35,7 @@ MySQL's FAILED_LOGIN_ATTEMPTS), and a check must never cause harm.
 
 SOCKETS = ("/run/mysqld/mysqld.sock", "/var/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock",
            "/run/mysql/mysql.sock", "/tmp/mysql.sock")
-"""Where the client libraries of Debian, RHEL, SUSE and Oracle look for "localhost"."""
+"""The sockets that the Debian, RHEL, SUSE and Oracle client libraries use for "localhost"."""
 
 # Names and values as in MySQL's protocol.
 _PROTOCOL_10 = 10
@@ -70,7 +70,7 @@ class DatabaseAddress(NamedTuple):
 class DatabaseUnreachable(errors.Failed):
     """Kopano's database does not respond. Kopano reconnects by itself when it is back.
 
-    cause: the cause of ConnectionFailed, such as "timeout", or "" if there was a reply.
+    cause: the ConnectionFailed cause, such as "timeout", or "" if there was a reply.
     """
 
     cause = ""
@@ -81,9 +81,9 @@ def probe(machine: Machine, database: DatabaseAddress, timeout: float, *,
     """Raise DatabaseUnreachable unless MySQL sends its banner at the database's address.
 
     user: the user name for the login, which has no password.
-    timeout: seconds in total, including name resolution. Less than 5 s can do harm. A MySQL that
-    resolves client names sends its banner late when DNS is down, and counts a connection that is
-    aborted before that as an error of this node.
+    timeout: the total time in seconds, including name resolution. Less than 5 s can do harm: a
+        server that resolves client names sends its banner late when DNS is down, and if the
+        connection is aborted before the banner, it counts a connect error against this node.
     """
     deadline = machine.clock.monotonic() + timeout
     last_error: DatabaseUnreachable | None = None
@@ -102,7 +102,7 @@ def probe(machine: Machine, database: DatabaseAddress, timeout: float, *,
 
 
 def name_of(database: DatabaseAddress) -> str:
-    """Return name and address of the database for a message."""
+    """Format the name and address of the database for a message."""
     host = f"[{database.host}]" if ":" in database.host else database.host
     where = database.socket if host == "localhost" and database.socket else \
         host if host == "localhost" else f"{host}:{database.port}"
@@ -110,7 +110,7 @@ def name_of(database: DatabaseAddress) -> str:
 
 
 def _endpoints(machine: Machine, database: DatabaseAddress, timeout: float) -> list[Endpoint]:
-    """Return the addresses of the database, the best first.
+    """Return the addresses of the database, in order of preference.
 
     MySQL's client library treats "localhost" as the unix socket, and only then uses the socket
     path.
@@ -198,14 +198,14 @@ def _login(banner: bytes, user: bytes) -> bytes:
 
 
 def _error(packet: bytes) -> tuple[int, str]:
-    """Return number and text of an error packet."""
+    """Return the number and text of an error packet."""
     number = int.from_bytes(packet[1:3], "little")
     text = packet[9:] if packet[3:4] == b"#" else packet[3:]
     return number, errors.one_line(text[:300].decode("utf-8", "replace"))
 
 
 class _Packets:
-    """A connection with MySQL's packets: three bytes of length, one of sequence, the content."""
+    """Sends and receives MySQL packets: a 3-byte length, a 1-byte sequence number, the content."""
 
     def __init__(self, machine: Machine, connection: ClientSocket, deadline: float) -> None:
         self._machine = machine
@@ -219,13 +219,13 @@ class _Packets:
         head = self._receive_exactly(4)
         length = int.from_bytes(head[:3], "little")
         if length > _MAX_PACKET_SIZE:
-            # This is not MySQL, whose banner has about 100 bytes.
+            # This is not MySQL, whose banner is about 100 bytes long.
             return b""
         self._sequence = head[3]
         return self._receive_exactly(length)
 
     def send(self, content: bytes, *, new_command: bool = False) -> None:
-        """Send a packet as the reply to the last one, or with new_command as a new command."""
+        """Send a packet as the reply to the last one, or as a new command if new_command is set."""
         self._sequence = 0 if new_command else (self._sequence + 1) & 0xff
         packet = len(content).to_bytes(3, "little") + bytes([self._sequence]) + content
         self._connection.send(packet, _time_left(self._machine, self._deadline))
@@ -241,7 +241,7 @@ class _Packets:
 
 
 def _time_left(machine: Machine, deadline: float) -> float:
-    """Return the remaining seconds, but more than 0, so that the connection reports the timeout."""
+    """Return the remaining seconds. This is never 0, so that the connection reports the timeout."""
     return max(0.05, deadline - machine.clock.monotonic())
 
 

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find MariaDB and MySQL settings with which a failover or a power cut loses acknowledged mail.
+"""Find MariaDB and MySQL settings that can lose acknowledged mail in a failover or a power cut.
 
 Files that the database writes outside the cluster's disks are missing on the other node. The
 database then starts with an older state, or does not start. This was measured with MariaDB 10.11
 and 11.8, with the binary log on the node's local disk, as Debian's 50-server.cnf suggests.
 
-Only `mailha setup` refuses such settings. In an existing cluster they are reported.
+Only `mailha setup` refuses such settings. In an existing cluster they are merely reported.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ DATA = "/var/lib/mysql"
 
 PLACES = {"log_bin": "the binary log", "innodb_log_group_home_dir": "the redo log",
           "innodb_undo_directory": "the undo log", "innodb_data_home_dir": "a part of the data"}
-"""The settings that name a directory, and its content. All must fail over with the data."""
+"""The settings that specify a directory, and what it holds. All must fail over with the data."""
 
 VALUES = {
     # 0 and 2 write the log once a second; 3 syncs it even more often than 1.
@@ -35,7 +35,7 @@ VALUES = {
     "innodb_doublewrite": ("0|off|false", "1"),
     "innodb_flush_method": ("nosync", "fsync"),
 }
-"""For each setting, a pattern of the dangerous values, and a safe value."""
+"""For each setting, a pattern that matches the dangerous values, and a safe value."""
 
 LOST = "a power cut loses acknowledged mail"
 BEHIND = "after a failover acknowledged mail is missing, or the database does not start"
@@ -55,7 +55,7 @@ QUERY = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})".format(", ".join(
     f"'{name}'" for name in ("datadir", "log_bin_basename", *PLACES, *VALUES)))
 
 TIMEOUT = 10.0
-"""The timeout in seconds for a program that prints settings. It normally takes below 0.1 s."""
+"""Timeout for a program that prints settings, in seconds. It normally takes less than 0.1 s."""
 
 
 class Danger(NamedTuple):
@@ -66,7 +66,7 @@ class Danger(NamedTuple):
     remedy: str
 
 
-# Settings, by name; log_bin is the path of the binary log, or OFF
+# Reading the settings. They are keyed by name; log_bin is the path of the binary log, or OFF.
 
 def configured(machine: Machine) -> dict[str, str]:
     """Return the server's settings from the configuration files. Raises errors.Failed."""
@@ -89,7 +89,7 @@ def running(machine: Machine, socket: str, timeout: float) -> dict[str, str]:
 
 
 def _option(text: str) -> tuple[str, str]:
-    """Return name and value of an option, which may be written with "-" or "_"."""
+    """Return the name and value of an option. The name may be written with "-" or "_"."""
     name, _, value = text.partition("=")
     name = name.strip().replace("-", "_").removeprefix("loose_")
     if name.startswith("skip_"):
@@ -125,7 +125,7 @@ def find_dangers(machine: Machine, settings: Mapping[str, str],
                 or name == "innodb_doublewrite" and machine.files.exists(ZFS)):
             dangers.append(Danger(
                 _format_setting(machine, name, value), LOST,
-                f"write '{name} = {safe}' into the section [mysqld], and restart the database"))
+                f"write '{name} = {safe}' in the [mysqld] section, and restart the database"))
     return dangers
 
 
@@ -137,7 +137,7 @@ def cluster_directories(machine: Machine, cib: Cib) -> list[str]:
 
 
 def outside_directories(machine: Machine, settings: Mapping[str, str]) -> list[str]:
-    """Return the directories of PLACES that are not in the data directory."""
+    """Return the directories set by the PLACES settings that are outside the data directory."""
     directories = [os.path.dirname(settings[name]) if name == "log_bin"
                    else settings[name].rstrip("/")
                    for name in PLACES if settings.get(name, "").startswith("/")]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of MariaDB and MySQL for the mailha commands."""
+"""The MariaDB- and MySQL-specific parts of the mailha commands."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from mailha.products.product import ManagedResource, Product
 
 
 class MariadbProduct(Product):
-    """MariaDB. A resource parameter names its unit, and its configuration names its directory."""
+    """MariaDB. The unit comes from a resource parameter, and the directory from its settings."""
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
                    resource: ManagedResource) -> dict[str, Unit]:
-        """Return the unit that the parameter names."""
+        """Return the unit that the 'unit' parameter specifies."""
         unit = f"{resource.possible('unit')[0].removesuffix('.service')}.service"
         return {self.version_service: machine.systemd.units([unit], timeout=timeout)[unit]}
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return the directories with the data, and with the logs that the data depends on.
+        """Return the directories that hold the data and the logs that the data depends on.
 
         Raises errors.Failed for settings that lose acknowledged mail and must be changed first.
         """
@@ -48,7 +48,7 @@ class MariadbProduct(Product):
         return directories
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[Danger]:
-        """Return the settings in its configuration files that lose acknowledged mail."""
+        """Return the settings in its configuration files that could lose acknowledged mail."""
         settings = self._settings(machine)
         # Without a cluster it is not known yet which directories will fail over.
         return durability.find_dangers(machine, settings,
