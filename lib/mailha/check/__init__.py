@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rules of `mailha check`: is this cluster safe now? They change nothing.
+"""The rules of `mailha check`, which test whether the cluster is safe. They change nothing.
 
 safety          collects the facts and applies all rules
-finding         one result of a rule
-node            the facts of one node: mounts, units, versions, files
+finding         a problem that a rule reports
+node            the facts about one node: mounts, units, versions, files
 cluster         the state of Pacemaker and Corosync, with the facts of all nodes
-services, outages, maintenance      resources that do not run, and why
+services, outages, maintenance      resources that are not running, and why
 fencing, power, reboot              fencing devices
 sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 nodes, site, companions, postfix    differences between the nodes
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
-flow, watch_settings                the last probe of the mail path; the settings of the timer
+flow, watch_settings                the last mail flow probe; the timer's settings
 faults          the effect of the next fault, simulated by mailha.prove
 
 A rule reports only what is certain, because administrators ignore a tool that raises false alarms.

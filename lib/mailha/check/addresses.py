@@ -21,13 +21,13 @@ from mailha.node.sockets import canonical
 AGENTS = ("ocf:heartbeat:IPaddr2", "ocf:heartbeat:IPaddr", "ocf:heartbeat:IPv6addr")
 
 ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
-"""The arping of iputils. Normally no machine replies, and it waits for one second."""
+"""The iputils version of arping. Normally no machine replies, so it waits for one second."""
 
 TIMEOUT = 1.5
 
 
 def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str]:
-    """Return the MAC of any other machine that answers for a floating IPv4 address here."""
+    """Map each local floating IPv4 address to the MAC of any other machine that answers for it."""
     def query_arp(address: str) -> str:
         try:
             interface = machine.children.run(["ip", "-o", "-4", "address", "show", "to", address],
@@ -35,7 +35,7 @@ def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str
             output = machine.children.run([*ARPING, *interface, address], timeout=TIMEOUT,
                                           accept=range(256)).stdout.decode("utf-8", "replace")
         except errors.MailhaError:
-            return ""           # arping may not be installed
+            return ""           # arping might not be installed
         match = re.search(r"reply from \S+ +\[([0-9A-Fa-f:]+)\]", output)
         return match[1].lower() if match else ""
 
@@ -49,7 +49,7 @@ def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield the problems of the floating addresses."""
+    """Yield findings about the floating addresses."""
     yield from _duplicates(situation)
     yield from _on_wrong_node(situation)
     for node, facts in situation.facts.items():
@@ -64,7 +64,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 
 def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
-    """Yield the addresses that run apart from the mail server and belong to no other service."""
+    """Yield addresses that are not on the mail server's node and belong to no other service."""
     active = situation.service and situation.service.node(situation.status)
     floating = dict(_floating(situation))
     for name, address in floating.items() if active and not situation.status.changing else ():
@@ -72,17 +72,17 @@ def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
         if places and places.isdisjoint(active_nodes(situation)) \
                 and on_same_node(situation.cib, name) <= floating.keys():
             yield Finding(
-                "address-apart", WARNING, f"the floating address {address} ('{name}') runs on "
-                f"{min(places)}, but the mail server on {active}",
-                "Clients get no mail at that address.",
+                "address-apart", WARNING, f"the floating address {address} ('{name}') is on "
+                f"{min(places)}, but the mail server is running on {active}",
+                "Clients cannot reach the mail server at that address.",
                 "mailha setup --change     # enter it as the IPv6 address" if ":" in address
-                else f"colocate '{name}' with the mail address, using crm or pcs")
+                else f"colocate '{name}' with the mail server's address, using crm or pcs")
 
 
 def _duplicates(situation: Situation) -> Iterator[Finding]:
     """Yield the addresses that are configured on two machines, or on the wrong node.
 
-    Pacemaker probes for them only when a node boots.
+    Pacemaker would notice this only when a node boots and is probed.
     """
     for name, address in _floating(situation):
         places = situation.status.places.get(name, set())
@@ -101,7 +101,7 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
             yield Finding(
                 "address-twice", CRITICAL, f"{node} has the address {address} {where}",
                 f"Clients reach the wrong node and get no mail ('{name}').",
-                f"ip address flush to {address}; and remove it from the node's network "
+                f"ip address flush to {address}; also remove the address from the node's network "
                 "configuration", node)
 
 

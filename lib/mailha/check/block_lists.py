@@ -10,12 +10,16 @@ from mailha.products.postfix.settings import MAIN_CF
 
 
 def find_problems(lists: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
-    """Yield the nodes on which Postfix rejects all mail. lists: the names of the lists, by node."""
+    """Yield a finding for each node on which Postfix rejects all mail.
+
+    lists: the names of the offending block lists, by node.
+    """
     for node, names in lists.items():
         if names:
             yield Finding(
                 "block-list", CRITICAL,
-                f"{' and '.join(names)} {'reports' if len(names) == 1 else 'report'} every sender "
-                f"as listed to {node}", f"Postfix on {node} rejects all mail from outside.",
-                "use a local resolver such as unbound instead of a public one (/etc/resolv.conf); "
+                f"when queried from {node}, {' and '.join(names)} "
+                f"{'reports' if len(names) == 1 else 'report'} every sender as listed",
+                f"Postfix on {node} rejects all mail from outside.",
+                "use a local resolver such as unbound instead of a public one (/etc/resolv.conf), "
                 f"or remove the list from {MAIN_CF}", node)

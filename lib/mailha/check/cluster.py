@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The input of all rules, and the state of Corosync's links."""
+"""The input to all rules, and the state of Corosync's links."""
 
 from __future__ import annotations
 
@@ -23,17 +23,18 @@ LINKS = ("/usr/sbin/corosync-cfgtool", "-s")
 
 @dataclass
 class Situation:
-    """The state of the cluster and its nodes: the input of all rules.
+    """The state of the cluster and its nodes, which is the input to all rules.
 
     here: the name of this node.
     facts: the facts of each node that could be queried, by name.
     unresponsive: the nodes that were expected to answer and did not.
     links: the output of corosync-cfgtool.
     fencing: the verdict that the fencing guard would give now.
-    foreign_owners: the MAC of another machine that has a floating address of this node, by address.
-    tested_devices: the content of mailha.check.fencing.TESTED_DEVICES.
+    foreign_owners: for each floating address on this node, the MAC address of any other machine
+        that also answers for it.
+    tested_devices: the contents of the file mailha.check.fencing.TESTED_DEVICES.
     power: the power states that the fencing devices report.
-    ballot: the current votes; None without a witness or a disk for sbd.
+    ballot: the current votes; None if there is neither a witness nor an sbd disk.
     """
 
     here: str
@@ -51,12 +52,12 @@ class Situation:
 
     @functools.cached_property
     def service(self) -> MailService | None:
-        """The mail service, None in a cluster without one."""
+        """The mail service, or None if the cluster has none."""
         return service.find(self.cib)
 
     @property
     def is_pair(self) -> bool:
-        """True if the commands for a pair work here: there are two nodes and a mail server."""
+        """True if the cluster has two nodes and a mail server, as the pair commands require."""
         return self.service is not None and len(self.status.nodes) == 2
 
     @property
@@ -66,7 +67,7 @@ class Situation:
 
 
 def is_on(cib: Cib, name: str) -> bool:
-    """Return True if a cluster property is true, or a rule may make it true."""
+    """Return True if a cluster property is true, or if a rule could make it true."""
     return any(value and boolean(value) for value in property_values(cib, name))
 
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Companion services, which run outside the cluster: filters, backups, a webmail, cron jobs.
+"""Companion services, which run outside the cluster: filters, backups, webmail, cron jobs.
 
-If one runs on a single node only, users miss it after a failover. Services of the operating system
-are ignored.
+If such a service runs on only one node, it is unavailable after a failover. Operating system
+services are ignored.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ONE_NODE_FILE = "/etc/mailha/one-node"
 setup` writes the file on both nodes."""
 
 TIMEOUT = 10.0
-"""Seconds for each query to systemd, which is slow on a busy machine."""
+"""Timeout for each systemd query, in seconds. systemd is slow on a busy machine."""
 
 LIST_ACTIVE = ("systemctl", "list-units", "--plain", "--no-legend", "--full",
                "--type=service,timer", "--state=active")
@@ -50,19 +50,20 @@ SYSTEM_UNITS = """
     udev* udisks2 ufw unattended-upgrades update-* upower* user-runtime-dir@* user@* uuidd vboxadd*
     vgauth* vmtoolsd watchdog* wpa_supplicant* x11-common xe-* xen* zed zfs* *node[-_]exporter*
 """.split()
-"""Patterns of the services and timers that belong to any machine or cluster, without suffix."""
+"""Patterns for services and timers found on any machine or cluster, without the unit suffix."""
 
 SYSTEM_CRON_FILES = """
     0* anacron apport apt-compat aptitude bsdmainutils certbot cracklib-runtime dailyjobs dpkg
     e2scrub* fstrim locate logrotate man-db mdadm mlocate ntp* passwd php plocate popularity-contest
     raid-check rhsmd rpm sysstat ubuntu-* update-* zfs*
 """.split()
-"""The same for cron files. certbot's cron job does nothing under systemd, which has a timer for
-it."""
+"""Patterns for cron files found on any machine. certbot is listed because its cron job does nothing
+under systemd, where a timer is used instead.
+"""
 
 CRON = "/etc/cron.d"
 CRONTABS = ("/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron")
-"""The directories for the crontabs of users. Each distribution uses one of them."""
+"""The directories for user crontabs. Each distribution uses one of them."""
 SCRIPTS = ("/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly")
 
 SMTP = 25
@@ -70,13 +71,13 @@ LOOPBACK = ("127.0.0.1", "::1")
 """The loopback addresses: only local programs can reach a service there."""
 
 BY_SETUP = "mailha setup"
-BY_HAND = ("start it there too, or let the cluster run it; if it should run on one node only, "
-           f"add its name to {ONE_NODE_FILE} on both nodes")
-"""The remedies for a difference: in a cluster that `mailha setup` has built, and in any other."""
+BY_HAND = ("start it on that node too, or let the cluster run it; if it should run on one node "
+           f"only, add its name to {ONE_NODE_FILE} on both nodes")
+"""The remedies for a difference: BY_SETUP if `mailha setup` built the cluster, else BY_HAND."""
 
 BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it should run on "
                  f"one node only, add its name to {ONE_NODE_FILE} on both nodes")
-"""The remedy for a pair that setup has built, but that does not move its whole site."""
+"""The remedy for a pair that was built by setup but does not yet fail over the whole site."""
 
 _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have jobs"}
 
@@ -117,7 +118,7 @@ def collect(machine: Machine, cib: Cib) -> dict[str, CompanionFacts]:
 def read_one_node_list(machine: Machine) -> list[str]:
     """Return the names of the services that are meant to run on one node only.
 
-    One unit stands for all units of the same program: Debian's Postfix has two.
+    Listing one of a program's units covers all of them; Debian's Postfix, for example, has two.
     """
     names = text_files.parse_list("\n".join(_lines(machine, ONE_NODE_FILE)))
     return names + [unit for product in PRODUCTS if not set(names).isdisjoint(product.units)
@@ -126,7 +127,10 @@ def read_one_node_list(machine: Machine) -> list[str]:
 
 def missing(first: Mapping[str, CompanionFacts],
             second: Mapping[str, CompanionFacts]) -> dict[str, str]:
-    """Return the services that the first node has and the second lacks, each with its verb."""
+    """Return the services that are on the first node but not on the second.
+
+    Each name maps to a phrase that describes the difference, such as "starts at boot".
+    """
     verbs = {}
     for name, companion in first.items():
         counterpart = second.get(name, CompanionFacts(False, False))
@@ -145,8 +149,10 @@ def find_problems(companions: Mapping[str, Mapping[str, CompanionFacts]], one_no
                   active_nodes: Collection[str], remedy: str) -> Iterator[Finding]:
     """Yield the services that will be missing after a failover.
 
-    companions: by node. one_node: the names of the services that are meant to run on one node only.
-    active_nodes: the nodes that run a mail server. remedy: BY_SETUP or BY_HAND.
+    companions: the companion services, by node.
+    one_node: the names of the services that are meant to run on one node only.
+    active_nodes: the nodes that are running a mail server.
+    remedy: BY_SETUP or BY_HAND.
     """
     for active, node in permutations(companions, 2):
         absent = missing(companions[active], companions[node]) if active in active_nodes else {}
@@ -156,12 +162,12 @@ def find_problems(companions: Mapping[str, Mapping[str, CompanionFacts]], one_no
                 predicate = verb if len(names) == 1 else _PLURAL[verb]
                 yield Finding("neighbour", WARNING,
                               f"{', '.join(names)} {predicate} on {active} but not on {node}",
-                              f"After a failover to {node} users miss this service.",
+                              f"After a failover to {node}, this service is unavailable.",
                               *((BY_CONVERSION, active) if remedy == BY_SETUP else (remedy, node)))
 
 
 def _managed_units(cib: Cib) -> list[str]:
-    """Return patterns of the units that the cluster starts and stops."""
+    """Return patterns for the units that the cluster starts and stops."""
     patterns = [unit for product in in_cluster(cib).values()
                 for unit in (*product.units, *product.other_units)]
     for resource in all_resources(cib):
@@ -177,10 +183,10 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
 
 def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
            ) -> Iterator[tuple[str, CompanionFacts]]:
-    """Yield services and timers that run, start at boot, or are started by the cluster.
+    """Yield services and timers that are running, start at boot, or are started by the cluster.
 
-    managed: patterns of the units that the cluster manages. started: the units that an agent starts
-    on demand.
+    managed: patterns for the units that the cluster manages.
+    started: the units that an agent starts on demand.
     """
     output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
     active = {line.split()[0] for line in output.splitlines() if line.strip()}
@@ -236,7 +242,7 @@ def _cron(machine: Machine) -> Iterator[tuple[str, CompanionFacts]]:
 
 
 def _lines(machine: Machine, path: str) -> list[str]:
-    """Return the lines of a file without blank lines and comments; none if it cannot be read."""
+    """Return the lines of a file, omitting blank lines and comments; [] if it cannot be read."""
     try:
         text = text_files.decode(machine.files.read(path))
     except OSError:

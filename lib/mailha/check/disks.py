@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about disks: each is mounted on one node only, and before the service that uses it."""
+"""Rules about disks: each must be mounted on one node only, before its service starts."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ GUARD = "ocf:mailha:fencing-guard"
 DESTROYED = "Two nodes that mount the same disk silently destroy the file system."
 
 _WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem", "ocf:heartbeat:IPaddr2")
-"""Agents that create no block device. With any other agent, a disk may appear only at its start."""
+"""Agents that create no block device. Any other agent might make a disk appear when it starts."""
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield the problems of the disks."""
+    """Yield findings about the disks."""
     yield from _mounted_elsewhere(situation)
     yield from _named_twice(situation)
-    yield from _of_each_node(situation)
+    yield from _per_node_problems(situation)
     yield from _mirrors(situation)
     yield from _order(situation)
 
 
 def _mounted_elsewhere(situation: Situation) -> Iterator[Finding]:
-    """Yield the disks that are mounted on a node where their resource does not run."""
+    """Yield the disks that are mounted on a node where their resource is not running."""
     devices = {resource.identifier: resource.value("device")
                for resource in local_disks(situation.cib)}
     for node, facts in situation.facts.items():
@@ -57,9 +57,10 @@ def _mounted_elsewhere(situation: Situation) -> Iterator[Finding]:
 
 
 def _named_twice(situation: Situation) -> Iterator[Finding]:
-    """Yield each two resources that may mount the same disk on different nodes.
+    """Yield each pair of resources that could mount the same disk on different nodes.
 
-    Skip clusters with guest nodes: each virtual machine has its own disks under the same names.
+    Clusters with guest nodes are skipped, because virtual machines use the same device names for
+    different disks.
     """
     if any(resource.meta("remote-node") != {None} for resource in all_resources(situation.cib)):
         return
@@ -77,30 +78,30 @@ def _named_twice(situation: Situation) -> Iterator[Finding]:
                     "--set-parameter target-role --meta --parameter-value Stopped")
 
 
-def _of_each_node(situation: Situation) -> Iterator[Finding]:
-    """Yield the disks that a node mounts at boot, that it lacks, or that have recorded errors."""
+def _per_node_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield the disks that a node mounts at boot, that are missing, or that have errors."""
     resources = {resource.identifier: resource for resource in all_resources(situation.cib)}
     for node, facts in situation.facts.items():
         for name, disk in facts.disks.items():
             if disk.at_boot:
                 yield Finding(
                     "disk-in-fstab", CRITICAL,
-                    f"{disk.device} is in /etc/fstab of {node}, and '{name}' also mounts it",
-                    f"When {node} boots, it mounts the disk that another node uses. {DESTROYED}",
+                    f"{disk.device} is in /etc/fstab on {node}, and '{name}' also mounts it",
+                    f"When {node} boots, it mounts a disk that another node is using. {DESTROYED}",
                     f"remove this line from /etc/fstab: {disk.at_boot}", node)
             if not disk.present and name in resources \
                     and not _needs_other_resource(situation, resources[name]):
                 yield Finding(
                     "disk-missing", WARNING, f"{disk.device} does not exist on {node} ('{name}')",
-                    f"The mail cannot move to {node}.",
-                    "connect the disk, or use a name that all nodes have, as in /dev/disk/by-id",
-                    node)
+                    f"The mail service cannot move to {node}.",
+                    "connect the disk, or use a device name that exists on all nodes, such as one "
+                    "in /dev/disk/by-id", node)
             if disk.errors:
                 yield Finding(
                     "disk-errors", CRITICAL,
                     f"the file system on {disk.device} has recorded {disk.errors} errors",
                     "It is damaged, and may be losing mail.",
-                    f"now, with a backup at hand: stop '{name}' in the cluster, then "
+                    f"make sure that you have a backup, stop '{name}' in the cluster now, and run: "
                     f"e2fsck -f {shlex.quote(disk.device)}", node)
 
 
@@ -108,22 +109,23 @@ def _mirrors(situation: Situation) -> Iterator[Finding]:
     """Yield the DRBD resources that are not in sync. Each node also knows its peer's state."""
     if not set(situation.status.nodes) <= set(situation.status.online):
         return          # the offline node is reported; DRBD resyncs when it is back
-    # Only one node may be StandAlone. Prefer that reason, because it is more specific.
+        # StandAlone may show on just one of the nodes. Prefer that reason: it is more specific.
     reasons = sorted(((name, reason) for facts in situation.facts.values()
                       for name, reason in facts.mirrors.items() if reason),
                      key=lambda item: item[1].endswith(drbd.STAND_ALONE))
     for name, reason in dict(reasons).items():
         if reason.startswith(drbd.DIFFER):
             yield Finding("mirror-differs", WARNING, f"DRBD's '{name}': {reason}",
-                          "One disk has damaged data, and a failover may serve them.",
+                          "One disk contains damaged data, which may be served after a failover.",
                           "see 'man mailha-drbd', The copies differ")
             continue
         if reason.endswith(drbd.STAND_ALONE):
-            remedy = f"'drbdadm adjust {name}' on both nodes connects it; if the kernel then " \
-                "logs 'Split-Brain', see 'man mailha-drbd', Split brain"
+            remedy = f"run 'drbdadm adjust {name}' on both nodes to reconnect; if the kernel " \
+                "then logs 'Split-Brain', see 'man mailha-drbd', Split brain"
         else:
-            remedy = f"wait if a resync is running; otherwise 'drbdadm status {name}' shows the " \
-                f"affected node, and 'drbdadm adjust {name}' there attaches and connects its disk"
+            remedy = "if a resync is running, wait; otherwise find the affected node with " \
+                f"'drbdadm status {name}', and run 'drbdadm adjust {name}' there to attach and " \
+                "connect its disk"
         yield Finding("mirror-behind", WARNING, f"DRBD's '{name}': {reason}",
                       "If the active node fails, a failover may be impossible.", remedy)
 
@@ -155,8 +157,8 @@ def _order(situation: Situation) -> Iterator[Finding]:
                 yield Finding(
                     "service-before-disk", CRITICAL,
                     f"'{name}' ({product.name}) may start without its disk, '{disk.identifier}'",
-                    "In the empty directory the server has no users, and bounces all mail.",
-                    f"put '{disk.identifier}' before '{name}' in one group")
+                    "With an empty data directory, the server has no users and bounces all mail.",
+                    f"put '{disk.identifier}' before '{name}' in the same group")
     guards = [resource.identifier
               for resource in all_resources(situation.cib) if resource.agent == GUARD]
     guarded = {name for guard in guards for name in started_after(situation.cib, guard)

@@ -14,7 +14,7 @@ from mailha.node.machine import Machine
 from mailha.prove import proof, reading, verdict
 
 TIMEOUT = 20.0
-"""Seconds for the simulation. A pair with one mail server needs two."""
+"""Time limit for the simulation, in seconds. A pair with one mail server needs two seconds."""
 
 _RULES_BY_CAUSE = {
     verdict.DOUBLED: ("fencing", "starts-without-fencing"),
@@ -22,7 +22,9 @@ _RULES_BY_CAUSE = {
     verdict.WATCHDOG: ("fencing", "watchdog-two-node"),
     verdict.MANUAL: ("manual-changeover",),
     verdict.QUORUM: ("two-node",), verdict.ONE_NODE: ("move-left-behind",)}
-"""The rules that detect each cause without a simulation. If one of them has, it is not repeated."""
+"""The rules that detect each cause without a simulation. A cause that one of them has already
+reported is not reported again.
+"""
 
 
 def add_to(machine: Machine, report: SafetyReport) -> None:
@@ -37,7 +39,8 @@ def find_problems(machine: Machine, situation: Situation, reported: set[str], se
                   ) -> Iterator[Finding]:
     """Yield the effects of single faults.
 
-    reported: the names of the rules that already have a finding. seconds: the time limit.
+    reported: the names of the rules that have already produced a finding.
+    seconds: the time limit.
     """
     try:
         cib = reading.read_running(machine.children)
@@ -51,8 +54,8 @@ def find_problems(machine: Machine, situation: Situation, reported: set[str], se
             fault, _, effect = example.story.partition(". ")
             endangers_data = example.severity == verdict.DATA
             level = CRITICAL if endangers_data else NOTE if example.depends_on else WARNING
-            damage = "data are in danger" if endangers_data else "a service stays down"
-            yield Finding("fault", level, f"after this failure {damage}: {fault}"
+            damage = "data is at risk" if endangers_data else "a service stays down"
+            yield Finding("fault", level, f"after this failure, {damage}: {fault}"
                           + (f" (if {example.depends_on})" if example.depends_on else ""),
                           f"{effect}.",
                           "; ".join(filter(None, [example.remedy, "'mailha prove' shows more"])))
@@ -62,5 +65,5 @@ def find_problems(machine: Machine, situation: Situation, reported: set[str], se
 
 def _not_simulated(reason: str) -> Finding:
     return Finding("faults-not-played", NOTE, reason,
-                   "The effect of the next failure of a node, its power or a service is unknown.",
+                   "It is not known what the next node, power or service failure would cause.",
                    "mailha prove")

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about fencing: can each node be powered off, and does each device control the right
-node?"""
+"""Rules about fencing: each node needs a device that powers off that node and no other."""
 
 from __future__ import annotations
 
@@ -13,35 +12,37 @@ from mailha.cluster.cib import all_resources, is_zero, property_values
 from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, unknown_node_warnings
 
 TESTED_DEVICES = "/var/lib/mailha/setup/proved"
-"""The devices with which `mailha setup` has power-cycled a node, as lines of "NODE ADDRESS
-PLUG"."""
+"""The file that lists the devices with which `mailha setup` has power-cycled a node. Each line has
+the form "NODE ADDRESS PLUG".
+"""
 
 _DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield the problems of fencing."""
+    """Yield findings about fencing."""
     yield from _verdict(situation)
     yield from _failed_devices(situation)
     yield from _names(situation)
     yield from _shared_address(situation)
     yield from _race(situation)
     yield from _without_fencing(situation)
-    yield from _never_fired(situation)
+    yield from _never_fenced(situation)
 
 
 def _verdict(situation: Situation) -> Iterator[Finding]:
-    """Yield the problem for which the fencing guard would refuse a start, or log a warning."""
+    """Yield the problem that would make the fencing guard refuse a start or log a warning."""
     verdict = situation.fencing
     manual = next((resource.value("manual_node") for resource in all_resources(situation.cib)
                    if resource.value("manual_node")), "")
     if verdict.reason and manual:
-        yield Finding("manual-changeover", NOTE, f"only '{manual}' may run the mail (manual_node)",
-                      "If it fails, no node takes over until an administrator decides so.",
+        yield Finding("manual-changeover", NOTE,
+                      f"only '{manual}' is allowed to run the mail service (manual_node)",
+                      "If it fails, no node takes over until an administrator intervenes.",
                       "give each node a fencing device, if there is any way to power it off")
     elif verdict.reason:
         yield Finding("fencing", CRITICAL, verdict.reason,
-                      "If that node fails, no other node may take over, and users get no mail.",
+                      "If that node fails, no other node can take over, and users get no mail.",
                       verdict.remedy)
     elif verdict.warning is not None \
             and "can fence nothing" not in verdict.warning.reason:      # see _names
@@ -53,7 +54,7 @@ def _verdict(situation: Situation) -> Iterator[Finding]:
 def _failed_devices(situation: Situation) -> Iterator[Finding]:
     """Yield the failed devices, except those that have just answered this node.
 
-    Pacemaker shows a failure for minutes after it is over, and still fences with the device.
+    Pacemaker shows a failure for minutes after the device has recovered, and still uses the device.
     """
     answering = {reading.device for reading in situation.power if not reading.failure
                  and reading.node != situation.here}
@@ -78,13 +79,13 @@ def _names(situation: Situation) -> Iterator[Finding]:
         if device.node in nodes and device.nodes and device.node not in device.nodes:
             yield Finding(
                 "fence-device-name", CRITICAL,
-                f"the fencing device '{name}' has '{device.node}' as node, but "
-                f"'{' '.join(sorted(device.nodes))}' as pcmk_host_list",
+                f"the fencing device '{name}' has node set to '{device.node}', but "
+                f"pcmk_host_list set to '{' '.join(sorted(device.nodes))}'",
                 "It refuses to power off either node.", "set both parameters to the same node")
 
 
 def _shared_address(situation: Situation) -> Iterator[Finding]:
-    """Yield each two devices that use the same BMC to fence different nodes."""
+    """Yield each pair of devices that use the same BMC to fence different nodes."""
     for first, second, address in shared_addresses(situation.cib):
         yield Finding(
             "fence-address-twice", CRITICAL,
@@ -122,11 +123,12 @@ def _without_fencing(situation: Situation) -> Iterator[Finding]:
                     "starts-without-fencing", CRITICAL,
                     f"'{resource.identifier}' may start before a lost node is fenced "
                     f"(requires={value})",
-                    "Two nodes mount the same disk, and destroy its data.",
-                    "remove the meta-attribute 'requires' from it, its group and rsc_defaults")
+                    "Two nodes can mount the same disk and destroy its data.",
+                    "remove the 'requires' meta-attribute from the resource, its group and "
+                    "rsc_defaults")
 
 
-def _tried(situation: Situation) -> set[str]:
+def _tested_nodes(situation: Situation) -> set[str]:
     """Return the nodes that setup has fenced with the devices that are configured now."""
     configured = devices(situation.cib)
     nodes = set()
@@ -142,21 +144,21 @@ def _tried(situation: Situation) -> set[str]:
     return nodes
 
 
-def _never_fired(situation: Situation) -> Iterator[Finding]:
-    """Yield the nodes that have no successful fencing in Pacemaker's history.
+def _never_fenced(situation: Situation) -> Iterator[Finding]:
+    """Yield the nodes for which Pacemaker's history shows no successful fencing.
 
-    The history is lost when all nodes restart. Skip the devices that setup has tested, and report
-    nothing if fencing already has a finding.
+    The history is lost when all nodes restart. Devices that setup has tested are skipped, and
+    nothing is reported if there is already a finding about fencing.
     """
     if situation.fencing.reason:
         return
-    fenced = {node.lower() for node in situation.status.fenced} | _tried(situation)
+    fenced = {node.lower() for node in situation.status.fenced} | _tested_nodes(situation)
     names = [node.name for node in situation.cib.members() if node.name.lower() not in fenced]
     if names:
         yield Finding(
             "never-fired", NOTE,
-            f"{' and '.join(names)} {'was' if len(names) == 1 else 'were'} never fenced since this "
-            "cluster was started",
-            "Only a test reveals a device that has the address or password of another BMC.",
-            "at a quiet hour, while the mail runs on another node: "
+            f"{' and '.join(names)} {'has' if len(names) == 1 else 'have'} not been fenced since "
+            "this cluster was started",
+            "Only a test reveals that a device uses the address or password of the wrong BMC.",
+            "at a quiet time, while the mail service is running on another node: "
             f"stonith_admin --reboot {shlex.quote(names[0])}")

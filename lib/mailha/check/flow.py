@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about the last probe of the mail path: is mail refused or stuck?
+"""Rules about the last mail flow probe, which shows whether mail is refused or stuck.
 
 A single failure is not reported, because a service may just be restarting.
 """
@@ -16,8 +16,8 @@ from mailha.site.watch_settings import TIMER
 
 MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
 
-OVERDUE = 300.0
-"""Seconds after the start of the mail server within which the timer must have probed it."""
+FIRST_PROBE_LIMIT = 300.0
+"""The timer must probe the mail server within this many seconds of the server's start."""
 
 ENABLE = f"systemctl enable --now {TIMER}"
 
@@ -35,7 +35,7 @@ def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield each test that keeps failing, or why there is no probe."""
+    """Yield a finding for each test that keeps failing, or one that explains a missing probe."""
     service = situation.service
     active = service.node(situation.status) if service else None
     if service is None or active is None or active not in situation.facts:
@@ -44,20 +44,20 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     for test in probed[0].failed if probed else ():
         is_outage = test.state == result.CRITICAL
         yield Finding(MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
-                      "The cluster does not fail over for this."
-                      if is_outage else "Mail may be disrupted.", test.remedy, active)
+                      "This problem does not trigger a failover." if is_outage
+                      else "Mail may be disrupted.", test.remedy, active)
     if facts.has_timer is False:
         yield not_probed(active)
     elif facts.has_timer and not probed and not service.is_changing(situation.status) \
-            and facts.time - (service.since(situation.status) or 0) > OVERDUE:
-        yield Finding(PROBE_OLD, WARNING, f"the timer on {active} has stopped probing the mail",
-                      "No alert is sent when mail stops.",
+            and facts.time - (service.since(situation.status) or 0) > FIRST_PROBE_LIMIT:
+        yield Finding(PROBE_OLD, WARNING, f"the timer on {active} has stopped checking mail flow",
+                      "No alert will be sent if mail stops flowing.",
                       f"systemctl restart {TIMER}; 'journalctl -u mailha-watch' shows its errors",
                       active)
 
 
 def not_probed(node: str) -> Finding:
     """Return the note that the timer is not enabled on a node."""
-    return Finding(NOT_PROBED, NOTE, f"the timer that probes the mail is not enabled on {node}",
-                   "A dead filter or a missing table stops the mail without any finding.", ENABLE,
-                   node)
+    return Finding(NOT_PROBED, NOTE, f"the timer that checks mail flow is not enabled on {node}",
+                   "A dead filter or a missing table would stop mail without being noticed.",
+                   ENABLE, node)

@@ -16,23 +16,24 @@ from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
 
 TIMEOUT = 2.0
-"""Seconds to list the entries of sasldb2."""
+"""Timeout for listing the entries in sasldb2, in seconds."""
 
 
 @dataclass
 class Logins:
-    """The facts of one node about logins.
+    """The login-related facts about one node.
 
-    saslauthd: the socket on which Cyrus expects that daemon, "" if it does not use it.
-    silent: no process listens on that socket.
+    saslauthd: the socket on which Cyrus expects saslauthd; "" if Cyrus does not use it.
+    silent: no process is listening on that socket.
     on_demand: the cluster starts saslauthd when this node becomes active.
-    users: the system accounts with a password, each with a digest of the hash and the day of its
-        last change; None if the mail server does not use system accounts.
-    numbers: their uids, if they own the mail on the disk.
-    sasldb, realm: the password file of Cyrus, and its realm.
+    users: the system accounts that have a password, each with a digest of the password hash and the
+        day it was last changed; None if the mail server does not use system accounts.
+    numbers: the uids of those accounts, if they own the mail on the disk.
+    sasldb: Cyrus's password file.
+    realm: the realm that Cyrus uses in that file.
     unread: a newer password file that no program reads.
-    strange: the users whose passwords are valid only for this node's host name, which is not the
-        realm of Cyrus.
+    strange: the users whose passwords are valid only for this node's host name, which differs from
+        the realm that Cyrus uses.
     """
 
     saslauthd: str = ""
@@ -47,8 +48,9 @@ class Logins:
 
 
 def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
-    """Return the facts of this node. accounts: those of its mail servers.
+    """Return the facts about this node.
 
+    accounts: the password sources of the node's mail servers.
     Raises errors.MailhaError.
     """
     source = next((candidate for candidate in accounts if candidate != Accounts()), Accounts())
@@ -73,12 +75,15 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
 
 
 def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
-    """Yield the problems that prevent logins on a node. logins: the facts, by node."""
+    """Yield the problems that prevent logins on a node.
+
+    logins: the facts, by node.
+    """
     for node, facts in logins.items():
         if facts.silent and not facts.on_demand:
             yield Finding(
                 "no-logins", WARNING,
-                f"saslauthd does not listen at {facts.saslauthd} on {node}",
+                f"saslauthd is not listening on {facts.saslauthd} on {node}",
                 "Cyrus needs it to verify every password, so no user can log in on that node.",
                 "systemctl enable saslauthd; systemctl restart saslauthd (on Debian 12, first set "
                 f"START=yes in {saslauthd.SETTINGS[0]})", node)
@@ -136,7 +141,7 @@ def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
 def _differ(passwords: list[list[str]]) -> bool:
     """Return True if a user's password was changed on one node only.
 
-    The same password, set on both nodes, has two different hashes but the same day of change.
+    Setting the same password on both nodes gives different hashes, but the same change date.
     """
     return len({digest for digest, _ in passwords}) > 1 and len({day for _, day in passwords}) > 1
 
@@ -149,11 +154,11 @@ def _text(machine: Machine, path: str) -> str:
 
 
 def _system_users(machine: Machine) -> dict[str, list[str]]:
-    """Return the users with a password, each with a digest of the hash and the day of its change.
+    """Return the users with a password, each with a digest of the hash and its change date.
 
     The digest does not reveal the password, because the hash is salted. root is skipped, because
-    each node may have its own root password. Service accounts have no password, except for the user
-    cyrus, who creates mailboxes.
+    each node may have its own root password. Service accounts have no password, except for the
+    'cyrus' account, which is used to create mailboxes.
     """
     return {fields[0]: [hashlib.sha256(fields[1].encode()).hexdigest()[:16], fields[2]]
             for fields in (line.split(":") for line in

@@ -10,8 +10,8 @@ from mailha.cluster.cib import Cib
 from mailha.node.machine import Machine
 from mailha.products.product import MailboxState, Product
 
-MOST_NAMES = 5
-"""The maximum number of mailboxes that a finding names."""
+MAX_NAMES = 5
+"""The maximum number of mailboxes listed in a finding."""
 
 
 def collect(machine: Machine, cib: Cib, products: Iterable[Product], unknown: list[str]
@@ -27,28 +27,31 @@ def collect(machine: Machine, cib: Cib, products: Iterable[Product], unknown: li
 
 
 def find_problems(by_node: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
-    """Yield damaged, dropped and repaired mailboxes. by_node: the results of collect()."""
+    """Yield findings about damaged, dropped and repaired mailboxes.
+
+    by_node: the results of collect().
+    """
     for node, states in by_node.items():
         for resource, state in states.items():
             if state.closed:
                 yield Finding("closed-mailbox", CRITICAL,
                               f"cannot open {_names(state.closed)} of '{resource}'",
-                              "Mail for these mailboxes is deferred, and bounces after some days.",
+                              "Mail for these mailboxes is deferred, and bounces after a few days.",
                               f"mailha mailboxes --repair {resource}", node)
             if state.dropped:
                 yield Finding("dropped-mailbox", CRITICAL,
                               f"an upgrade has dropped {_names(state.dropped)} of '{resource}'",
                               "Mail for these mailboxes bounces immediately.",
-                              "restore them as 'man mailha-cyrus' describes, or discard them: "
+                              "restore them as described in 'man mailha-cyrus', or discard them: "
                               f"mailha mailboxes --forget {resource}", node)
             if state.mended:
                 yield Finding("mended-mailbox", NOTE,
-                              f"a power cut had damaged {_names(state.mended)} of '{resource}'",
-                              "They were repaired, with all flags. Backup copies are kept for 14 "
-                              "days.", f"journalctl -u 'mailha-mailboxes@{resource}'", node)
+                              f"a power cut damaged {_names(state.mended)} of '{resource}'",
+                              "They were repaired with all flags intact. Backup copies are kept "
+                              "for 14 days.", f"journalctl -u 'mailha-mailboxes@{resource}'", node)
 
 
 def _names(names: Sequence[str]) -> str:
     """Return the names, quoted and shortened for a message."""
-    more = f" and {len(names) - MOST_NAMES} more" if len(names) > MOST_NAMES else ""
-    return ", ".join(f"'{name}'" for name in names[:MOST_NAMES]) + more
+    more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(f"'{name}'" for name in names[:MAX_NAMES]) + more

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about maintenance: unmanaged resources, and where they may run unseen.
+"""Rules about maintenance: unmanaged resources, which may be running where Pacemaker cannot see.
 
 To update Pacemaker, an administrator stops it on a node and leaves the mail server running. crm_mon
-then shows the mail server on no node. Maintenance can be set for the cluster, a node or a resource.
+then does not show the mail server on any node. Maintenance mode can be set for the cluster, a node
+or a resource.
 """
 
 from __future__ import annotations
@@ -23,16 +24,16 @@ _UNMANAGED_BY = {"maintenance": True, "is-managed": False}
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield each setting that keeps Pacemaker from recovering the mail."""
+    """Yield each setting that keeps Pacemaker from recovering the mail service."""
     status = situation.status
     for node in status.online:
         if node not in status.watched and node not in status.standby:
             yield Finding("node-standby", WARNING, f"{node} is in maintenance",
-                          "Pacemaker recovers nothing there.",
+                          "Pacemaker does not recover resources on that node.",
                           f"crm_attribute --node {shlex.quote(node)} --name maintenance --delete")
     is_global = is_on(situation.cib, MODE)
     if is_global:
-        yield Finding(MODE, WARNING, f"{MODE} is on, so Pacemaker recovers nothing",
+        yield Finding(MODE, WARNING, f"{MODE} is on, so Pacemaker does not recover resources",
                       "A service that fails now stays down.",
                       _end_maintenance(_offline(situation),
                                        f"crm_attribute --name {MODE} --delete"))
@@ -47,7 +48,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
         elif name in status.unmanaged and not is_global \
                 and status.places[name] <= set(status.watched):
             # Pacemaker itself has made it unmanaged, for example after a failed stop.
-            remedy = f"when the cause is removed: crm_resource --cleanup -r {name}"
+            remedy = f"after fixing the cause: crm_resource --cleanup -r {name}"
         else:
             continue
         yield Finding("unmanaged", WARNING, f"'{name}' is unmanaged",
@@ -55,9 +56,9 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 
 def unseen(situation: Situation, name: str) -> list[str]:
-    """Return the nodes that Pacemaker does not see, and on which a resource may still run.
+    """Return the nodes that Pacemaker cannot see and on which a resource might still be running.
 
-    Return none if Pacemaker sees the resource run on another node.
+    The list is empty if Pacemaker sees the resource running on another node.
     """
     status, resource = situation.status, find(situation.cib, name)
     if status.places.get(name, set()).intersection(status.online):
@@ -69,7 +70,7 @@ def unseen(situation: Situation, name: str) -> list[str]:
 
 
 def places(situation: Situation, name: str) -> set[str]:
-    """Return the nodes on which a resource runs, or may run without being seen."""
+    """Return the nodes on which a resource is running, or might be running undetected."""
     return {*situation.status.places.get(name, ()), *unseen(situation, name)}
 
 
@@ -78,19 +79,19 @@ def _offline(situation: Situation) -> list[str]:
 
 
 def _end_maintenance(offline: list[str], command: str) -> str:
-    """Return the remedy that ends maintenance. Pacemaker would fence an offline node."""
+    """Return the remedy that ends maintenance without making Pacemaker fence an offline node."""
     return f"start corosync and pacemaker on {offline[0]} first, and then: {command}" if offline \
         else command
 
 
 def _settings(resource: Resource) -> list[str]:
-    """Return the meta-attributes that make a resource unmanaged, or may do so by a rule."""
+    """Return the meta-attributes that make a resource unmanaged, or could do so through a rule."""
     return [name for name, expected in _UNMANAGED_BY.items()
             if any(value and boolean(value) is expected for value in resource.meta(name))]
 
 
 def delete_command(cib: Cib, resource: Resource, setting: str) -> str:
-    """Return the command that deletes a meta-attribute of a resource at the level that sets it."""
+    """Return the command that deletes a resource's meta-attribute at the level where it is set."""
     for holder in (resource.identifier, *reversed(resource.containers)):
         element = cib.by_id(holder)
         if element is not None and any(setting in dict(pairs(cib, attributes))

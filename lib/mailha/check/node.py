@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The facts of one node, for the comparison with the other nodes.
+"""The facts about one node, collected so that it can be compared with the other nodes.
 
-`mailha check --facts` prints them as JSON, and the comparing node reads that. The facts contain no
-secret: only digests of files, and the number of passwords.
+`mailha check --facts` prints them as JSON for the node that does the comparison. The facts contain
+no secrets, only digests of files and the number of passwords.
 """
 
 from __future__ import annotations
@@ -45,11 +45,12 @@ FORMAT = 1
 """The version of the JSON document. Keys are only added, never changed."""
 
 UNKNOWN = "unknown"
-"""The version of a product that did not answer in time. It may be installed, and equal."""
+"""The version reported for a product that did not answer in time. It never counts as a mismatch."""
 
 TIMEOUT = 5.0
-"""Seconds for each query. An idle node needs a few hundredths of a second, a very busy node several
-seconds."""
+"""Timeout for each query, in seconds. An idle node needs a few hundredths of a second, and a very
+busy node several seconds.
+"""
 
 FSTAB = "/etc/fstab"
 
@@ -62,8 +63,8 @@ class Disk:
     """The disk of a Filesystem resource as the node sees it.
 
     present: the device exists.
-    mounted: its mount points in mount order; a mount that only a container or service still sees is
-        followed by the process in parentheses.
+    mounted: its mount points, in mount order. If only a container or service still sees a mount,
+        the process is appended in parentheses.
     at_boot: the fstab line that mounts it.
     errors: the number of errors that the file system has recorded since its last check.
     """
@@ -77,7 +78,10 @@ class Disk:
 
 @dataclass
 class UnitFacts:
-    """A unit of a managed service. held: it starts only by the cluster, or only with its disk."""
+    """A unit of a managed service.
+
+    held: the unit can be started only by the cluster, or only while its disk is mounted.
+    """
 
     name: str
     load: str
@@ -88,7 +92,10 @@ class UnitFacts:
 
 @dataclass
 class Passwords:
-    """The password file of Cyrus. own: the number of passwords that are valid only on this node."""
+    """Cyrus's password file.
+
+    own: the number of passwords that are valid only on this node.
+    """
 
     file: str
     users: int
@@ -98,25 +105,25 @@ class Passwords:
 
 @dataclass
 class Facts:
-    """The facts of one node.
+    """The facts about one node.
 
     disks, units: by resource.
     versions, users: by name.
     groups: the groups of each user.
-    files: two digests for each path, with and without the names of this node.
+    files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
     addresses: all addresses of the node.
     neighbours: the companion services, None if unknown.
     one_node: the companion services that are meant to run on one node only.
     dangers: see mailha.check.settings.
     certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
-    old_addresses: for each file, an address that setup has written and the cluster no longer has.
-    boot_delay: Corosync waits after a boot; None from a release without that delay.
-    has_timer: mailha-watch.timer is enabled; None from a release without it.
+    old_addresses: for each file, an address that setup wrote there and the cluster no longer uses.
+    boot_delay: Corosync's start is delayed after a boot; None if the release has no such delay.
+    has_timer: mailha-watch.timer is enabled; None if the release has no such timer.
     probe: the last probe.
-    space: the file systems of the mail that are mounted here.
+    space: the mail file systems that are mounted here.
     own_space: the local file systems.
-    sbd: None from a release that does not report it.
+    sbd: the facts about sbd; None if the release does not report them.
     """
 
     node: str
@@ -160,7 +167,7 @@ class Facts:
 
 
 def parse(document: str) -> Facts:
-    """Parse the facts of another node. Raises errors.Failed for any other text."""
+    """Parse the facts sent by another node. Raises errors.Failed if the document is invalid."""
     try:
         data: dict[str, Any] = json.loads(document)
         passwords = data.get("passwords")
@@ -205,9 +212,10 @@ def _known_fields(kind: type[Any], data: dict[str, Any]) -> dict[str, Any]:
 
 
 def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts:
-    """Return the facts of this node. Their field `unknown` lists the checks that could not be done.
+    """Return the facts about this node. The `unknown` field lists checks that could not be done.
 
-    cib: None without a cluster; all products are then searched for. name: the name of this node.
+    cib: None if there is no cluster, in which case every known product is looked for.
+    name: the name of this node.
     release: the version of mailha.
     """
     facts = Facts(name, machine.clock.wall()) if cib is None \
@@ -255,7 +263,7 @@ def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
 
 
 def _watch(machine: Machine, facts: Facts) -> None:
-    """Add whether the settings of the timer can work."""
+    """Add the facts about the timer, including any settings that cannot work."""
     facts.watch = watch_settings.collect(machine)
 
 
@@ -266,7 +274,7 @@ def _sbd(machine: Machine, facts: Facts) -> None:
 # Disks
 
 def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the usage of the disks, if the cluster has a mail server."""
+    """Add the disk usage, if the cluster has a mail server."""
     mail = service.find(cib)
     if mail is None:
         return
@@ -279,14 +287,14 @@ def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 
 def local_disks(cib: Cib) -> list[Resource]:
-    """Return the Filesystem resources of block devices that only one node at a time may mount."""
+    """Return the Filesystem resources for block devices that only one node at a time may mount."""
     return [resource for resource in disks.filesystems(cib)
             if resource.value("device").startswith(_DEVICES)
             and "bind" not in resource.value("options").split(",")]
 
 
 def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add where the cluster's disks are mounted, and the fstab lines that mount them at boot."""
+    """Add the mount points of the cluster's disks, and any fstab lines that mount them at boot."""
     numbers = {}
     for resource in local_disks(cib):
         device = resource.value("device")
@@ -313,7 +321,7 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 
 def _mirrors(machine: Machine, facts: Facts) -> None:
-    """Add whether the DRBD resources are in sync."""
+    """Add the sync state of each DRBD resource."""
     facts.mirrors = {name: drbd.describe_problem(machine, mirror)
                      for name, mirror in drbd.status(machine, TIMEOUT).items()}
 
@@ -332,7 +340,7 @@ def _fstab(machine: Machine) -> list[tuple[str, str]]:
 # Units
 
 def _units(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add whether the managed units run, start at boot, or can be started by hand."""
+    """Record whether each managed unit is running, starts at boot, or can be started by hand."""
     managed = in_cluster(cib)
     for resource in all_resources(cib):
         if resource.identifier not in managed:
@@ -356,7 +364,7 @@ def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product
 
 
 def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
-    """Return True if a unit cannot start on a node without the data, not even by hand."""
+    """Return True if a unit cannot be started, even by hand, on a node that lacks the data."""
     return not guards.find_problem(machine, unit, resource) or any(
         _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
 
@@ -431,7 +439,7 @@ def _files(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
 
 
 def read_text(machine: Machine, path: str) -> str:
-    """Return the text of a file, "" if it cannot be read."""
+    """Return the contents of a file, or "" if it cannot be read."""
     try:
         return text_files.decode(machine.files.read(path))
     except OSError:
@@ -439,7 +447,7 @@ def read_text(machine: Machine, path: str) -> str:
 
 
 def _own_names(machine: Machine, node: str) -> list[str]:
-    """Return this node's name and fixed addresses. Its files may differ in these."""
+    """Return this node's name and fixed addresses, which may legitimately differ in its files."""
     corosync = read_text(machine, stonith.COROSYNC)
     for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
         values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
@@ -449,7 +457,7 @@ def _own_names(machine: Machine, node: str) -> list[str]:
 
 
 def _digest(content: bytes, own_names: Iterable[str]) -> str:
-    """Return a digest of a file without comments, blank lines and this node's names."""
+    """Return a digest of a file, ignoring comments, blank lines and this node's names."""
     lines = []
     for line in content.decode("utf-8", "replace").splitlines():
         plain = " ".join(line.split())
@@ -463,7 +471,7 @@ def _digest(content: bytes, own_names: Iterable[str]) -> str:
 # Passwords
 
 def _logins(machine: Machine, cib: Cib | None, products: Iterable[Product], facts: Facts) -> None:
-    """Add whether users can log in on this node."""
+    """Add the facts that determine whether users can log in on this node."""
     facts.logins = logins.collect(machine,
                                   [product.accounts(machine, TIMEOUT) for product in products])
     if cib is not None:
@@ -475,7 +483,7 @@ def _logins(machine: Machine, cib: Cib | None, products: Iterable[Product], fact
 
 def _passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
                facts: Facts) -> None:
-    """Add the users' passwords if they are stored in a local file instead of on the mail disk."""
+    """Add a summary of the password file, if it is on a local disk instead of the mail disk."""
     shared = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
     file = next(filter(None, (product.accounts(machine, TIMEOUT).sasldb for product in products)),
                 "")

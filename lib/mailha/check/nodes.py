@@ -24,7 +24,7 @@ SAME_RELEASE = "install the same release, first on the standby"
 RUNBOOKS = "/usr/share/doc/mailha/docs/runbooks.md"
 
 CLOCKS_APART = 10.0
-"""Seconds. A smaller difference may be caused by a slow login."""
+"""The clock difference to tolerate, in seconds. A smaller one may be caused by a slow login."""
 
 
 def find_problems(situation: Situation, moments: Mapping[str, float]) -> Iterator[Finding]:
@@ -48,7 +48,8 @@ def find_problems(situation: Situation, moments: Mapping[str, float]) -> Iterato
         if apart > CLOCKS_APART:
             yield Finding("clock", WARNING, f"the clocks of {situation.here} and {node} are "
                           f"{apart:.0f} s apart", "Kerberos logins fail after a failover, and mail "
-                          "gets wrong timestamps.", "synchronise both, with chrony for example")
+                          "gets wrong timestamps.",
+                          "synchronise both clocks, for example with chrony")
     yield from settings.find_problems({node: facts.dangers
                                        for node, facts in situation.facts.items()})
     yield from space.local_disk_findings({node: facts.own_space
@@ -72,7 +73,7 @@ def _is_set_up(situation: Situation) -> bool:
 
 
 def active_nodes(situation: Situation) -> set[str]:
-    """Return the nodes that run a mail server. With several mail servers there may be several."""
+    """Return the nodes that are running a mail server. Each server may be on a different node."""
     return {node for server in mail_servers(situation.cib)
             for node in situation.status.places.get(server.identifier, ())}
 
@@ -92,12 +93,13 @@ def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Itera
     update: the remedy for different versions.
     """
     yield from _differing(facts, "version", lambda node_facts: node_facts.versions, "is {} on {}",
-                          "An older release does not open the data of a newer one.", update)
+                          "An older release cannot open data written by a newer one.", update)
     yield from _differing(facts, "user", lambda node_facts: node_facts.users,
                           "has uid:gid {} on {}",
-                          "On the other node, the files on the mail disk belong to another user.",
-                          "on the standby, change them with usermod and groupmod, and change the "
-                          "owner of the user's files")
+                          "On the other node, the files on the mail disk belong to a different "
+                          "user.",
+                          "on the standby, change the ids with usermod and groupmod, and change "
+                          "the owner of the user's files")
     for user in sorted({user for node_facts in facts.values() for user in node_facts.groups}):
         memberships = {node: set(node_facts.groups[user].split())
                        for node, node_facts in facts.items()
@@ -122,7 +124,7 @@ def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Itera
 
 
 def not_compared(node: str, reason: str) -> Finding:
-    """Return the note that the facts of a node are missing."""
+    """Return the note that the facts about a node are missing."""
     return Finding(
         NOT_COMPARED, NOTE, f"{node} was not checked: {reason}",
         "Its versions, files, mounts and units may differ, and cause errors in a failover.",
@@ -151,7 +153,7 @@ def _files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     if COROSYNC in differing:
         differing.remove(COROSYNC)
         yield Finding("file-differs", WARNING, f"{COROSYNC} differs between {nodes}",
-                      "After a restart the nodes may not find each other.",
+                      "After a restart, the nodes might not find each other.",
                       "copy the correct file to the other nodes, then: corosync-cfgtool -R")
     if differing:
         yield Finding("file-differs", WARNING,
@@ -176,7 +178,8 @@ def _passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                 "passwords", WARNING,
                 f"the passwords of {passwords.users} users are in {passwords.file} on {node}",
                 "After a failover no user can log in.",
-                "run 'mailha setup' and let it convert the pair; or create the passwords again on "
-                "the mail disk: set sasl_sasldb_path and servername in /etc/imapd.conf as in "
+                "run 'mailha setup' and let it convert the pair. Alternatively, recreate the "
+                "passwords on the mail disk: set sasl_sasldb_path and servername in "
+                "/etc/imapd.conf as in "
                 "/usr/share/doc/mailha/examples/cyrus-shared-storage/nodes", node)
             return

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Explain why a resource runs on no node, and how to start it.
+"""Explain why a resource is not running on any node, and how to start it.
 
-Pacemaker lists a failure long after its cause is gone. So the current state is checked first: which
-resources are disabled, and which nodes may run resources. A failure counts only if it still bans a
-node.
+Pacemaker lists a failure long after its cause is gone, so the current state is checked first: which
+resources are disabled, and which nodes are allowed to run resources. A failure counts only if it
+still bans the resource from a node.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ HARD = ("2", "3", "4", "5")
 """The exit codes after which Pacemaker no longer starts a resource on that node."""
 
 FATAL = "6"
-"""The exit code after which Pacemaker starts a resource on no node."""
+"""The exit code after which Pacemaker no longer starts a resource on any node."""
 
 RESUME = "crm_attribute --name stop-all-resources --delete"
 
 
 def explain(situation: Situation, resource: Resource) -> Finding:
-    """Return the finding for a resource that runs on no node."""
+    """Return the finding for a resource that is not running on any node."""
     name = resource.identifier
     dependencies = constraints.closure({name}, constraints.reverse(
         [*constraints.orders(situation.cib), *constraints.colocations(situation.cib)]))
@@ -40,19 +40,21 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                           if candidate.identifier in dependencies - {name})]
     if backup.banned(situation.cib, time.time()).intersection(dependencies):
         return Finding("stopped", NOTE, f"'{name}' is stopped for a backup", "Users get no mail.",
-                       f"wait until it ends; 'systemctl stop {backup.UNIT}' on its node aborts it")
+                       "wait for the backup to finish, or abort it with "
+                       f"'systemctl stop {backup.UNIT}' on its node")
     disabled = [candidate for candidate in needed if candidate.is_stopped]
     # If the mail server is disabled, the outage is intended.
     server = next((candidate
                    for candidate in disabled if candidate.identifier in in_cluster(situation.cib)
                    or candidate in mail_servers(situation.cib)), None)
     if server is not None:
-        text = "as the administrator has requested" if server is resource else \
+        text = "at the administrator's request" if server is resource else \
             f"because the administrator has stopped '{server.identifier}'"
         return Finding("stopped", NOTE, f"'{name}' is stopped, {text}", "Users get no mail.",
                        maintenance.delete_command(situation.cib, server, "target-role"))
     reason, remedy = _cause(situation, needed, disabled)
-    return Finding("not-running", CRITICAL, f"'{name}' runs on no node{reason and f': {reason}'}",
+    return Finding("not-running", CRITICAL,
+                   f"'{name}' is not running on any node{reason and f': {reason}'}",
                    "Users get no mail.", remedy)
 
 
@@ -78,10 +80,10 @@ def remedy_for_dead_node(situation: Situation, node: str) -> str:
 
 def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource]
            ) -> tuple[str, str]:
-    """Return why a resource is down, "" if that is unknown, and the remedy.
+    """Return the reason why a resource is down ("" if unknown) and the remedy.
 
-    needed: the resource, followed by all that it depends on. disabled: the resources with
-    target-role=Stopped.
+    needed: the resource, followed by all the resources that it depends on.
+    disabled: the resources with target-role=Stopped.
     """
     status = situation.status
     usable = [node for node in status.online if node not in status.standby]
@@ -94,8 +96,7 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
         return "there is no quorum", "start the missing nodes"
     if status.online and not usable:
         return (f"{join_names(status.online)} {'is' if len(status.online) == 1 else 'are'} in "
-                "standby",
-                leave_standby(situation, status.online[0]))
+                "standby", leave_standby(situation, status.online[0]))
     for name in (resource.identifier
                  for resource in needed if not status.places.get(resource.identifier)):
         bans = {failure.node: failure.reason for failure in status.failures
@@ -107,9 +108,9 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
             subject = "it" if name == needed[0].identifier else f"'{name}'"
             return ("; ".join(f"{subject} has failed on {node}{reason and f': {reason}'}"
                               for node, reason in bans.items()),
-                    f"when the cause is removed: crm_resource --cleanup -r {name}")
+                    f"after fixing the cause: crm_resource --cleanup -r {name}")
     offline = [node for node in status.nodes if node not in status.online]
     if offline and any(resource.agent == mirrors.AGENT for resource in needed):
         return (f"DRBD's copy on {offline[0]} may be newer than the one here",
                 f"power on {offline[0]}" + "; if it is dead: mailha takeover" * situation.is_pair)
-    return "", "'crm_mon -1rf' shows what has failed, and 'crm_simulate -sL' what bans each node"
+    return "", "'crm_mon -1rf' shows what has failed; 'crm_simulate -sL' shows the bans per node"

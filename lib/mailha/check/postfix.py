@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check that Postfix moves with the mail. In an old or hand-built cluster it may not.
+"""Check that Postfix moves with the mail. In an old or hand-built cluster it might not.
 
-In that case accepted messages wait on a dead node, or no message arrives after a failover.
+In that case, accepted messages are stranded on a dead node, or no mail arrives after a failover.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ ADDRESS = "ocf:heartbeat:IPaddr2"
 class PostfixPlace(NamedTuple):
     """The resources after which Postfix must start.
 
-    server: the mail server. address: its floating address. filesystems: the disks that move with
-    both.
+    server: the mail server.
+    address: its floating address.
+    filesystems: the disks that move with the mail server and the address.
     """
 
     server: Resource
@@ -58,7 +59,7 @@ def place(cib: Cib) -> PostfixPlace | None:
 
 
 def _nearest(server: Resource, candidates: list[Resource]) -> list[Resource]:
-    """Return the candidates in the group of the mail server, or all if the group has none.
+    """Return the candidates that are in the mail server's group, or all of them if none is.
 
     A database with its own disk and address may be colocated with the mail server.
     """
@@ -77,11 +78,14 @@ def find_problems(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts
                   active_nodes: Collection[str]) -> Iterator[Finding]:
     """Yield a finding if Postfix stays on its node in a failover.
 
-    A Postfix that only sends the node's local mail is ignored. companions: by node. one_node: the
-    units that are meant to stay on one node. active_nodes: the nodes that run a mail server.
+    A Postfix instance that only sends the node's local mail is ignored.
+
+    companions: the companion services, by node.
+    one_node: the units that are meant to stay on one node.
+    active_nodes: the nodes that are running a mail server.
     """
     remedy = BY_SETUP if len(cib.members()) == 2 else \
-        "add a resource of ocf:mailha:postfix: 'man ocf_mailha_postfix'"
+        "add an ocf:mailha:postfix resource; see 'man ocf_mailha_postfix'"
     for active in active_nodes:
         units = unmanaged_units(companions.get(active, {}))
         if not units or not set(units).isdisjoint(one_node) or place(cib) is None:
@@ -94,4 +98,4 @@ def find_problems(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts
                           "until the node is repaired.", remedy, active)
         else:
             yield Finding("postfix", WARNING, f"Postfix on {active} does not move with the mail",
-                          "After a failover no message arrives.", remedy, active)
+                          "After a failover, no mail arrives.", remedy, active)

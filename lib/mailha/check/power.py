@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Check that each fencing device reports its running node as on.
 
-A device that reports "off" controls another machine. Pacemaker's monitor only tests whether a
-device answers. So this rule finds a replaced BMC, or a swapped address, outlet or virtual machine,
-before a real failure does.
+A device that reports "off" is controlling some other machine. Pacemaker's monitor only tests
+whether a device answers. This rule detects a replaced BMC, or a mixed-up address, outlet or virtual
+machine, before a real failure exposes it.
 """
 
 from __future__ import annotations
@@ -21,16 +21,20 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 
 RECHECK_DELAY = 8.0
-"""Seconds before a node that reads "off" is checked again. It may have just died, and Corosync
-needs this long to notice."""
+"""Delay before a node that is reported as "off" is checked again, in seconds. The node may have
+just died, and Corosync needs this long to notice.
+"""
 
 
 OWN_DEVICE_TIMEOUT = 3.0
-"""Seconds for the device of this node, which the node itself may be unable to reach."""
+"""Timeout for this node's own device, in seconds. The node may be unable to reach it."""
 
 
 class PowerReading(NamedTuple):
-    """The power state of an online node, as read by a device. failure: why it is unknown, or ""."""
+    """The power state of an online node, as reported by a device.
+
+    failure: why the state is unknown, or "".
+    """
 
     device: str
     node: str
@@ -40,7 +44,10 @@ class PowerReading(NamedTuple):
 
 def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
          ) -> list[PowerReading]:
-    """Query all devices in parallel for the power states. seconds: the timeout for each device."""
+    """Query all devices in parallel for the power states.
+
+    seconds: the timeout for each device.
+    """
     queries = [(device, node) for device in devices(cib).values()
                if power.can_be_read(device) and not device.is_stopped
                for node in status.online if _is_for(device, node)]
@@ -65,7 +72,7 @@ def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
 
 
 def _is_for(device: Device, node: str) -> bool:
-    """Return True if a device certainly fences a node, by its host list or by the plug name."""
+    """Return True if a device definitely fences a node, judging by its host list or plug name."""
     if device.nodes is None:
         return device.node == node.lower() or PLUG[0] in device.method.chosen_by
     return device.may_fence(node) and device.node in ("", node.lower())
@@ -82,9 +89,9 @@ def find_problems(readings: Sequence[PowerReading], here: str, status: Status) -
         if not reading.is_on:
             yield Finding(
                 "fence-power", CRITICAL, f"'{reading.device}' reports {reading.node} as off, but "
-                "the node is running", "The device controls another machine, or none. If the nodes "
-                f"lose contact, {reading.node} keeps writing to the disk that the other node "
-                "mounts.",
+                "the node is running", "The device controls a different machine, or none at all. "
+                f"If the nodes lose contact, {reading.node} keeps writing to the disk that the "
+                "other node mounts.",
                 "correct its address, or its outlet or virtual machine (plug, pcmk_host_map)")
         elif reading.failure and here in status.places.get(reading.device, ()) \
                 and reading.device not in status.failed:

@@ -24,8 +24,8 @@ def _too_early(situation: Situation) -> Iterator[Finding]:
     """Yield the nodes without a boot delay. Skip clusters without fencing, and older releases.
 
     Normally this is only a note: most servers boot slowly enough, and a node that stays out of the
-    cluster causes its own warning. With a watchdog it is a warning, because few servers take as
-    long to boot as Pacemaker waits for the watchdog.
+    cluster causes its own warning. With a watchdog it is a warning, because most servers finish
+    booting while Pacemaker is still waiting for the watchdog timeout.
     """
     is_diskless = watchdog.is_diskless(situation.cib)
     if not devices(situation.cib) and not is_diskless:
@@ -33,13 +33,13 @@ def _too_early(situation: Situation) -> Iterator[Finding]:
     for node, facts in situation.facts.items():
         if facts.boot_delay is False and is_diskless and situation.service:
             yield Finding("boot-delay", WARNING, f"Corosync starts on {node} without a boot delay",
-                          "If the node is back before the wait for its watchdog is over, it is "
-                          "reset again and delays the failover.", f"systemctl enable {boot.UNIT}",
-                          node)
+                          "If the node is up again while Pacemaker is still waiting for its "
+                          "watchdog, it is reset again and delays the failover.",
+                          f"systemctl enable {boot.UNIT}", node)
         elif facts.boot_delay is False:
             yield Finding("boot-delay", NOTE, f"Corosync starts on {node} without a boot delay",
-                          "If the node is back before its fencing is reported, its Pacemaker "
-                          "stops, and it cannot take over.", f"systemctl enable {boot.UNIT}",
+                          "If the node is up again before its fencing is reported, Pacemaker stops "
+                          "there, and the node cannot take over.", f"systemctl enable {boot.UNIT}",
                           node)
 
 
@@ -57,6 +57,6 @@ def _resumed(situation: Situation) -> Iterator[Finding]:
             "--parameter-value off; then start a fenced machine by hand, and never resume it"
         yield Finding(
             "fence-resumes", WARNING, f"the fencing device '{device.name}' ({device.agent}) treats "
-            "a suspended virtual machine as off, and its reboot resumes it",
+            "a suspended virtual machine as off, and its reboot action resumes the machine",
             "That node still has the disk mounted, so two nodes write to it.",
             "use fence_libvirt: man fence_libvirt" if device.agent == "fence_virsh" else remedy)

@@ -23,27 +23,30 @@ from mailha.node.machine import Machine
 from mailha.sync import link, peers, ssh
 
 QUERY_TIMEOUT, NAGIOS_QUERY_TIMEOUT = 5.0, 4.0
-"""Seconds for one query to Pacemaker or Corosync: normally, and for Nagios. An idle node needs a
-few hundredths of a second, a very busy node several seconds. Reading the CIB may take twice as
-long, and Nagios must learn within ten seconds that Pacemaker hangs."""
+"""Timeouts for one Pacemaker or Corosync query, in seconds: the normal one, and the one for Nagios.
+An idle node needs a few hundredths of a second, and a very busy node several seconds. Reading the
+CIB may take twice as long, and a hung Pacemaker must be reported to Nagios within ten seconds.
+"""
 
 FACTS_TIMEOUT = 15.0
-"""Seconds for the other nodes to send their facts, all in parallel. An idle node needs one
-second."""
+"""Timeout for fetching the other nodes' facts in parallel, in seconds. An idle node needs one
+second.
+"""
 
 NAGIOS_POWER_TIMEOUT = 5.0
-"""Seconds for the fencing devices with --nagios, because Nagios often gives up after ten."""
+"""Timeout for fencing devices with --nagios, in seconds. Nagios often gives up after ten
+seconds."""
 
 
 @dataclass
 class SafetyReport:
-    """All findings, the worst first.
+    """All findings, most severe first.
 
     unknown: the checks that could not be done.
     has_mail: the cluster has a mail server.
-    probe, probe_state: the verdict of the last probe of the mail path; "" and unknown without a
-        probe.
-    situation: the input of the rules, None without a cluster.
+    probe: the verdict of the last mail flow probe, in words; "" if there is no probe.
+    probe_state: the state from that verdict; UNKNOWN if there is no probe.
+    situation: the input to the rules; None if there is no cluster.
     """
 
     node: str
@@ -72,10 +75,11 @@ def local_facts(machine: Machine) -> Facts:
 
 
 def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
-    """Return all findings about the cluster of this node.
+    """Return all findings about the cluster that this node belongs to.
 
-    supplied: facts of other nodes from --with. login: query the other nodes
-    by SSH. Raises errors.Failed if Pacemaker runs but does not answer.
+    supplied: facts about other nodes, from --with.
+    login: query the other nodes over SSH.
+    Raises errors.Failed if Pacemaker is running but does not answer.
     """
     timeout = QUERY_TIMEOUT if login else NAGIOS_QUERY_TIMEOUT
     try:
@@ -101,14 +105,13 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
 
 
 def read_situation(machine: Machine) -> Situation:
-    """Return the input for of_cluster(), within a fraction of a second. Raises errors.Failed."""
+    """Return the input for cluster_findings(), in a fraction of a second. Raises errors.Failed."""
     return _situation(machine, cibs.parse(pacemaker.run_tool(machine, cibs.QUERY, QUERY_TIMEOUT)),
-                      QUERY_TIMEOUT,
-                      quick=True)
+                      QUERY_TIMEOUT, quick=True)
 
 
 def cluster_findings(situation: Situation) -> list[Finding]:
-    """Return the findings that Pacemaker, Corosync, the disks and the last probe show."""
+    """Return the findings based on Pacemaker, Corosync, the disks and the last probe."""
     return [*flow.find_problems(situation), *watchdog.cluster_findings(situation),
             *fencing.find_problems(situation),
             *disks.find_problems(situation), *services.find_problems(situation),
@@ -117,7 +120,7 @@ def cluster_findings(situation: Situation) -> list[Finding]:
 
 
 def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
-    """Return the findings that need the full facts of the nodes, and so are not in the quick check.
+    """Return the findings that the quick check omits because they need each node's full facts.
 
     No BMC is queried and no fault is simulated. Raises errors.Failed.
     """
@@ -131,22 +134,25 @@ def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
 
 
 def is_pacemaker_active(machine: Machine) -> bool:
-    """Return True if systemd runs Pacemaker."""
+    """Return True if systemd reports Pacemaker as active."""
     unit = "pacemaker.service"
     return machine.systemd.running() and machine.systemd.units([unit])[unit].active == "active"
 
 
 def no_cluster(machine: Machine, node: str) -> Finding:
-    """Return the finding that Pacemaker does not run on this node."""
-    return Finding("no-cluster", CRITICAL, f"Pacemaker does not run on {node}",
-                   "This node does not monitor the mail, and cannot take over.",
+    """Return the finding that Pacemaker is not running on this node."""
+    return Finding("no-cluster", CRITICAL, f"Pacemaker is not running on {node}",
+                   "This node is not monitoring the mail service, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)
                    else "'mailha setup' creates a new pair; if this machine replaces a node, run "
                    f"'mailha replace {node}' on the other node", node)
 
 
 def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Situation:
-    """Return the state of the cluster and the facts of this node. timeout: seconds per query."""
+    """Return the state of the cluster and the facts about this node.
+
+    timeout: the limit for each query, in seconds.
+    """
     here = pacemaker.own_name(machine, timeout)
     status = pacemaker.status(machine, timeout)
     facts = collect_quickly(machine, cib, here) if quick \
@@ -166,7 +172,7 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Si
 
 def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport
                      ) -> dict[str, float]:
-    """Add the facts of the nodes that answer; return when each one did, by this node's clock."""
+    """Add the facts from the nodes that answer. Return the local time at which each answered."""
     moments = {}
     others = [node for node in situation.status.online if node not in situation.facts]
     for node, facts in _query_nodes(machine, others).items():
@@ -219,7 +225,7 @@ def _facts_of(machine: Machine, node: str) -> Facts | str:
             except errors.MailhaError as error:
                 reason = str(error)
     except ChildTimedOut:
-        return f"it did not answer within {FACTS_TIMEOUT:g} s, so it may hang"
+        return f"it did not answer within {FACTS_TIMEOUT:g} s, so it may be hung"
     except ChildFailed as error:
         return str(link.ssh_error(peers.find(machine, node),
                                   error.stderr.decode("utf-8", "replace"))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The facts about sbd and the watchdog of a node. mailha.check.watchdog has the rules."""
+"""The facts about sbd and the watchdog on a node. The rules are in mailha.check.watchdog."""
 
 from __future__ import annotations
 
@@ -16,17 +16,18 @@ from mailha.node.machine import Machine
 UNIT = "sbd.service"
 
 SOFTDOG = "Software Watchdog"
-"""The identity of the module softdog."""
+"""The identity string of the softdog kernel module."""
 
 TIMEOUT = 5.0
 
 
 @dataclass
 class SbdFacts:
-    """sbd on one node.
+    """The state of sbd on one node.
 
-    timeout: the watchdog timeout in seconds; with a disk, from its header. message_wait: msgwait
-    in that header, 0 without a disk that answers. is_virtual: True in a virtual machine.
+    timeout: the watchdog timeout in seconds. If sbd uses a disk, it is read from the disk's header.
+    message_wait: the msgwait value in that header; 0 if there is no disk or it does not respond.
+    is_virtual: True in a virtual machine.
     """
 
     is_enabled: bool = False
@@ -40,7 +41,7 @@ class SbdFacts:
 
     @property
     def settings(self) -> SbdSettings:
-        """The settings, as the rules for the timeouts need them."""
+        """The settings, in the form that the timeout rules need."""
         return SbdSettings(timeout=self.timeout, disks=tuple(self.disks))
 
 
@@ -65,12 +66,12 @@ def collect(machine: Machine) -> SbdFacts:
 
 
 def is_running(machine: Machine) -> bool:
-    """Return True if sbd runs. Raises errors.Failed."""
+    """Return True if sbd is running. Raises errors.Failed."""
     return machine.systemd.units([UNIT], timeout=TIMEOUT)[UNIT].active == "active"
 
 
 def _read_header(machine: Machine, facts: SbdFacts) -> None:
-    """Add the timeouts of the first disk. sbd refuses disks whose headers differ."""
+    """Add the timeouts from the first disk. sbd refuses disks whose headers differ."""
     dump = machine.children.run(["sbd", "-d", facts.disks[0], "dump"], timeout=TIMEOUT).stdout
     timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", text_files.decode(dump)))
     facts.timeout = int(timeouts.get("watchdog", facts.timeout))

@@ -22,17 +22,18 @@ BOUNCES = "The server has no mailboxes on that node, and bounces all mail that r
 NO_TAKEOVER = "If the active node fails, no node takes over."
 
 LONG_START = 60.0
-"""Seconds after which a start causes a warning. A shorter start is normal in a failover."""
+"""A start that takes this many seconds causes a warning. Shorter starts are normal in a
+failover."""
 
 _ONLY_FOR_FAILOVER = ("ocf:mailha:fencing-guard", "ocf:mailha:config-sync")
-"""Agents that only a failover needs. If any other agent is degraded, users may be affected."""
+"""Agents that matter only for a failover. If any other agent is degraded, users may be affected."""
 
 _BANNED, _BOUND = "cli-ban-", "cli-prefer-"
 """The prefixes of the constraints that 'crm_resource --ban' and '--move' leave behind."""
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield the problems of resources, units, constraints and the cluster itself."""
+    """Yield findings about resources, units, constraints and the cluster itself."""
     yield from _nodes(situation)
     yield from maintenance.find_problems(situation)
     yield from _resources(situation)
@@ -45,19 +46,19 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
     """Yield nodes that cannot take over."""
     offline = [name for name in situation.status.nodes if name not in situation.status.online]
     if not situation.status.quorate and situation.votes.two_node and len(offline) == 1:
-        yield Finding("quorum", CRITICAL, f"{situation.here} has started alone, and waits for "
-                      f"{offline[0]}", "It starts nothing until it has seen the other node.",
+        yield Finding("quorum", CRITICAL, f"{situation.here} started alone and is waiting for "
+                      f"{offline[0]}", "It starts no resources until it has seen the other node.",
                       f"power on {offline[0]}; if it is dead: "
                       + outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate and situation.votes.device_votes and situation.is_pair \
             and offline:
         yield Finding("quorum", CRITICAL,
                       f"{situation.here} can reach neither {offline[0]} nor the witness",
-                      "It has no quorum, and starts nothing.",
+                      "It has no quorum, so it starts no resources.",
                       outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
-                      "It starts nothing, and stops all running resources.",
+                      "It starts no resources, and stops all that are running.",
                       "'corosync-quorumtool' shows which nodes are missing")
     for name in situation.status.nodes:
         if name not in situation.status.online:
@@ -73,19 +74,18 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
             yield Finding("failed-too-often", WARNING,
                           f"'{name}' has reached its migration-threshold on {node}, and no longer "
                           "starts there", NO_TAKEOVER,
-                          f"when the cause is removed: crm_resource --cleanup -r {name}")
+                          f"after fixing the cause: crm_resource --cleanup -r {name}")
     for failure in situation.status.failures:
         if failure.code in outages.HARD and failure.resource in services \
                 and (failure.resource, failure.node) not in situation.status.at_threshold \
                 and failure.node not in situation.status.places.get(failure.resource, ()):
-            yield Finding("failed-too-often", WARNING, f"'{failure.resource}' may not start on "
-                          f"{failure.node} any more: {failure.reason or 'it failed there'}",
-                          NO_TAKEOVER,
-                          "when the cause is removed: crm_resource --cleanup -r "
-                          f"{failure.resource}")
+            yield Finding("failed-too-often", WARNING,
+                          f"'{failure.resource}' is no longer allowed to start on {failure.node}: "
+                          f"{failure.reason or 'it failed there'}", NO_TAKEOVER,
+                          f"after fixing the cause: crm_resource --cleanup -r {failure.resource}")
     if is_on(situation.cib, "stop-all-resources"):
         yield Finding("stop-all-resources", WARNING,
-                      "stop-all-resources is on, so Pacemaker runs nothing",
+                      "stop-all-resources is on, so Pacemaker runs no resources",
                       "A service that fails now stays down.", outages.RESUME)
 
 
@@ -103,7 +103,7 @@ def _bring_back(situation: Situation, node: str) -> str:
 
 
 def _resources(situation: Situation) -> Iterator[Finding]:
-    """Yield the resources that do not run, run twice, or are degraded."""
+    """Yield the resources that are not running, are running on two nodes, or are degraded."""
     managed = {*in_cluster(situation.cib),
                *(server.identifier for server in mail_servers(situation.cib))}
     for resource in all_resources(situation.cib):
@@ -118,12 +118,12 @@ def _resources(situation: Situation) -> Iterator[Finding]:
             yield Finding("active-twice", CRITICAL,
                           f"'{name}' is active on {' and '.join(places)}",
                           "Two servers write to the same data.",
-                          f"systemctl stop pacemaker, on {places[-1]}")
+                          f"on {places[-1]}: systemctl stop pacemaker")
         elif name in managed and hidden and not resource.is_stopped:
-            yield Finding("not-seen", WARNING, f"'{name}' may run on {hidden[0]}, which is in "
-                          "maintenance and offline", "Pacemaker does not monitor it there, and no "
-                          "node takes over.", "when the work is done: systemctl start corosync "
-                          "pacemaker", hidden[0])
+            yield Finding("not-seen", WARNING,
+                          f"'{name}' might be running on {hidden[0]}, which is in maintenance and "
+                          "offline", "Pacemaker does not monitor it there, and no node takes over.",
+                          "when the work is done: systemctl start corosync pacemaker", hidden[0])
         elif name in managed and places and places[0] not in situation.status.online:
             yield Finding("not-running", CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
@@ -135,7 +135,7 @@ def _resources(situation: Situation) -> Iterator[Finding]:
             yield Finding("starting", WARNING, f"'{name}' has been starting on {places[0]} for "
                           f"{situation.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
-                          "wait; 'journalctl -e' shows what it waits for", places[0])
+                          "wait; 'journalctl -e' shows what it is waiting for", places[0])
         elif degraded and (degraded[-1].is_monitored or name not in situation.status.unmanaged):
             yield _degraded(resource, degraded[-1])
 
@@ -144,7 +144,7 @@ def recovery(situation: Situation, service: MailService, now: float, recent: flo
              ) -> Iterator[Finding]:
     """Yield a finding if the mail server or the MTA is restarting after a failure.
 
-    recent: the seconds for which a failure counts as the cause of a restart.
+    recent: the maximum age, in seconds, of a failure that counts as the cause of a restart.
     """
     status = situation.status
     restarting = [member.identifier for member in service.members
@@ -153,11 +153,12 @@ def recovery(situation: Situation, service: MailService, now: float, recent: flo
     failure = max((failure for failure in service.failures(status) if now - failure.time < recent),
                   default=None, key=lambda failure: failure.time)
     if restarting and failure:
-        yield Finding("not-running", CRITICAL, f"Pacemaker restarts '{restarting[0]}', because "
+        yield Finding("not-running", CRITICAL,
+                      f"Pacemaker is restarting '{restarting[0]}' because "
                       f"'{failure.resource}' has failed on {failure.node}"
                       f"{failure.reason and f': {failure.reason}'}",
                       "Users get no mail until it has started.",
-                      "remove the cause; 'journalctl -e' shows what the start waits for",
+                      "fix the cause; 'journalctl -e' shows what the start is waiting for",
                       failure.node)
 
 
@@ -167,20 +168,20 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
     detail = failure.reason and f": {failure.reason}"
     cleanup = f"crm_resource --cleanup -r {failure.resource}"
     if not failure.is_monitored:
-        return Finding("degraded", WARNING, f"{subject} has no monitor result since it was "
-                       f"degraded{detail}", "After maintenance Pacemaker does not start this "
-                       "monitor again, so a failure goes unnoticed.", cleanup,
-                       resource=failure.resource)
+        return Finding("degraded", WARNING,
+                       f"{subject} has not been monitored since it became degraded{detail}",
+                       "Pacemaker does not restart this monitor after maintenance, so a failure "
+                       "would go unnoticed.", cleanup, resource=failure.resource)
     why = "The next failover may fail." if resource.agent in _ONLY_FOR_FAILOVER \
         else "Users may get no mail, and Pacemaker does nothing about it."
-    if failure.since:       # Pacemaker keeps the first reason while the exit code stays
+    if failure.since:       # Pacemaker keeps the first reason until the exit code changes
         why += f" This reason dates from {failure.since}; the journal has the latest one."
     return Finding("degraded", WARNING, f"{subject} is degraded{detail}", why,
-                   f"when the cause is removed: {cleanup}", resource=failure.resource)
+                   f"after fixing the cause: {cleanup}", resource=failure.resource)
 
 
 def _units(situation: Situation) -> Iterator[Finding]:
-    """Yield units that run, or may run, outside of the cluster."""
+    """Yield units that are running, or could be started, outside the cluster."""
     for node, facts in situation.facts.items():
         for name, units in facts.units.items():
             absent = [unit.name for unit in units if unit.load == "not-found"]
@@ -188,7 +189,8 @@ def _units(situation: Situation) -> Iterator[Finding]:
             if absent:
                 yield Finding("not-installed", WARNING,
                               f"{', '.join(absent)} is not installed on {node}",
-                              f"The mail cannot move to {node}.", "install what is missing", node)
+                              f"The mail service cannot move to {node}.",
+                              "install the missing software", node)
             if masked:
                 yield Finding("masked", WARNING, f"{', '.join(masked)} is masked on {node}",
                               f"The cluster cannot start it there, so {node} cannot take over.",
@@ -199,7 +201,7 @@ def _units(situation: Situation) -> Iterator[Finding]:
             unguarded = [unit.name for unit in units if unit.load == "loaded" and not unit.held]
             if running:
                 yield Finding("runs-outside", CRITICAL,
-                              f"{', '.join(running)} runs on {node}, but '{name}' does not",
+                              f"{', '.join(running)} is running on {node}, but '{name}' is not",
                               BOUNCES, f"systemctl stop {shlex.join(running)}", node)
             if unguarded:
                 enabled = [unit.name for unit in units if unit.at_boot == "enabled"
@@ -220,7 +222,7 @@ def _guard_for(situation: Situation, resource: str, unit: str) -> str:
     if agent.startswith("ocf:mailha:"):
         return f"mailha guards on {resource}"
     directory = in_cluster(situation.cib)[resource].directories[0]
-    return (f"write AssertPathIsMountPoint={directory} below [Unit] with "
+    return (f"add AssertPathIsMountPoint={directory} to the [Unit] section with "
             f"'systemctl edit {shlex.quote(unit)}'")
 
 
@@ -237,7 +239,8 @@ def _constraints(situation: Situation) -> Iterator[Finding]:
             text, why = f"'{resource}' is banned from {node}", f"It cannot move to {node}."
         else:
             text = f"'{resource}' is bound to {node}"
-            why = f"After a failover it moves back as soon as {node} is online: a second outage."
+            why = f"After a failover it moves back as soon as {node} is online, which causes a " \
+                "second outage."
         yield Finding("move-left-behind", WARNING, f"{text} by an earlier move ({name})", why,
                       f"crm_resource --clear -r {resource}"
                       + "     # 'mailha switchover' leaves no constraint" * situation.is_pair)
@@ -248,9 +251,9 @@ def _has_lifetime(constraint: Element) -> bool:
 
 
 def _corosync(situation: Situation) -> Iterator[Finding]:
-    """Yield the problems of the connection between the nodes."""
+    """Yield findings about the connection between the nodes."""
     for link, trouble in broken_links(situation.links):
-        yield Finding("link-down", WARNING, f"Corosync's link {link} does not work: {trouble}",
+        yield Finding("link-down", WARNING, f"Corosync's link {link} is down: {trouble}",
                       "If another link fails, the nodes lose contact and one is fenced.",
                       "check cable, switch and firewall, and 'corosync-cfgtool -s'")
     text = situation.corosync
@@ -261,17 +264,17 @@ def _corosync(situation: Situation) -> Iterator[Finding]:
             and "ignore" not in property_values(situation.cib, "no-quorum-policy"):
         deciding = votes.tie_breakers({node.name: node.identifier for node in members})
         if deciding:
-            yield Finding("two-node", WARNING, "corosync.conf has 'auto_tie_breaker: 1'",
-                          f"If {deciding[0]} fails, the other node has no quorum, and stops the "
-                          "mail.", "replace it with 'two_node: 1' or a quorum device on both "
-                          "nodes, and restart Corosync on both")
+            yield Finding("two-node", WARNING, "corosync.conf contains 'auto_tie_breaker: 1'",
+                          f"If {deciding[0]} fails, the other node loses quorum and stops the mail "
+                          "service.", "on both nodes, replace it with 'two_node: 1' or a quorum "
+                          "device, and restart Corosync")
         else:
             yield Finding("two-node", WARNING, "corosync.conf does not contain 'two_node: 1'",
-                          "If one node fails, the other node has no quorum, and stops the mail.",
-                          "add it to the section 'quorum' on both nodes; then, on one node: "
+                          "If one node fails, the other loses quorum and stops the mail service.",
+                          "add it to the 'quorum' section on both nodes; then, on one node: "
                           "corosync-cfgtool -R")
     addresses = re.findall(r"^\s*(?:ring(\d)_addr|linknumber):", text, re.M)
     if addresses and set(addresses) == {"0"}:
-        yield Finding("one-link", NOTE, "Corosync has one link between the nodes",
+        yield Finding("one-link", NOTE, "Corosync has only one link between the nodes",
                       "If the link fails, one of two healthy nodes is fenced.",
                       "if there is a second network, give each node a ring1_addr in it")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Settings of a database or mail server that lose mail or prevent its start."""
+"""Database or mail server settings that can lose mail or prevent the server from starting."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ from mailha.products.product import Product
 
 
 def collect(machine: Machine, cib: Cib | None, products: Iterable[Product]) -> list[list[str]]:
-    """Return the dangerous settings of this node, each as setting, damage and remedy."""
+    """Return the dangerous settings on this node, each as [setting, damage, remedy]."""
     return [[f"{product.name} has {setting}", damage, remedy] for product in products
             for setting, damage, remedy in product.dangers(machine, cib)]
 
 
 def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
-    """Yield each dangerous setting once. dangers: the result of collect(), by node."""
+    """Yield one finding for each dangerous setting.
+
+    dangers: the result of collect(), by node.
+    """
     for setting, damage, remedy in dict.fromkeys(tuple(danger) for settings in dangers.values()
                                                  for danger in settings):
         nodes = [node

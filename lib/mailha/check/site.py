@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check that the whole site still moves with the mail, by repeating the inventory of setup.
+"""Check that the whole site still moves with the mail, by repeating setup's inventory.
 
 Only the active node takes the inventory, because the site's directories and services are there. The
 rules ignore logs, caches, new files in a directory that moves, and everything that the
@@ -26,13 +26,14 @@ from mailha.sync import node_identity
 
 @dataclass
 class SiteFacts:
-    """The facts of one node about the site.
+    """The facts about the site on one node.
 
-    digest: the digest of its list of what moves, "" without a list.
+    digest: the digest of the node's list of what moves with the mail; "" if there is no list.
     unguarded: units that could start outside the cluster.
-    units, directories, files: these do not move, and are not part of the operating system.
-    gone: listed units that are removed or masked.
-    bound: listeners on a fixed address of this node.
+    units, directories, files: those that neither move with the mail nor belong to the operating
+        system.
+    gone: listed units that have been removed or masked.
+    bound: listeners on one of this node's fixed addresses.
     """
 
     digest: str = ""
@@ -45,7 +46,7 @@ class SiteFacts:
 
 
 def has_site(cib: Cib) -> bool:
-    """Return True if a cluster has the resources of a whole site."""
+    """Return True if a cluster is configured to move a whole site."""
     return any(resource.agent == MOUNTS_AGENT for resource in all_resources(cib))
 
 
@@ -81,7 +82,10 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
 
 
 def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
-    """Yield the parts of the site that would be missing after a failover. facts: by node."""
+    """Yield the parts of the site that would be missing after a failover.
+
+    facts: the result of collect(), by node.
+    """
     if len({report.digest for report in facts.values()}) > 1:
         yield Finding("site-differs", WARNING, f"{contents.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover services or data are missing.",
@@ -90,7 +94,7 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
         if report.units:
             yield Finding("site-service", WARNING, f"{join_names(report.units)} on {node} "
                           f"{'does' if len(report.units) == 1 else 'do'} not move with the mail",
-                          "After a failover users miss this service, or it has different data.",
+                          "After a failover, this service is unavailable or has different data.",
                           BY_SETUP, node)
         if report.gone:
             yield Finding("site-service", WARNING,
@@ -101,7 +105,7 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
             yield Finding("site-data", WARNING, f"{join_names(report.directories)} "
                           f"{'is' if len(report.directories) == 1 else 'are'} on a local disk of "
                           f"{node}",
-                          "After a failover these data are missing or old.", BY_SETUP, node)
+                          "After a failover, this data is missing or out of date.", BY_SETUP, node)
         if report.files:
             yield Finding("site-file", NOTE, f"{join_names(report.files)} on {node} "
                           f"{'is' if len(report.files) == 1 else 'are'} not copied to the standby",
@@ -111,7 +115,7 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
             yield Finding("site-address", WARNING,
                           f"{report.bound[0]}, an address that only {node} has",
                           "Clients use the floating address, and after a failover the service "
-                          "does not start.", "let it listen on all addresses", node)
+                          "does not start.", "configure it to listen on all addresses", node)
         if report.unguarded:
             yield Finding("site-unguarded", WARNING,
                           f"{join_names(report.unguarded)} can be started on "

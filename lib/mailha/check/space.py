@@ -12,38 +12,46 @@ from mailha.services.data import MIN_FREE
 MAIL_DISK, LOCAL_DISK = "disk-space", "own-disk-space"
 
 WARN = 90
-"""The usage in percent at which a warning is reported."""
+"""The disk usage, in percent, at which a warning is reported."""
 
-NEAR = 88
-"""The usage in percent at which a note is reported. An alert ends only below it, so a disk that
-stays close to WARN does not cause an alert every hour."""
+NOTE_PERCENT = 88
+"""The disk usage, in percent, at which a note is reported. An alert is cleared only below this
+value, so a disk that hovers around WARN does not cause an alert every hour.
+"""
 
 LOCAL_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
 
 ENOUGH_LOCAL_SPACE = 2 << 30
-"""Free bytes that are enough on a local disk of any size, because no mail is stored there."""
+"""This many free bytes are enough on a local disk of any size, because it stores no mail."""
 
 
 def describe(space: Space) -> str:
     """Return how full a file system is."""
-    if space.lacks_inodes and space.percent >= NEAR:
+    if space.lacks_inodes and space.percent >= NOTE_PERCENT:
         return f"{space.path} has used {space.percent} % of its inodes, {space.free_inodes} left"
     return f"{space.path} is {space.percent} % full, {size(space.free)} left"
 
 
 def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
-    """Yield the file systems of the mail that are full or nearly full. spaces: by node."""
+    """Yield findings for mail file systems that are full or nearly full.
+
+    spaces: the usage of the file systems, by node.
+    """
     for node, space in _nearly_full(spaces):
         is_full = space.free < MIN_FREE or space.inodes and not space.free_inodes
         yield Finding(MAIL_DISK, CRITICAL if is_full else _level(space),
-                      f"the mail disk {describe(space)}", "Mail is refused, and waits at its "
-                      "senders." if is_full else "When it is full, mail is refused.",
-                      "'mailha grow' enlarges the disk; or delete what is not needed: "
+                      f"the mail disk {describe(space)}",
+                      "Mail is refused, and waits on the sending servers." if is_full
+                      else "When it is full, mail is refused.",
+                      "enlarge the disk with 'mailha grow', or delete what is not needed; "
                       + _largest(space), node)
 
 
 def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
-    """Yield the local file systems that are nearly full. spaces: by node."""
+    """Yield findings for local file systems that are nearly full.
+
+    spaces: the usage of the file systems, by node.
+    """
     for node, space in _nearly_full(spaces):
         if space.free < ENOUGH_LOCAL_SPACE or space.lacks_inodes:
             yield Finding(LOCAL_DISK, _level(space), f"on {node}, {describe(space)}",
@@ -53,7 +61,7 @@ def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Findi
 
 def _nearly_full(spaces: Mapping[str, Sequence[Space]]) -> list[tuple[str, Space]]:
     return [(node, space) for node in spaces for space in spaces[node]
-            if space.percent >= NEAR or space.free < MIN_FREE]
+            if space.percent >= NOTE_PERCENT or space.free < MIN_FREE]
 
 
 def _level(space: Space) -> str:

@@ -23,11 +23,12 @@ SETTINGS = "watch-settings"
 
 @dataclass
 class WatchFacts:
-    """The facts of one node about its timer.
+    """The facts about the timer on one node.
 
-    faults: the reason and remedy for each setting that cannot work. digest: the digest of the
-    settings that must be equal on both nodes, without secrets; "" from a release without these
-    settings. drill, failover: see mailha.site.history.
+    faults: the reason and remedy for each setting that cannot work.
+    digest: a digest of the settings that must match on both nodes, excluding secrets; "" if the
+        release does not have these settings.
+    drill, failover: see mailha.site.history.
     """
 
     faults: list[list[str]] = field(default_factory=list)
@@ -51,13 +52,15 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
     yield from problems
     if settings.alert_relay and not problems and delivery.relay_host(settings) in (
             "localhost", *machine.sockets.local_addresses()):
-        yield errors.Failed("alert-relay is this cluster, so no alert is sent while mail is down",
-                            remedy=f"set it to another mail server in {watch_settings.FILE}")
+        yield errors.Failed(
+            "alert-relay points to this cluster, so no alert can be sent during a mail outage",
+            remedy=f"set it to a different mail server in {watch_settings.FILE}")
     directory = os.path.dirname(settings.prometheus_file)
     if settings.prometheus_file and not (os.path.isabs(directory)
                                          and machine.files.exists(directory)):
-        yield errors.Failed(f"the directory of prometheus-file in {watch_settings.FILE} does not "
-                            "exist", remedy="use the directory that node_exporter reads")
+        yield errors.Failed(
+            f"the directory for prometheus-file in {watch_settings.FILE} does not exist",
+            remedy="use the directory that node_exporter reads")
     with contextlib.suppress(OSError):
         if (settings.alert_password or settings.alert_webhook or settings.test_password) \
                 and os.stat(machine.root + watch_settings.FILE).st_mode & stat.S_IROTH:
@@ -66,12 +69,15 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
 
 
 def find_problems(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
-    """Yield settings that cannot work, or that differ. facts: by node."""
+    """Yield findings for settings that cannot work, or that differ between the nodes.
+
+    facts: the result of collect(), by node.
+    """
     for node, report in facts.items():
         for reason, remedy in report.faults:
             yield Finding(SETTINGS, WARNING, reason, "An alert or a probe may fail.",
                           remedy or f"correct {watch_settings.FILE}", node)
     if len({report.digest for report in facts.values() if report.digest}) > 1:
         yield Finding("watch-differs", WARNING, f"{watch_settings.FILE} differs between "
-                      f"{' and '.join(facts)}", "After a failover, alerts may not be sent.",
+                      f"{' and '.join(facts)}", "After a failover, alerts might not be sent.",
                       "copy the correct file to the other node; then: mailha alert test")

@@ -2,9 +2,9 @@
 """Rules about the witness and the watchdog (sbd).
 
 With a watchdog, Pacemaker treats a lost node as fenced after a timeout. These rules find settings
-that let such a node run longer, or that reset a healthy node. They report nothing without sbd and
-without a witness. Many clusters use the vendors' defaults, so these are only notes in a cluster
-without a mail server.
+that let such a node run past the timeout, or that reset a healthy node. They report nothing if the
+cluster has neither sbd nor a witness. Many clusters use their vendor's default settings, so in a
+cluster without a mail server, findings about those defaults are only notes.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def sbd_devices(cib: Cib) -> list[str]:
 
 
 def is_diskless(cib: Cib) -> bool:
-    """Return True if Pacemaker only waits for the watchdog of a lost node."""
+    """Return True if sbd has no disk, so that Pacemaker simply waits for a lost node's watchdog."""
     return uses_watchdog(cib) and not sbd_devices(cib)
 
 
@@ -58,7 +58,7 @@ def relies_on_sbd(cib: Cib, node: str) -> bool:
 
 
 def cluster_findings(situation: Situation) -> Iterator[Finding]:
-    """Yield the findings that need no facts of the nodes."""
+    """Yield the findings that do not depend on per-node facts."""
     yield from _witness_away(situation)
     yield from _disarmed(situation)
     yield from _heuristic(situation)
@@ -96,7 +96,7 @@ def _witness_away(situation: Situation) -> Iterator[Finding]:
     remedy = witness.no_vote_remedy(situation.corosync)
     if ballot.can_spare_a_node:
         yield Finding("quorum-device", WARNING, ballot.witness_problem,
-                      "The cluster loses its quorum one node earlier.", remedy)
+                      "The cluster can lose one node fewer before it loses quorum.", remedy)
         return
     without_vote = [node for node, has_vote in ballot.members.items() if not has_vote]
     reaction = "resets itself" if is_diskless(situation.cib) else "stops its services"
@@ -107,7 +107,7 @@ def _witness_away(situation: Situation) -> Iterator[Finding]:
 
 
 def is_about_witness(situation: Situation, failure: Failure) -> bool:
-    """Return True if a guard is degraded only because of the witness, whose vote is known."""
+    """Return True if a guard is degraded only because of the witness, which has its own rule."""
     return situation.ballot is not None and failure.is_monitored and failure.reason.startswith(
         watchdog.no_vote_finding(situation.corosync).reason.rpartition(": ")[0])
 
@@ -124,7 +124,7 @@ def _heuristic(situation: Situation) -> Iterator[Finding]:
     directory = next(iter(situation.service.directories if situation.service else ()), "DIRECTORY")
     yield Finding("witness-heuristic", _level(situation), "the witness has no heuristic",
                   "If the nodes lose contact, the healthy active node may lose the vote.",
-                  "add a section 'heuristics' to 'device' in corosync.conf on both nodes, with "
+                  "add a 'heuristics' section to 'device' in corosync.conf on both nodes, with "
                   f"'mode: sync' and 'exec_mail: {watchdog.HEURISTIC} {directory}'")
 
 
@@ -138,7 +138,7 @@ def _properties(situation: Situation) -> Iterator[Finding]:
     policy = only_value(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
     if situation.votes.device_votes and policy not in ("suicide", "fence"):
         yield Finding("watchdog-policy", _level(situation), f"no-quorum-policy is {policy}",
-                      "A node that gets the witness's vote back keeps running, although the other "
+                      "A node that regains the witness's vote keeps running, although the other "
                       "node treats it as fenced.",
                       "crm_attribute --name no-quorum-policy --update suicide")
 
@@ -161,12 +161,12 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
 
     if is_diskless(cib):
         for error in watchdog.wrong_timeouts(cib, situation.corosync, facts.settings):
-            yield finding(error.reason, "Each timeout must be longer than the one that it waits "
-                          "for.", error.remedy)
+            yield finding(error.reason, "Each timeout must be longer than the one it depends on.",
+                          error.remedy)
     if 0 < facts.message_wait < 2 * facts.timeout:
         yield finding(f"msgwait on {facts.disks[0]} is {facts.message_wait} s, less than twice the "
                       f"watchdog's {facts.timeout} s",
-                      "A node may still run when its fencing is reported.",
+                      "A node may still be running when it is reported as fenced.",
                       f"with the cluster stopped on all nodes: sbd -d {facts.disks[0]} -1 "
                       f"{facts.timeout} -4 {2 * facts.timeout} create")
     general = _seconds(only_value(renamed_property_values(cib, "fencing-timeout",
@@ -185,7 +185,7 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
             yield from too_short("msgwait", facts.message_wait, _seconds(reboot_timeout, general),
                                  f"crm_resource -r {resource.identifier} -p pcmk_reboot_timeout -v"
                                  if reboot_timeout else raise_general)
-    # Later releases extend the timeout by themselves.
+    # Later Pacemaker releases extend the timeout automatically.
     if is_diskless(cib) and (cibs.controller_version(cib) or (3,)) < (2, 1, 8):
         yield from too_short("stonith-watchdog-timeout", watchdog.fencing_time(cib, facts.settings),
                              general, raise_general)
@@ -203,13 +203,14 @@ def _seconds(duration: str, default: float) -> float:
 def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Iterator[Finding]:
     """Yield a finding if sbd is enabled but the cluster does not use it, as with Debian's package.
 
-    Report nothing if sbd has a disk or runs with enough votes: an administrator has prepared that.
+    Report nothing if sbd has a disk or is running with enough votes, because an administrator has
+    then set it up deliberately.
     """
     if facts.disks or cib is not None and (uses_watchdog(cib) or sbd_devices(cib)) \
             or not (two_node if facts.is_running else facts.is_enabled):
         return
     yield Finding(
-        "sbd-unused", WARNING, f"sbd {'runs' if facts.is_running else 'is enabled'} on {node}, "
+        "sbd-unused", WARNING, f"sbd is {'running' if facts.is_running else 'enabled'} on {node}, "
         "but the cluster is not configured for it",
         "With a watchdog it resets this node when the other one stops. Without a watchdog, "
         "Pacemaker does not start after the next boot.", "systemctl disable sbd"
@@ -217,10 +218,10 @@ def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Itera
 
 
 def _not_running(node: str) -> Finding:
-    return Finding("sbd-not-running", CRITICAL, f"sbd does not run on {node}, but the cluster "
-                   "relies on its watchdog", f"When {node} is lost, nothing resets it. "
-                   + _TWO_WRITERS, "systemctl enable sbd; then move all resources away, and reboot",
-                   node)
+    return Finding("sbd-not-running", CRITICAL,
+                   f"sbd is not running on {node}, but the cluster relies on its watchdog",
+                   f"When {node} is lost, nothing resets it. " + _TWO_WRITERS,
+                   "systemctl enable sbd; then move all resources away, and reboot", node)
 
 
 def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Finding]:
@@ -231,12 +232,12 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
                       "systemctl enable sbd", node)
     if facts.delays_start and situation.service:
         yield Finding("sbd-delay-start", WARNING if situation.votes.device_votes else NOTE,
-                      f"SBD_DELAY_START is set on {node}", "It delays only Pacemaker. A node that "
-                      "boots then blocks the failover, and may take the witness's vote.",
+                      f"SBD_DELAY_START is set on {node}", "It delays only Pacemaker. As a result, "
+                      "a booting node blocks the failover, and may take the witness's vote.",
                       "set SBD_DELAY_START=no, and enable mailha-boot-delay.service", node)
     if facts.is_softdog:
         yield Finding("softdog", NOTE, f"the watchdog of {node} is softdog",
-                      "softdog is a kernel timer, so it cannot reset a kernel that hangs.",
+                      "softdog is a kernel timer, so it cannot reset a hung kernel.",
                       "if the machine has a hardware watchdog, set it in SBD_WATCHDOG_DEV", node)
     has_only_watchdog = not any(device.may_fence(node) and not device.is_stopped
                                 and not device.why_unproven
@@ -246,18 +247,18 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
     if facts.is_virtual and has_only_watchdog and local_disks(cib) and not is_mirrored:
         yield Finding("watchdog-virtual", _level(situation), f"{node} is a virtual machine on a "
                       "shared disk, and only its watchdog fences it",
-                      "The watchdog of a paused machine is paused too. When it resumes, it "
-                      "writes to the disk that the other node has mounted.",
+                      "The watchdog of a paused machine is paused too. When the machine resumes, "
+                      "it writes to the disk that the other node has mounted.",
                       "add the hypervisor as a fencing device, in the level before the watchdog")
 
 
 # A cluster that was stopped while the mail server kept running
 
 def _disarmed(situation: Situation) -> Iterator[Finding]:
-    """Yield the other nodes that left the cluster cleanly and may still run an unmanaged server.
+    """Yield other nodes that left the cluster cleanly and might be running an unmanaged server.
 
     A lost node is skipped, because it has reset itself. With a disk, sbd still reads fencing
-    requests as long as Corosync runs.
+    requests as long as Corosync is running.
     """
     cib, ballot = situation.cib, situation.ballot
     nodes = {node for resource in all_resources(cib) if resource.identifier in in_cluster(cib)
@@ -267,10 +268,10 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
     for node in sorted(nodes.difference(situation.status.lost)):
         has_corosync = ballot is None or len(ballot.members) == len(cib.members())
         if relies_on_sbd(cib, node) and (is_diskless(cib) or not has_corosync):
-            yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so mail may run "
-                          "there without a watchdog", "When the maintenance ends, this node treats "
-                          f"{node} as fenced after a timeout, and mounts the same disk.", _START,
-                          node)
+            yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so the mail "
+                          "service might be running there without a watchdog",
+                          f"When the maintenance ends, this node treats {node} as fenced after a "
+                          "timeout, and mounts the same disk.", _START, node)
 
 
 def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
@@ -285,13 +286,13 @@ def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
         held = disks.mounts_of(machine, numbers - {""})
     except errors.MailhaError:
         return []
-    return [Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so mail runs there "
-                    f"without a watchdog: {mount.mount_point} is mounted", _TWO_WRITERS, _START,
-                    node) for _, mount in held[:1]]
+    return [Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so the mail service is "
+                    f"running there without a watchdog: {mount.mount_point} is mounted",
+                    _TWO_WRITERS, _START, node) for _, mount in held[:1]]
 
 
 def stored_cib(machine: Machine) -> Cib | None:
-    """Return the configuration that Pacemaker has left on this node's disk; None without one."""
+    """Return the configuration that Pacemaker has stored on this node's disk, or None."""
     try:
         return cibs.parse(machine.files.read(boot.STORED_CIB, 8 * cibs.LARGEST))
     except (OSError, errors.MailhaError):
