@@ -12,7 +12,7 @@ from typing import Iterator
 SMTP_PORT, IMAP_PORT, IMAPS_PORT = 25, 143, 993
 
 REFUSED = (imaplib.IMAP4.error, OSError)
-"""The exceptions for a server that is down or refuses a command. smtplib raises OSErrors."""
+"""The exceptions raised when a server is down or refuses a command. smtplib raises OSErrors."""
 
 
 def connect(server: str, port: int, timeout: float) -> imaplib.IMAP4:
@@ -71,6 +71,6 @@ def tls_context() -> ssl.SSLContext:
 
 
 def text_of(reply: object) -> str:
-    """Return a reply on one line; imaplib and smtplib return it as bytes."""
+    """Return a reply as a single-line string. imaplib and smtplib return replies as bytes."""
     text = reply.decode("utf-8", "replace") if isinstance(reply, bytes) else str(reply)
     return " ".join(text.split())

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Test the filters, policy services, LMTP servers and lookup tables that the MTA depends on.
 
-The probe connects from mynetworks, for which Postfix skips most restrictions. It gets 250 while
-every other client gets 451, so each dependency is tested separately.
+The probe connects from mynetworks, for which Postfix skips most restrictions. It can therefore get
+a 250 reply while every other client gets 451, so each dependency is tested separately.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from mailha.products.postfix.dependencies import Dependency, connect, look_up, s
 from mailha.products.postfix.instances import TIMEOUT, PostfixInstance
 
 KEY = "probe@mailha.invalid"
-"""The key that is looked up in each table. No table has it; only the lookup must work."""
+"""The key that is looked up in each table. No table contains it; the lookup only has to
+complete."""
 
 _NAMES = {FILTER: "the filter", POLICY: "the policy service", DELIVERY: "the LMTP server",
           TABLE: "the table server"}
 
 
 def tests(machine: Machine, instance: PostfixInstance) -> list[Callable[[], Outcome]]:
-    """Return a test of each dependency."""
+    """Return one test for each dependency."""
     return [*(functools.partial(_test_service, instance, dependency)
               for dependency in services(instance)),
             *(functools.partial(_test_table, machine, instance, table)
@@ -52,9 +53,9 @@ def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
     except OSError as error:
         problem = f"does not answer ({reply_of(error)})"
     return Outcome(kind, address, WARNING if dependency.is_optional else CRITICAL,
-                   f"{name} {problem}" + ", so mail passes without it" * dependency.is_optional,
-                   "start its service: 'systemctl --failed' and 'journalctl -e' show which one it "
-                   "is, and why it is down")
+                   f"{name} {problem}" + ", so mail bypasses it" * dependency.is_optional,
+                   "start the service; 'systemctl --failed' and 'journalctl -e' show which unit is "
+                   "down, and why")
 
 
 def _test_table(machine: Machine, instance: PostfixInstance, table: str) -> Outcome:
@@ -66,6 +67,6 @@ def _test_table(machine: Machine, instance: PostfixInstance, table: str) -> Outc
         reason = f"timed out after {TIMEOUT:g} s" if isinstance(error, ChildTimedOut) \
             else error.reason
         return Outcome(TABLE, table, CRITICAL, f"cannot read the table {table} ({reason})",
-                       f"restore its file or start its database; test it with 'postmap -q x "
-                       f"{table}'")
+                       "restore the table's file or start its database; test it with "
+                       f"'postmap -q x {table}'")
     return Outcome(TABLE, table, OK, f"the table {table} can be read")

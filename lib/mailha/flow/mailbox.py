@@ -21,13 +21,13 @@ from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
 
 SUBJECT = "mailha-probe"
-"""The prefix of the subject of each test message. No other message is deleted."""
+"""The subject prefix of test messages. Messages without it are never deleted."""
 
 TIMEOUT = 15.0
-"""Seconds for each reply of the IMAP server."""
+"""Timeout for each reply from the IMAP server, in seconds."""
 
-ARRIVAL = 8.0
-"""Seconds to wait for the message. The next probe finds a message that takes longer."""
+ARRIVAL_TIMEOUT = 8.0
+"""How long to wait for the message, in seconds. If it takes longer, the next probe finds it."""
 
 _SERVER_ERROR = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
                            re.IGNORECASE)
@@ -38,7 +38,10 @@ class PasswordRefused(errors.Failed):
 
 
 def log_in(address: str, user: str, password: str) -> imaplib.IMAP4:
-    """Return a session at port 143, or else 993. Raises PasswordRefused and one of REFUSED."""
+    """Return a logged-in session on port 143, or on port 993 if 143 is closed.
+
+    Raises PasswordRefused or one of REFUSED.
+    """
     try:
         client = clients.connect(address, IMAP_PORT, TIMEOUT)
     except ConnectionRefusedError:
@@ -60,11 +63,13 @@ def close(client: imaplib.IMAP4) -> None:
 
 
 class RoundTrip:
-    """One message to the test mailbox. instances: those of Postfix; none with another MTA."""
+    """Sends one message to the test mailbox and waits for it to arrive.
+
+    instances: the running Postfix instances; empty with a different MTA.
+    """
 
     def __init__(self, machine: Machine, instances: Sequence[PostfixInstance],
-                 client: imaplib.IMAP4,
-                 recipient: str) -> None:
+                 client: imaplib.IMAP4, recipient: str) -> None:
         self._machine = machine
         self._instances = instances
         self._client = client
@@ -96,7 +101,7 @@ class RoundTrip:
 
     def _arrives(self) -> bool:
         clock = self._machine.clock
-        deadline, pause = clock.monotonic() + ARRIVAL, 0.25
+        deadline, pause = clock.monotonic() + ARRIVAL_TIMEOUT, 0.25
         while not self._collect("INBOX"):
             if clock.monotonic() >= deadline:
                 return False
@@ -135,7 +140,7 @@ class RoundTrip:
     def _retry(self) -> bool:
         """Retry an earlier test message, so that test messages do not pile up in an outage.
 
-        Return True if one is queued. Held messages count only if there are many.
+        Return True if a test message is queued. Held messages count only if there are many.
         """
         waiting = self._waiting()
         for instance, mail in waiting[:1]:
@@ -156,7 +161,7 @@ class RoundTrip:
                                  f"is deferred ({mail.reason})")
         age = self._machine.clock.wall() - mail.arrived
         return self._outcome(CRITICAL if age > queue.FIRST_ATTEMPT_LIMIT else UNKNOWN,
-                             f"has waited in the queue for {duration(age)}")
+                             f"has been waiting in the queue for {duration(age)}")
 
     def _outcome(self, state: str, text: str) -> Outcome:
         return Outcome(MESSAGE, self._recipient, state, f"a test message {text}",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One probe of the whole path. It runs on the active node."""
+"""Probe the whole mail path once. This runs on the active node."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 
 LIMIT = 55.0
-"""Seconds for a whole probe, so that it ends before the next one is due."""
+"""Time limit for a whole probe, in seconds, so that it ends before the next one is due."""
 
-REPEAT = 3600.0
-"""Seconds before a refused password or recipient is tried again.
+RETRY_DELAY = 3600.0
+"""Delay before a refused password or recipient is tried again, in seconds.
 
-fail2ban counts both, so attempts must be rare. But a dead user database looks like a wrong
-password, so the probe must notice when it is back.
+fail2ban counts both kinds of refusal, so attempts must be rare. But a dead user database looks like
+a wrong password, so the probe has to retry in order to notice when the database has recovered.
 """
 
 LOCK = f"{result.FILE}.lock"
@@ -44,24 +44,25 @@ _DATABASE_PORTS = {"ldap": "389", "mysql": "3306", "pgsql": "5432"}
 
 def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         by_hand: bool = False) -> ProbeResult:
-    """Probe, record the result and return it. Raises errors.Failed.
+    """Run a probe, record the result and return it.
 
     by_hand: also try the logins and recipients that were refused in the last hour.
+    Raises errors.Failed.
     """
     machine.files.make_directory(watch_settings.RUN_DIRECTORY)
     deadline = machine.clock.monotonic() + LIMIT + 5
     while (lock := machine.files.lock(LOCK)) is None:
         if machine.clock.monotonic() > deadline:
             raise errors.Failed("timed out waiting for another probe",
-                                remedy="'systemctl status mailha-watch' shows it")
+                                remedy="'systemctl status mailha-watch' shows the running probe")
         machine.clock.sleep(0.2)
     try:
         last = result.read(machine) or ProbeResult(0.0)
         probe = _Probe(machine, service, settings, {
             name: time for name, time in last.refused.items()
-            if not by_hand and abs(machine.clock.wall() - time) < REPEAT})
+            if not by_hand and abs(machine.clock.wall() - time) < RETRY_DELAY})
         try:
-            # Use a child process: a socket on a hung disk would block us, and so the alert.
+            # Use a child process: a socket on a hung disk would block us and hold up the alert.
             current = documents.load(ProbeResult, json.loads(
                 machine.children.bounded(probe.run, timeout=LIMIT)))
         except ChildFailed as error:
@@ -78,13 +79,16 @@ def _unfinished(service: MailService, error: ChildFailed) -> Outcome:
     endpoint = f"{service.address}:{SMTP_PORT}"
     if isinstance(error, ChildTimedOut):
         return Outcome(SMTP, endpoint, CRITICAL, f"the probe timed out after {LIMIT:g} s",
-                       "look for a disk or a server that hangs: 'ps -eo pid,stat,wchan,args'")
+                       "look for a hung disk or server with 'ps -eo pid,stat,wchan,args'")
     return Outcome(SMTP, endpoint, WARNING, f"the probe failed: {error.reason}",
                    f"check {watch_settings.FILE}; if it is correct, report a bug in mailha")
 
 
 class _Probe:
-    """The tests of one probe. refused: see ProbeResult."""
+    """The tests that make up one probe.
+
+    refused: see ProbeResult.
+    """
 
     def __init__(self, machine: Machine, service: MailService, settings: WatchSettings,
                  refused: dict[str, float]) -> None:
@@ -118,7 +122,7 @@ class _Probe:
 
     def _queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
         if not instances:
-            return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: no Postfix is running")
+            return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: Postfix is not running")
         try:
             waiting = [mail for instance in instances for mail in queue.local(
                 self._machine, instance, postqueue.read(self._machine, instance))]
@@ -169,18 +173,18 @@ class _Probe:
         except REFUSED as error:
             return Outcome(LOGIN, user, CRITICAL, f"{user} cannot log in ({reply_of(error)})",
                            smtp.LOG), None
-        return Outcome(LOGIN, user, WARNING, f"the login of {user} is refused: its name or "
+        return Outcome(LOGIN, user, WARNING, f"the login as {user} is refused: the name or "
                        "password is wrong, or the user database is down",
                        self._account_remedy("test-password")), None
 
     def _offer(self, session: smtp.SmtpSession, instances: Sequence[PostfixInstance]) -> Outcome:
-        """Offer mail for the test mailbox, or else for postmaster."""
+        """Offer mail for the test mailbox, falling back to postmaster."""
         endpoint = f"{self._service.address}:{SMTP_PORT}"
         if instances and instances[0].expects_proxy:
             return Outcome(SMTP, endpoint, UNKNOWN,
                            f"{endpoint} only accepts connections through a proxy")
         domains = instances[0].local_domains if instances else []
-        # Every server must accept "postmaster" alone, but Postfix then skips all lookups.
+        # Every server must accept a bare "postmaster", but Postfix skips all lookups for it.
         recipient = next((candidate for candidate in (
             self._settings.test_mailbox, *(f"postmaster@{domain}" for domain in domains[:1]))
             if candidate and not self._is_refused(candidate)), "postmaster")
@@ -188,7 +192,8 @@ class _Probe:
             outcome = session.offer(recipient)
         except ConnectionRefusedError:
             if self._must_listen():
-                return Outcome(SMTP, endpoint, CRITICAL, f"nothing listens at {endpoint}", smtp.LOG)
+                return Outcome(SMTP, endpoint, CRITICAL, f"nothing is listening on {endpoint}",
+                               smtp.LOG)
             return Outcome(SMTP, endpoint, UNKNOWN, f"this site does not accept mail at {endpoint}")
         if session.is_recipient_unknown and recipient != "postmaster":
             self._record_refusal(recipient)
@@ -233,7 +238,7 @@ def _improve_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
         unit = next((unit.name for unit in units for socket in unit.listens
                      if socket.endswith(f":{port}" if port.isdigit() else cause.target)), "")
         if unit and kind in _DATABASE_PORTS:
-            cause.remedy = f"check that its database runs: systemctl status {unit}"
+            cause.remedy = f"check that its database is running: systemctl status {unit}"
         elif unit:
             cause.remedy = f"systemctl restart {unit}; if it stays down: journalctl -u {unit}"
     remedy = next((cause.remedy for cause in causes if cause.state == CRITICAL), "")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Detect mail for local users that is stuck in the queue.
 
-Outgoing mail, held mail, full mailboxes and the mail of a single mailbox are not reported.
+Outgoing mail, held mail, full mailboxes and delays that affect only one mailbox are not reported.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
 
 FIRST_ATTEMPT_LIMIT = 15 * 60.0
-"""Seconds that mail may wait for its first delivery attempt, for example behind a newsletter."""
+"""How long mail may wait for its first delivery attempt, in seconds. It may be queued behind a
+newsletter, for example.
+"""
 
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)
 """Replies and reasons that concern one mailbox or one sender."""
@@ -24,13 +26,13 @@ NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list",
 
 def local(machine: Machine, instance: PostfixInstance,
           waiting: Sequence[QueuedMail]) -> list[QueuedMail]:
-    """Return the mail for local domains that has no harmless reason to wait."""
+    """Return the mail for local domains, except mail that is waiting for a harmless reason."""
     return postqueue.local(machine, instance, [
         mail for mail in waiting if mail.queue != "hold" and not NO_OUTAGE.search(mail.reason)])
 
 
 def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: float) -> Outcome:
-    """Report local mail as stuck if it is for two mailboxes or more, and its retry is overdue."""
+    """Report local mail as stuck if its retry is overdue for at least two mailboxes."""
     # A message that was deferred in a switchover is delivered by the next queue run.
     retry = postqueue.retry_interval(instance)
     stuck = sorted((mail for mail in waiting
@@ -42,6 +44,7 @@ def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: floa
         return Outcome(QUEUE, "", OK, "no local mail is stuck in the queue")
     reason = next((mail.reason for mail in reversed(stuck) if mail.reason),
                   "no delivery was attempted")
-    return Outcome(QUEUE, "", CRITICAL, f"mail for {len(mailboxes)} mailboxes has waited for up to "
+    return Outcome(QUEUE, "", CRITICAL,
+                   f"mail for {len(mailboxes)} mailboxes has been waiting for up to "
                    f"{duration(now - stuck[0].arrived)} ({reason})",
-                   "'postqueue -p' shows it; when the cause is removed: postqueue -f")
+                   "'postqueue -p' lists the messages; after fixing the cause: postqueue -f")

@@ -13,17 +13,23 @@ from mailha.site.watch_settings import RUN_DIRECTORY
 FILE = f"{RUN_DIRECTORY}/probe.json"
 
 VALID = 180.0
-"""Seconds after which a result is out of date, because two probes are missing."""
+"""The age, in seconds, at which a result is out of date, because two probes have been missed."""
 
 CRITICAL, WARNING, UNKNOWN, OK = STATES = ("critical", "warning", "unknown", "ok")
-"""The worst first. CRITICAL: mail is refused or stuck. UNKNOWN: it could not be probed."""
+"""The states, most severe first.
+
+CRITICAL: mail is refused or stuck.
+UNKNOWN: mail flow could not be probed.
+"""
 
 SMTP, QUEUE, LOGIN, MESSAGE = "smtp", "queue", "login", "message"
 FILTER, POLICY, DELIVERY, TABLE = dependencies.KINDS
 KINDS = (SMTP, FILTER, POLICY, DELIVERY, TABLE, QUEUE, LOGIN, MESSAGE)
 
-CONFIRMED = 2
-"""Consecutive failures after which a test is reported. One failure may be a service restart."""
+FAILURES_TO_CONFIRM = 2
+"""The number of consecutive failures before a test is reported. A single failure may be caused by a
+service restart.
+"""
 
 
 @dataclass
@@ -46,31 +52,33 @@ class Outcome:
 
     @property
     def has_failed(self) -> bool:
-        """True for a failure, also for the first one."""
+        """True if the test has failed, even if only once."""
         return self.state in (CRITICAL, WARNING)
 
     @property
     def is_confirmed(self) -> bool:
         """True if the test has failed often enough to be reported."""
-        return self.failures >= CONFIRMED
+        return self.failures >= FAILURES_TO_CONFIRM
 
     @property
     def headline(self) -> str:
-        """The text, preceded by the effect on the mail if the failure is critical."""
+        """The text, preceded by the effect on mail flow if the failure is critical."""
         if self.state != CRITICAL:
             return self.text
         effect = {SMTP: "mail is refused", POLICY: "mail is refused", QUEUE: "mail is stuck",
                   DELIVERY: "mail is stuck", LOGIN: "users cannot read mail"}
-        return f"{effect.get(self.kind, 'mail does not flow')}: {self.text}"
+        return f"{effect.get(self.kind, 'mail is not flowing')}: {self.text}"
 
 
 @dataclass
 class ProbeResult:
-    """The result of a probe of the whole path.
+    """The result of a probe of the whole mail path.
 
-    time: when it ended. queue_age: the seconds that the oldest local mail has waited, None if the
-    queue was not read. refused: when the server refused a login or a recipient, by digest; the next
-    probes do not repeat these attempts.
+    time: when the probe ended.
+    queue_age: how long the oldest local mail has been waiting, in seconds; None if the queue was
+        not read.
+    refused: the time at which the server refused each login or recipient, by digest. Subsequent
+        probes do not repeat these attempts.
     """
 
     time: float
@@ -79,7 +87,7 @@ class ProbeResult:
     refused: dict[str, float] = field(default_factory=dict)
 
     def count_failures(self, last: ProbeResult) -> None:
-        """Continue the failure counts of the previous probe."""
+        """Carry the failure counts over from the previous probe."""
         counts = {(test.kind, test.target): test.failures for test in last.tests
                   if abs(self.time - last.time) <= VALID}
         for test in self.tests:
@@ -87,21 +95,21 @@ class ProbeResult:
 
     @property
     def failed(self) -> list[Outcome]:
-        """The tests whose failure is confirmed, the worst first."""
+        """The tests whose failure is confirmed, most severe first."""
         return sorted((test for test in self.tests if test.is_confirmed),
                       key=lambda test: STATES.index(test.state))
 
     def verdict(self) -> tuple[str, str]:
-        """Return the state of the whole path, and a text that names what was not probed."""
+        """Return the overall state, and a description that also mentions what was not probed."""
         if self.failed:
             return self.failed[0].state, self.failed[0].headline
         for test in self.tests:
             if test.has_failed:
-                return UNKNOWN, f"one probe has failed: {test.text}; the next one decides, in a " \
-                    "minute or with 'mailha status --probe'"
+                return UNKNOWN, f"one probe has failed: {test.text}; it is repeated in a " \
+                    "minute, or now with 'mailha status --probe'"
         passed = {test.kind for test in self.tests if test.state == OK}
         if MESSAGE in passed:
-            return OK, "a test message is accepted and delivered, and its user logs in"
+            return OK, "a test message is accepted and delivered, and its recipient can log in"
         if SMTP not in passed:
             return UNKNOWN, next((test.text for test in self.tests if test.kind == SMTP), "")
         missing = ["logins"] * (LOGIN not in passed) + ["the queue"] * (QUEUE not in passed)
@@ -115,7 +123,7 @@ def read(machine: Machine) -> ProbeResult | None:
 
 def duration(seconds: float) -> str:
     """Format a duration: "40 s", "12 min", "3 h", "2 days"."""
-    for unit, length, below in (("s", 1, 120), ("min", 60, 7200), ("h", 3600, 172800)):
-        if seconds < below:
+    for unit, length, limit in (("s", 1, 120), ("min", 60, 7200), ("h", 3600, 172800)):
+        if seconds < limit:
             return f"{max(0, seconds) // length:.0f} {unit}"
     return f"{seconds // 86400:.0f} days"

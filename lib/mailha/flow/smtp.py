@@ -14,12 +14,12 @@ from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
 
 TIMEOUT = 20.0
-"""Seconds for each reply. The server may wait for a resolver first."""
+"""Timeout for each reply, in seconds. The server may have to wait for a DNS resolver first."""
 
 LOG = "'journalctl -e' or the mail log shows the cause"
 
 _GREYLISTED = "451 4.7.1 Try again later"
-"""How Rspamd greylists. For an unreachable milter, Postfix replies "Service unavailable"."""
+"""Rspamd's greylisting reply. For an unreachable milter, Postfix replies "Service unavailable"."""
 
 
 def is_outage(reply: str) -> bool:
@@ -29,7 +29,7 @@ def is_outage(reply: str) -> bool:
 
 
 class SmtpSession:
-    """One session with the null sender, which gets no bounce and no vacation reply."""
+    """An SMTP session. It uses the null sender, which gets no bounces or vacation replies."""
 
     def __init__(self, address: str) -> None:
         self._address = address
@@ -41,7 +41,7 @@ class SmtpSession:
     def offer(self, recipient: str) -> Outcome:
         """Send the commands up to RCPT. A second call repeats only RCPT.
 
-        Raises ConnectionRefusedError if nothing listens.
+        Raises ConnectionRefusedError if nothing is listening.
         """
         endpoint = f"{self._address}:{SMTP_PORT}"
         try:
@@ -55,8 +55,7 @@ class SmtpSession:
                            f"STARTTLS fails at {endpoint} ({error.reason})", LOG)
         except OSError as error:
             return Outcome(SMTP, endpoint, CRITICAL,
-                           f"{endpoint} does not answer ({reply_of(error)})",
-                           LOG)
+                           f"{endpoint} does not answer ({reply_of(error)})", LOG)
         self.takes_message = command == "RCPT" and reply.startswith("2")
         self.is_recipient_unknown = command == "RCPT" and reply.startswith("5") \
             and not NO_OUTAGE.search(reply)
@@ -64,8 +63,7 @@ class SmtpSession:
             return Outcome(SMTP, endpoint, CRITICAL, f"{endpoint} answers '{reply}'", LOG)
         if self._tls_refusal:
             return Outcome(SMTP, endpoint, WARNING,
-                           f"{endpoint} answers STARTTLS with '{self._tls_refusal}'",
-                           LOG)
+                           f"{endpoint} answers STARTTLS with '{self._tls_refusal}'", LOG)
         if self.takes_message:
             return Outcome(SMTP, endpoint, OK, f"{endpoint} accepts mail for {recipient}")
         return Outcome(SMTP, endpoint, UNKNOWN, f"{endpoint} answers the probe's {command} with "
@@ -79,7 +77,7 @@ class SmtpSession:
             return reply_of(error)
 
     def close(self) -> None:
-        """End with QUIT, so that the server logs no lost connection."""
+        """End with QUIT, so that the server does not log a lost connection."""
         with contextlib.suppress(OSError):
             self._client.quit()
         self._client.close()
@@ -109,6 +107,6 @@ def _line(code: int, text: bytes) -> str:
 
 
 def _own_name(address: str) -> str:
-    """Return the name for EHLO. Servers refuse one without a domain, and DNS may be down."""
+    """Return the EHLO name without DNS, which may be down. Servers refuse unqualified names."""
     name = socket.gethostname()
     return name if "." in name else f"[{'IPv6:' * (':' in address)}{address}]"
