@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of `mailha check` that compares the nodes. It takes seconds, so the timer does it."""
+"""The part of `mailha check` that compares the nodes. It takes seconds, so the timer runs it."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from mailha.site.watch_settings import RUN_DIRECTORY
 FILE = f"{RUN_DIRECTORY}/comparison.json"
 
 INTERVAL = 600.0
-"""Seconds between two comparisons that find nothing. After a finding, each run compares."""
+"""Interval between comparisons, in seconds. While there is a finding, every timer run compares."""
 
 VALID = INTERVAL + 180.0
 
 
 @dataclass
 class Comparison:
-    """The result of a comparison of both nodes by the active node.
+    """The result of comparing both nodes, as recorded by the active node.
 
     layout: see layout().
-    findings: without those that `mailha status` finds itself.
-    nodes: the nodes that have answered.
-    certificates: the expiry time of each, by path.
+    findings: the findings, except those that `mailha status` detects itself.
+    nodes: the nodes that answered.
+    certificates: the expiry time of each certificate, by path.
     """
 
     time: float
@@ -53,7 +53,7 @@ class Comparison:
 
 
 def layout(service: MailService, status: Status) -> str:
-    """Return a text that changes when the mail moves, or a node joins or leaves."""
+    """Return a string that changes whenever the mail service moves or a node joins or leaves."""
     return f"{service.node(status)} {service.since(status)} {sorted(status.online)}"
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Build the report on this node, from Pacemaker's current state and the records of the timer.
+"""Build the report on this node, from Pacemaker's current state and the timer's records.
 
 This needs no connection to a mail server and no login, so it takes a fraction of a second.
 """
@@ -37,7 +37,7 @@ class View(NamedTuple):
 
     @property
     def is_serving(self) -> bool:
-        """True if this is the active node, and no resource of the mail is starting or stopping."""
+        """True if this is the active node, and no mail resource is starting or stopping."""
         return self.active == self.situation.here \
             and not self.service.is_changing(self.situation.status)
 
@@ -47,14 +47,14 @@ class View(NamedTuple):
         return comparison.layout(self.service, self.situation.status)
 
     def fencings(self) -> list[tuple[float, str]]:
-        """Return time and node of the last fencing of each node, the latest first."""
+        """Return (time, node) for the last fencing of each node, most recent first."""
         return sorted(((parse_time(when), node)
                        for node, when in self.situation.status.fenced.items()),
                       reverse=True)
 
 
 def read_view(machine: Machine) -> View | Finding:
-    """Return the view of this node, or a finding that explains why it has none.
+    """Return this node's view of the cluster, or a finding that explains why it is unavailable.
 
     Raises errors.Failed if the cluster has no mail server.
     """
@@ -65,24 +65,25 @@ def read_view(machine: Machine) -> View | Finding:
         if not safety.is_pacemaker_active(machine):
             return next(iter(watchdog.without_pacemaker(machine, node)),
                         safety.no_cluster(machine, node))
-        return Finding("no-cluster", CRITICAL, f"Pacemaker does not answer on {node}: "
-                       f"{error.reason}",
-                       "This node does not monitor the mail, and cannot take over.",
+        return Finding("no-cluster", CRITICAL,
+                       f"Pacemaker is not responding on {node}: {error.reason}",
+                       "This node is not monitoring the mail service, and cannot take over.",
                        "'journalctl -u pacemaker -u corosync' shows why", node)
     if situation.service is None:
-        raise errors.Failed("this cluster runs no mail server", remedy="'mailha setup' adds one; "
-                            "'mailha check' works for every cluster")
+        raise errors.Failed(
+            "this cluster has no mail server",
+            remedy="add one with 'mailha setup', or use 'mailha check', which works on any cluster")
     if situation.here not in situation.status.online:
-        # Until then crm_mon shows every node as lost, and the mail server on no node.
+        # Until the node has joined, crm_mon shows all nodes as lost and no running mail server.
         return Finding("no-cluster", WARNING, f"{situation.here} has not joined the cluster yet",
                        "It cannot take over, and does not know which node is active.",
-                       "wait a minute; then 'journalctl -u pacemaker -u corosync' shows why",
-                       situation.here)
+                       "wait a minute; if that does not help, see "
+                       "'journalctl -u pacemaker -u corosync'", situation.here)
     return View(situation, situation.service)
 
 
 def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: bool) -> None:
-    """Probe the mail, and compare the nodes if that is due. Raises errors.Failed."""
+    """Check mail flow, and compare the nodes if a comparison is due. Raises errors.Failed."""
     probe.run(machine, view.service, settings, by_hand=by_hand)
     last = comparison.read(machine)
     if by_hand or last is None or last.is_due(machine.clock.wall(), view.layout, settings.ignored):
@@ -91,7 +92,7 @@ def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: b
 
 def report(machine: Machine, view: View | Finding, settings: WatchSettings
            ) -> tuple[StatusReport, Topics]:
-    """Return the report, and the meaning of its findings."""
+    """Return the report, and the Topics object that classifies its findings."""
     now = machine.clock.wall()
     if isinstance(view, Finding):
         result, topics = StatusReport(view.node, now, findings=[view]), Topics({})
@@ -101,7 +102,7 @@ def report(machine: Machine, view: View | Finding, settings: WatchSettings
     if alerts.outbox and alerts.error:
         result.findings.append(Finding(
             parts.ALERT_FAILED, WARNING, f"cannot send an alert: {alerts.error}",
-            "The timer tries again each minute.", "mailha alert test", result.node))
+            "The timer tries again every minute.", "mailha alert test", result.node))
     result.alerts = parts.alerts(result.findings, settings,
                                  None if isinstance(view, Finding) else view.situation)
     parts.conclude(result, topics)

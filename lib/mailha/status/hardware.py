@@ -20,11 +20,11 @@ from mailha.why import bmc
 DAY = 86400.0
 
 LISTED_DAYS = 30
-MOST_EVENTS = 5
+MAX_EVENTS = 5
 
 
 def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]:
-    """Return what the BMC of each node reports. It forks, so do not call it from a thread."""
+    """Return what each node's BMC reports. This function forks, so do not call it from a thread."""
     parts = []
     for node in nodes:
         try:
@@ -38,21 +38,21 @@ def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]
 def findings(parts: Sequence[HardwarePart]) -> list[Finding]:
     """Return a warning for each node with a fault or a new logged error."""
     return [Finding("hardware", WARNING, part.text,
-                    f"The next fault may stop {part.node}. Mail then fails over, or has no "
-                    "standby.",
-                    "look up the part on the web page of the BMC; check its cable, or replace it",
+                    f"Another fault may bring {part.node} down, which would cause a failover or "
+                    "leave the pair without a standby.",
+                    "look up the part in the BMC's web interface; check its cable, or replace it",
                     part.node)
             for part in parts if part.state == WARNING]
 
 
 def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
-    # A time far in the future is as useless as none, and would be "new" for years.
+    # A timestamp far in the future is useless, and the entry would count as new for years.
     dated = sorted(event for event in reading.logged_errors if 0 < event.when < now + DAY)
     # One failing memory module repeats its entry, which must not hide the others.
     latest = {errors.one_line(event.text): event.when for event in dated
               if now - event.when < LISTED_DAYS * DAY}
     events = [TimedPart(WARNING if now - latest[text] < DAY else OK, text, latest[text])
-              for text in sorted(latest, key=latest.__getitem__, reverse=True)[:MOST_EVENTS]]
+              for text in sorted(latest, key=latest.__getitem__, reverse=True)[:MAX_EVENTS]]
     faults = [errors.one_line(fault) for fault in reading.faults]
     if faults:
         state, text = WARNING, f"the BMC of {node} reports {errors.join_names(faults)}"
@@ -67,5 +67,5 @@ def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
         text += f"; logged errors without a valid date: {len(reading.logged_errors) - len(dated)}"
     if reading.unread:
         text += (f"; its sensors cannot be read ({errors.one_line(reading.unread)}); "
-                 "read them on the web page of the BMC")
+                 "check them in the BMC's web interface")
     return HardwarePart(state, text, node, faults, events)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The lines of the report: the state and text of each, from the cluster and the findings."""
+"""The lines of the report. Each has a state and a text, derived from the cluster and findings."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def _first(findings: Iterable[Finding], *checks: str) -> Finding | None:
 
 def mail(situation: Situation, service: MailService, findings: Sequence[Finding], topics: Topics,
          now: float) -> MailPart:
-    """Return the node on which the mail server runs, and since when."""
+    """Return the line that shows where the mail server is running, and since when."""
     node, since = service.node(situation.status), service.since(situation.status)
     part = MailPart(server=service.title, node=node, address=service.address, since=since)
     if service.is_changing(situation.status):
@@ -57,11 +57,11 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
             if member.identifier in situation.status.changing])
     elif node:
         part.state = OK
-        part.text = f"{service.title} runs on {node}" + (
+        part.text = f"{service.title} is running on {node}" + (
             service.address and f" at {service.address}") + (
             f", since {when(since, now)}" if since else "")
     elif any(map(topics.is_outage, findings)):
-        part.state, part.text = CRITICAL, f"{service.title} runs on no node"
+        part.state, part.text = CRITICAL, f"{service.title} is not running on any node"
     else:
         part.text = f"Pacemaker does not see {service.title} on any node"
     return part
@@ -69,7 +69,7 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
 
 def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, float] | None
          ) -> FlowPart:
-    """Return the last probe, or why there is none."""
+    """Return the line that shows the result of the last probe, or why there is none."""
     node = service.node(situation.status)
     if probed:
         result, age = probed
@@ -77,9 +77,9 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
         return FlowPart(state, f"{text} (probed {duration(age)} ago)", result.time, result.tests,
                         result.queue_age)
     if node is None:
-        return FlowPart(text="not probed while the mail server does not run")
+        return FlowPart(text="not probed because the mail server is not running")
     if node != situation.here:
-        return FlowPart(text=f"only {node} has the result: run 'mailha status' there")
+        return FlowPart(text=f"the result is available only on {node}: run 'mailha status' there")
     if not situation.facts[node].has_timer:
         return FlowPart(text=f"not probed; on both nodes: {ENABLE}")
     return FlowPart(text="no recent probe; 'mailha status --probe' runs one")
@@ -100,13 +100,13 @@ def takeover(situation: Situation, service: MailService, findings: Sequence[Find
         return Part(CRITICAL if doubt.level == levels.CRITICAL else WARNING,
                     f"in doubt: {doubt.found}")
     if active is None:
-        return Part(text="unknown while the mail server does not run")
+        return Part(text="unknown because the mail server is not running")
     names = " or ".join(others)
     if compared is None or compared.unknown:
-        return Part(text=f"Pacemaker would start the mail on {names}; the nodes are not compared "
-                    "yet")
-    return Part(OK, f"{names} can take over" + ("" if set(others) <= set(compared.nodes) else
-                                                ", as far as Pacemaker shows"))
+        return Part(text=f"Pacemaker would start the mail service on {names}; the nodes have not "
+                    "been compared yet")
+    caveat = "" if set(others) <= set(compared.nodes) else ", as far as Pacemaker can tell"
+    return Part(OK, f"{names} can take over{caveat}")
 
 
 def nodes(situation: Situation, service: MailService) -> list[NodePart]:
@@ -115,21 +115,22 @@ def nodes(situation: Situation, service: MailService) -> list[NodePart]:
 
     def describe(name: str) -> NodePart:
         if name in status.lost:
-            return NodePart(CRITICAL, "does not answer, and is not fenced", name, LOST)
+            return NodePart(CRITICAL, "not responding, and not fenced", name, LOST)
         if name not in status.online:
-            return NodePart(WARNING, "off, or its cluster is stopped", name, OFFLINE)
+            return NodePart(WARNING, "powered off, or the cluster is stopped on it", name, OFFLINE)
         role = ACTIVE if name == service.node(status) else STANDBY
         if name in status.standby:
-            return NodePart(WARNING, "may run nothing (Pacemaker's standby)", name, role)
+            return NodePart(WARNING, "not allowed to run services (Pacemaker standby mode)", name,
+                            role)
         if name not in status.watched:
             return NodePart(WARNING, "in maintenance", name, role)
-        return NodePart(OK, "runs the mail" if role == ACTIVE else "online", name, role)
+        return NodePart(OK, "running the mail service" if role == ACTIVE else "online", name, role)
 
     return [describe(name) for name in status.nodes]
 
 
 def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
-    """Return the usage of the mail disks, or their finding if they are damaged or in danger."""
+    """Return the line for mail disk usage, or the finding if a disk is damaged or at risk."""
     if not spaces:
         return DiskPart(text="not mounted on this node")
     worst = _first(findings, space.MAIL_DISK, "disk-errors", "disk-mounted")
@@ -141,13 +142,13 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
 def copy(situation: Situation) -> CopyPart:
     """Return the line that shows whether DRBD has a second copy."""
     if not any(resource.agent == mirrors.AGENT for resource in all_resources(situation.cib)):
-        return CopyPart(OK, "none is needed: the nodes share the disk")
+        return CopyPart(OK, "not needed: the nodes share the disk")
     states = situation.facts[situation.here].mirrors
     problem = next(filter(None, states.values()), "")
     if problem:
         return CopyPart(WARNING, f"DRBD: {problem}", is_mirrored=True)
     return CopyPart(OK, "DRBD: both copies are up to date", is_mirrored=True) if states \
-        else CopyPart(text="DRBD does not run on this node", is_mirrored=True)
+        else CopyPart(text="DRBD is not running on this node", is_mirrored=True)
 
 
 def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -> Part:
@@ -167,23 +168,23 @@ def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -
 
 
 def _witness(situation: Situation) -> str:
-    """Return the end of the line for fencing in a cluster with a witness."""
+    """Return the text to append to the fencing line if the cluster has a witness."""
     ballot = situation.ballot
     if ballot is None or not situation.votes.device_votes:
         return ""
     if ballot.witness_problem:
         return f"; {ballot.witness_problem}"
     host = quorum.settings(situation.corosync)[0].get("quorum.device.net.host", "")
-    return f"; the witness {host} votes" \
+    return f"; the witness {host} is voting" \
         + ": do not restart it or corosync-qdevice while a node is off" * ballot.needs_witness
 
 
 def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> TimedPart:
-    """Return when the first certificate expires."""
+    """Return the line that shows the earliest certificate expiry date."""
     if compared is None:
         return TimedPart(text="not read yet")
     if not compared.certificates:
-        return TimedPart(OK, "the configuration names none")
+        return TimedPart(OK, "none configured")
     expiry, worst = min(compared.certificates.values()), _first(findings, "certificate")
     if worst:
         return TimedPart(_STATE[worst.level], worst.found, expiry)
@@ -192,7 +193,10 @@ def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> Tim
 
 def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situation | None
            ) -> Part:
-    """Return where alerts go. Without alerts the state is unknown: monitoring may send them."""
+    """Return the line that shows where alerts go.
+
+    If none are configured, the state is unknown, because a monitoring system may be sending them.
+    """
     worst = _first(findings, ALERT_FAILED, SETTINGS, "watch-differs")
     if worst:
         return Part(WARNING, worst.found)
@@ -202,17 +206,17 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
         return Part(text=f"none are sent; on both nodes: {ENABLE}")
     if situation and any(alert.get("path") == ALERT_PROGRAM
                          for alert in situation.cib.section("alerts")):
-        return Part(text="only for Pacemaker's events, and through the mail queue; 'mailha setup' "
-                    "adds an independent path")
-    return Part(text="none are sent; 'mailha setup' offers them")
+        return Part(text="only for Pacemaker events, and only through the mail queue; "
+                    "'mailha setup' adds an independent delivery path")
+    return Part(text="none are sent; 'mailha setup' can configure them")
 
 
 def last_failover(recorded: Iterable[Failover | None], now: float) -> TimedPart:
     """Return the latest of the failovers that the nodes have recorded."""
     last = max(filter(None, recorded), default=None)
     if last is None:
-        return TimedPart(OK, "none is recorded")
-    return TimedPart(OK, f"{when(last.time, now)}, to {last.target} after a fault of "
+        return TimedPart(OK, "none recorded")
+    return TimedPart(OK, f"{when(last.time, now)}, to {last.target} after a failure on "
                      f"{last.source}", last.time)
 
 
@@ -220,13 +224,13 @@ def last_drill(recorded: Iterable[float | None], now: float) -> TimedPart:
     """Return the latest of the drills that the nodes have recorded."""
     last = max(filter(None, recorded), default=None)
     return TimedPart(OK, when(last, now), last) if last \
-        else TimedPart(OK, "none is recorded; 'mailha drill' tests a failover")
+        else TimedPart(OK, "none recorded; 'mailha drill' tests a failover")
 
 
 def how_mail_flows(report: StatusReport) -> str:
-    """Return what is known to work. Without a test message the probe has seen no delivery."""
+    """Describe what is known to work. Only a test message proves that mail is delivered."""
     if report.flow.state != OK:
-        return f"{report.mail.server} runs"
+        return f"{report.mail.server} is running"
     return "mail flows" if any(test.kind == MESSAGE and test.state == OK
                                for test in report.flow.tests) else "mail is accepted"
 
@@ -254,7 +258,7 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     elif report.takeover.state == WARNING:
         text = f"a failover is {report.takeover.text}"
     else:
-        text = f"{how_mail_flows(report)}; some other checks have no result"
-    # The name of a node keeps its spelling.
+        text = f"{how_mail_flows(report)}; some other checks are inconclusive"
+    # Do not capitalise a node name.
     is_name = text.partition(" ")[0] in (report.node, *(node.name for node in report.nodes))
     report.summary = f"{text if is_name else text[0].upper() + text[1:]}."

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The report as metrics for the textfile collector of node_exporter.
+"""The report as metrics for node_exporter's textfile collector.
 
-An unknown value has no series. Every user can read the file, so labels contain only names, and no
-text of the report. docs/prometheus.md lists the metrics; their names must not change.
+Unknown values are omitted. The file is world-readable, so labels contain only names and never text
+from the report. docs/prometheus.md lists the metrics; their names must not change.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from mailha.flow.result import STATES, UNKNOWN
 from mailha.status.report import ACTIVE, LOST, OFFLINE, STANDBY, StatusReport
 
 Series = Mapping[tuple[str, ...], "float | None"]
-"""The values of a metric by the values of its labels. None: unknown."""
+"""The values of a metric, keyed by its label values. None means unknown."""
 
 
 def render(report: StatusReport) -> str:
-    """Return the report in the text format of Prometheus."""
+    """Return the report in the Prometheus text format."""
     return "".join([*_states(report), *_times(report), *_disks(report), *_counts(report)])
 
 
@@ -27,16 +27,16 @@ def _states(report: StatusReport) -> Iterator[str]:
     parts = {"mail": report.mail, "flow": report.flow, "takeover": report.takeover,
              "disk": report.disk, "copy": report.copy, "fencing": report.fencing,
              "certificate": report.certificate, "alerts": report.alerts}
-    yield _gauge("state", "1 for the worst state of the pair that this node sees.", ["state"],
+    yield _gauge("state", "1 for the overall state of the pair, as seen by this node.", ["state"],
                  {(state,): report.state == state for state in STATES})
     yield _gauge("part_state", "1 for the state of a line of 'mailha status'.", ["part", "state"],
                  {(name, state): part.state == state
                   for name, part in parts.items() for state in STATES})
     is_probed = report.flow.time is not None and report.flow.state != UNKNOWN
-    yield _single("mail_down", "1 if mail is refused or stuck, or the mail server runs nowhere.",
+    yield _single("mail_down", "1 if mail is refused or stuck, or the mail server is not running.",
                   report.is_mail_down if report.is_mail_down or is_probed else None)
     is_located = report.mail.node is not None or report.mail.state != UNKNOWN
-    yield _single("active", "1 if the mail server runs on this node.",
+    yield _single("active", "1 if the mail server is running on this node.",
                   report.mail.node == report.node if is_located else None)
     yield _gauge("node_role", "1 for the role of a node.", ["node", "role"],
                  {(node.name, role): node.role == role
@@ -48,10 +48,10 @@ def _times(report: StatusReport) -> Iterator[str]:
     flow = report.flow
     oldest = None if flow.time is None or flow.queue_age is None else flow.time - flow.queue_age
     for name, text, time in (
-            ("report", "When these metrics were made.", report.time),
-            ("probe", "When the last probe of the mail's path ended.", flow.time),
+            ("report", "When these metrics were generated.", report.time),
+            ("probe", "When the last mail flow probe ended.", flow.time),
             ("queue_oldest", "When the oldest local mail in the queue arrived; the time of the "
-             "probe if none waits.", oldest),
+             "probe if no mail is waiting.", oldest),
             ("mail_start", "When the mail server started on the active node.", report.mail.since),
             ("certificate_expiry", "When the first certificate expires.", report.certificate.time),
             ("last_failover", "When the last failover happened.", report.last_failover.time),
@@ -61,23 +61,23 @@ def _times(report: StatusReport) -> Iterator[str]:
 
 def _disks(report: StatusReport) -> Iterator[str]:
     spaces = report.disk.file_systems
-    yield _gauge("disk_used_bytes", "Used space of a file system of the mail.", ["path"],
+    yield _gauge("disk_used_bytes", "Used space on a mail file system.", ["path"],
                  {(space.path,): space.used for space in spaces})
-    yield _gauge("disk_free_bytes", "Free space, without what is reserved for root.", ["path"],
+    yield _gauge("disk_free_bytes", "Free space, excluding the space reserved for root.", ["path"],
                  {(space.path,): space.free for space in spaces})
     yield _gauge("disk_free_inodes", "Free inodes, where their number is fixed.", ["path"],
                  {(space.path,): space.free_inodes for space in spaces if space.inodes})
-    yield _gauge("disk_used_ratio", "Used part of the space or of the inodes, whichever is fuller.",
+    yield _gauge("disk_used_ratio", "Fraction of space or inodes in use, whichever is higher.",
                  ["path"], {(space.path,): space.percent / 100 for space in spaces})
 
 
 def _counts(report: StatusReport) -> Iterator[str]:
-    yield _gauge("probe_tests", "Tests of the last probe.", ["kind", "state"],
+    yield _gauge("probe_tests", "Number of tests in the last probe.", ["kind", "state"],
                  Counter((test.kind, test.state) for test in report.flow.tests))
     yield _gauge("findings", "Findings, by the name that 'mailha check' shows in brackets.",
                  ["check", "level"],
                  Counter((finding.check, finding.level) for finding in report.findings))
-    yield _gauge("hardware_faults", "Bad readings of the BMC of a node.", ["node"],
+    yield _gauge("hardware_faults", "Number of bad readings reported by a node's BMC.", ["node"],
                  {(part.node,): len(part.faults)
                   for part in report.hardware if part.state != UNKNOWN})
 
@@ -101,7 +101,7 @@ def _labels(names: Sequence[str], values: Sequence[str]) -> str:
 
 
 def _escaped(value: str) -> str:
-    """Return the value of a label. One byte that is not UTF-8 would invalidate the whole file."""
+    """Escape a label value. A single byte that is not UTF-8 would invalidate the whole file."""
     return errors.printable(value).replace("\\", "\\\\").replace('"', '\\"')
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The report on either node: the standby queries the active node by SSH."""
+"""Get the report on either node. The standby queries the active node over SSH."""
 
 from __future__ import annotations
 
@@ -13,19 +13,22 @@ from mailha.status.report import StatusReport
 from mailha.sync import ssh
 
 LOGIN, PROBE = 10.0, 180.0
-"""Seconds for the active node's answer: without and with a new probe."""
+"""Timeouts for the active node's answer, in seconds: without a new probe, and with one."""
 
 PAUSES = (10.0, 30.0, 90.0)
-"""Seconds between the probes after a task, while the filters start. There are only a few probes,
-because each may try a refused password."""
+"""Delays between the probes that follow a task while the filters are starting, in seconds. There
+are only a few probes, because each of them may retry a refused password.
+"""
 
 
 def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here: bool = False
           ) -> StatusReport:
-    """Return the report. Raises errors.Failed.
+    """Return the report.
 
-    probe: run a new probe and comparison. hardware: also query the BMCs. here: do not query the
-    active node.
+    probe: run a new probe and comparison.
+    hardware: also query the BMCs.
+    here: do not query the active node.
+    Raises errors.Failed.
     """
     settings, _ = watch_settings.read(machine)
     view = gather.read_view(machine)

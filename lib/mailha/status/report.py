@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The report of `mailha status`, from which the screen, JSON, metrics and alerts are made.
+"""The `mailha status` report, from which the screen, JSON, metrics and alerts are generated.
 
-Each part has a state and a text that can be shown unchanged, so a reader needs no rules. Times are
-seconds since 1970, or None if unknown. docs/status.md lists the keys.
+Each part has a state and a text that can be displayed as is, so consumers need no logic of their
+own. Times are in seconds since 1970, or None if unknown. docs/status.md lists the keys.
 """
 
 from __future__ import annotations
@@ -21,13 +21,19 @@ FORMAT = 1
 """The version of the JSON document. Keys are only added, and keep their meaning."""
 
 ACTIVE, STANDBY, OFFLINE, LOST = "active", "standby", "offline", "lost"
-"""The roles of a node. OFFLINE: it was shut down or fenced. LOST: it is unreachable and not
-fenced."""
+"""The roles of a node.
+
+OFFLINE: the node was shut down or fenced.
+LOST: the node is unreachable and has not been fenced.
+"""
 
 
 @dataclass
 class Part:
-    """One line of the screen. state: one of mailha.flow.result.STATES."""
+    """One line of the status screen.
+
+    state: one of mailha.flow.result.STATES.
+    """
 
     state: str = UNKNOWN
     text: str = "unknown"
@@ -35,7 +41,10 @@ class Part:
 
 @dataclass
 class MailPart(Part):
-    """Where the mail server runs. node: None while it runs on no node."""
+    """Where the mail server is running.
+
+    node: None if it is not running on any node.
+    """
 
     server: str = ""
     node: str | None = None
@@ -45,7 +54,11 @@ class MailPart(Part):
 
 @dataclass
 class FlowPart(Part):
-    """The last probe. time: when it ended. queue_age: seconds since the oldest local mail came."""
+    """The last probe.
+
+    time: when it ended.
+    queue_age: how long the oldest local mail has been waiting, in seconds.
+    """
 
     time: float | None = None
     tests: list[Outcome] = field(default_factory=list)
@@ -62,14 +75,17 @@ class NodePart(Part):
 
 @dataclass
 class DiskPart(Part):
-    """The file systems of the mail."""
+    """The mail file systems."""
 
     file_systems: list[Space] = field(default_factory=list)
 
 
 @dataclass
 class CopyPart(Part):
-    """The second copy. is_mirrored: True with DRBD, False with a shared disk."""
+    """The second copy of the data.
+
+    is_mirrored: True with DRBD, False with a shared disk.
+    """
 
     is_mirrored: bool = False
 
@@ -83,7 +99,11 @@ class TimedPart(Part):
 
 @dataclass
 class HardwarePart(Part):
-    """The report of a node's BMC. faults: the current faults. events: the latest logged errors."""
+    """What a node's BMC reports.
+
+    faults: the current faults.
+    events: the most recently logged errors.
+    """
 
     node: str = ""
     faults: list[str] = field(default_factory=list)
@@ -94,12 +114,12 @@ class HardwarePart(Part):
 class StatusReport:
     """The state of the pair.
 
-    node: where the report was made.
-    state: the worst of all parts.
+    node: the node on which the report was generated.
+    state: the worst state of all parts.
     summary: one sentence.
-    is_mail_down: True if mail is refused or stuck, or the mail server runs on no node.
+    is_mail_down: True if mail is refused or stuck, or the mail server is not running on any node.
     hardware: empty unless requested.
-    findings: as in `mailha check`, the worst first.
+    findings: as in `mailha check`, most severe first.
     unknown: the checks that could not be done.
     """
 
@@ -124,12 +144,12 @@ class StatusReport:
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
-        """Return the document of `mailha status --json`."""
+        """Return the document that `mailha status --json` prints."""
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=2)
 
 
 def parse(document: str | bytes) -> StatusReport:
-    """Return the report of another node. Raises errors.Failed for any other text."""
+    """Parse the report sent by another node. Raises errors.Failed if the document is invalid."""
     try:
         members: Any = json.loads(document)
         if "error" in members:

@@ -14,18 +14,22 @@ from mailha.status.report import Part, StatusReport
 
 WIDTH = 79
 
-MOST_REMEDIES = 3
-"""The most remedies that fit on a screen of 24 lines."""
+MAX_REMEDIES = 3
+"""The maximum number of remedies that fit on a 24-line screen."""
 
 MARKS = {OK: "ok", UNKNOWN: "?", WARNING: "WARN", CRITICAL: "CRIT"}
 
 Paint = Callable[[str, str], str]
-"""Returns a text in the colour of a state."""
+"""A function that takes a state and a string, and returns the string in that state's colour."""
 
 
 def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
           tests: bool = False, reasons: bool = False) -> Iterator[str]:
-    """Yield the lines. tests: include each test of the probe. reasons: all findings, explained."""
+    """Yield the lines of the report.
+
+    tests: include each test of the probe.
+    reasons: include all findings, each with its explanation.
+    """
     yield from (paint(report.state, line) for line in _wrap(report.summary))
     if report.nodes:
         yield ""
@@ -39,7 +43,7 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
     for finding in findings:
         remedies.setdefault((finding.node and f"on {finding.node}: ") + finding.remedy,
                             []).append(finding)
-    shown = list(remedies)[:None if reasons else MOST_REMEDIES]
+    shown = list(remedies)[:None if reasons else MAX_REMEDIES]
     for remedy in shown:
         yield ""
         for finding in remedies[remedy]:
@@ -54,7 +58,7 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
     elif any(finding.check == MAIL_FLOW or finding.check.endswith("-differs")
              for finding in findings):
         yield ""
-        yield "After the repair, 'mailha status --probe' checks again at once."
+        yield "After the repair, run 'mailha status --probe' to check again immediately."
     for reason in report.unknown:
         yield ""
         yield from _wrap(f"Cannot check: {reason}")

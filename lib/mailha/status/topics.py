@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The meaning of each finding for the pair: its topic, its headline, and its grace period.
 
-One cause often has several findings that begin and end at different times. For example, a node that
-is off also breaks Corosync's link, DRBD's copy and config-sync. Such findings share a topic, and so
-cause only one alert.
+One cause often produces several findings that begin and end at different times. For example, a node
+that is off also breaks the Corosync link, DRBD replication and config-sync. Such findings share a
+topic, and so cause only one alert.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.site.model import SYNC
 
 MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", watchdog.AWAY
-"""Any other finding is its own topic."""
+"""The shared topics. Any other finding is a topic of its own."""
 
 ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
 """The topics that the active node can judge without an answer from the standby."""
 
 GRACE = 15 * 60.0
-"""Seconds for planned work, such as a reboot and the resync after it."""
+"""Grace period for planned work, such as a reboot and the resync after it, in seconds."""
 
 NO_FAILOVER = "no failover is possible"
 
@@ -43,9 +43,10 @@ _DOUBTFUL = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover
 
 
 class Topics(NamedTuple):
-    """The meaning of findings in one cluster.
+    """Classifies the findings of one cluster.
 
-    agents: the agent of each resource. was_fault: a node is lost or was fenced recently.
+    agents: the agent of each resource.
+    was_fault: a node is lost or was fenced recently.
     is_updating: `mailha update` is running, and reports its own problems.
     """
 
@@ -70,7 +71,7 @@ class Topics(NamedTuple):
         return MAIL if name in (*_DOWN, MAIL_FLOW, "degraded", "starting") else name
 
     def without_consequences(self, findings: Collection[Finding]) -> list[Finding]:
-        """Return the findings without those that only follow from a node that is off."""
+        """Return the findings, omitting those that are only a consequence of a node being off."""
         is_off = any(finding.check == "node-offline" for finding in findings)
         return [finding for finding in findings if not is_off or (
             finding.check != "link-down" and self.agents.get(finding.resource) != SYNC)]
@@ -93,7 +94,7 @@ class Topics(NamedTuple):
             or self.agents.get(finding.resource) in (SYNC, GUARD))
 
     def headline(self, finding: Finding) -> str:
-        """Return a finding as the subject of an alert."""
+        """Return the subject line of an alert about a finding."""
         if finding.check == "node-offline":
             return f"{finding.node} is off: {NO_FAILOVER}"
         if finding.check == WITNESS:
@@ -119,7 +120,7 @@ class Topics(NamedTuple):
         return not self.is_outage(finding), -self.severity(finding), finding.check != "quorum"
 
     def problems(self, findings: Collection[Finding]) -> list[Problem]:
-        """Return the worst finding of each topic, as alerts need it."""
+        """Return the worst finding of each topic, in the form that alerts need."""
         problems: dict[str, Problem] = {}
         for finding in sorted(findings, key=self.order):
             topic, severity = self.topic(finding), self.severity(finding)
@@ -134,5 +135,5 @@ class Topics(NamedTuple):
         topic = self.topic(finding)
         is_planned = (topic == STANDBY or self.is_updating) and not self.was_fault \
             or finding.check in ("stopped", "starting")
-        # Pacemaker shows the failure of a BMC for minutes after it has answered again.
+        # Pacemaker shows a BMC as failed for minutes after it has started answering again.
         return GRACE if is_planned or topic == FENCING and finding.level != CRITICAL else 0.0
