@@ -2,10 +2,10 @@
 """A deliberate failover: what `mailha drill` does, measures and reports.
 
 run             the steps of a drill
-mail            test messages that are delivered all the time, and searched for afterwards
-probe_messages  the address for test messages by SMTP, and the count of lost messages
-reasons         progress messages that explain why a service is not back yet
-final_check     the last message and login, from the old active node
+mail            test messages that are delivered continuously, and searched for afterwards
+probe_messages  the recipient address for SMTP test messages, and the count of lost messages
+reasons         progress messages that explain why a service is not up again yet
+final_check     the final delivery and login test, run from the previously active node
 failover        the power cut or the switchover, and Pacemaker's record of it
 watchdog        the reset by the node's watchdog
 report          the timeline, as text and as one HTML file

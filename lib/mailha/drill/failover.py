@@ -24,7 +24,10 @@ HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op"
 
 
 class TimelineEvent(NamedTuple):
-    """One step of the timeline. begin, end: seconds since 1970."""
+    """One step of the timeline.
+
+    begin, end: times in seconds since 1970.
+    """
 
     label: str
     begin: float
@@ -32,7 +35,11 @@ class TimelineEvent(NamedTuple):
 
 
 class MovingGroup(NamedTuple):
-    """The resources that move together. name: of the group or resource. address: for clients."""
+    """The resources that move together.
+
+    name: the name of the group, or of the resource if it is not in a group.
+    address: the address that clients connect to.
+    """
 
     name: str
     members: list[Resource]
@@ -41,9 +48,9 @@ class MovingGroup(NamedTuple):
 
 
 def find(machine: Machine, cib: Cib) -> MovingGroup:
-    """Return the group of the mail server. With several, return the last: it waits for the rest.
+    """Return the mail server's group. Of several, return the last, which waits for the others.
 
-    Raises errors.Failed if no mail server runs.
+    Raises errors.Failed if no mail server is running.
     """
     places = pacemaker.status(machine, QUERY_TIMEOUT).places
     group = None
@@ -51,7 +58,7 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
         nodes = places.get(name)
         if nodes:
             colocated = on_same_node(cib, name)
-            # DRBD runs on both nodes, and is back on the old node before the mail is.
+            # Omit clones: DRBD runs on both nodes, and starts again on the old node by itself.
             members = [resource
                        for resource in all_resources(cib) if resource.identifier in colocated
                        and not resource.is_cloned]
@@ -60,15 +67,16 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
             top = next(member.containers for member in members if member.identifier == name)
             group = MovingGroup(top[0] if top else name, members, sorted(nodes)[0], address)
     if group is None:
-        raise errors.Failed("no mail server runs in this cluster",
+        raise errors.Failed("no mail server is running in this cluster",
                             remedy="'mailha check' shows why")
     return group
 
 
 def cut_power(machine: Machine, cib: Cib, node: str) -> None:
-    """Power a node off through its fencing devices, without Pacemaker, like a dead power supply.
+    """Simulate a dead power supply: power a node off with its fencing devices, bypassing Pacemaker.
 
-    Pacemaker then finds the node lost, fences it, and so starts it again. Raises errors.Failed.
+    Pacemaker then detects that the node is lost and fences it, which powers it on again.
+    Raises errors.Failed.
     """
     member = next(candidate for candidate in cib.members() if candidate.name == node)
     for level in ways_to_fence(cib, member, configured_devices(cib, member)):
@@ -76,7 +84,7 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
         if usable and all(map(power.can_be_called, usable)):
             break
     else:
-        raise errors.Failed(f"a drill cannot use any fencing device of {node}",
+        raise errors.Failed(f"none of the fencing devices for {node} can be used in a drill",
                             remedy="use --switchover; 'mailha check' shows more about fencing")
     for device in usable:
         power.power_off(machine, cib, device, node)
@@ -92,9 +100,9 @@ def move(machine: Machine, group: MovingGroup, target: str) -> None:
 
 
 def release(machine: Machine, group: MovingGroup) -> None:
-    """Remove the constraint of move(). Raises errors.Failed.
+    """Remove the constraint that move() created. Raises errors.Failed.
 
-    With the constraint, the group would move back to that node after a failover: a second outage.
+    Otherwise the group would move back to that node after a failover, causing a second outage.
     """
     machine.children.run(["crm_resource", "--resource", group.name, "--clear"], timeout=30.0)
 
@@ -110,7 +118,7 @@ def has_moved(machine: Machine, group: MovingGroup) -> bool:
 
 
 def events(machine: Machine, group: MovingGroup, since: float) -> list[TimelineEvent]:
-    """Return Pacemaker's steps since a given time, in whole seconds as it records them.
+    """Return Pacemaker's steps since a given time. Pacemaker records times in whole seconds.
 
     The steps are the detection of the dead node, fencing, and each start. Raises errors.Failed.
     """
@@ -150,7 +158,7 @@ def _time_of_loss(machine: Machine, node: str, since: float) -> float:
 
 
 def _label(resource: Resource) -> str:
-    """Return the label of a resource in the timeline, "" to omit it."""
+    """Return the label of a resource in the timeline, or "" if the resource is omitted."""
     if resource.agent in OMITTED_AGENTS:
         return ""
     if resource.agent == DISK:

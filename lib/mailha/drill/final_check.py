@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last message and login of a drill, from the old active node.
+"""The final delivery and login test of a drill, run from the previously active node.
 
-A connection from a node to its own address passes no firewall and needs no relay permission. So the
-other node sends the message and logs in, on a request by SSH.
+A connection from a node to its own address bypasses firewalls and needs no relay permission. The
+other node is therefore asked, over SSH, to send the message and log in.
 """
 
 from __future__ import annotations
@@ -19,14 +19,20 @@ from mailha.node.machine import Machine
 from mailha.sync import ssh
 
 LIMIT = 60.0
-"""Seconds for the whole test on the other node. Each unanswered attempt takes a few seconds."""
+"""Timeout for the whole test on the other node, in seconds. An unanswered attempt takes a few
+seconds.
+"""
 
-PERSISTENT = 60.0
-"""Seconds after which a refusal is final. Right after a boot, the network may be partly down."""
+FINAL_AFTER = 60.0
+"""A refusal is final after this many seconds. Right after a boot, the network may be partly
+down."""
 
 
 class PathResult(NamedTuple):
-    """The result of one delivery path. taken: the last word of each accepted subject."""
+    """The result for one delivery path.
+
+    taken: the last word of the subject of each accepted message.
+    """
 
     place: str
     taken: list[str]
@@ -34,16 +40,17 @@ class PathResult(NamedTuple):
 
     @property
     def failed(self) -> bool:
-        """True if the message was refused, and not only deferred."""
+        """True if the message was refused rather than just deferred."""
         return bool(self.refusal) and not is_deferred(self.refusal)
 
 
 def wait(machine: Machine, node: str, account: DrillAccount, longest: float
          ) -> tuple[list[str], list[str]]:
-    """Make a node log in and send a message as soon as it is back, until both are accepted.
+    """As soon as a node is up again, have it log in and send a message. Retry until both succeed.
 
-    longest: seconds to wait for the node. Return the last word of each accepted subject, and the
-    final refusals.
+    Return the last word of the subject of each accepted message, and the final refusals.
+
+    longest: how long to wait for the node, in seconds.
     """
     accepted: list[str] = []
     refused: list[str] = []
@@ -56,7 +63,7 @@ def wait(machine: Machine, node: str, account: DrillAccount, longest: float
             if results and not failed:
                 return accepted, []
             if failed and not refused:
-                deadline = min(deadline, machine.clock.monotonic() + PERSISTENT)
+                deadline = min(deadline, machine.clock.monotonic() + FINAL_AFTER)
             refused = failed or refused
             machine.clock.sleep(2.0)
     except KeyboardInterrupt:
@@ -65,7 +72,7 @@ def wait(machine: Machine, node: str, account: DrillAccount, longest: float
 
 
 def request_test(machine: Machine, node: str, account: DrillAccount) -> list[PathResult]:
-    """Make a node log in and send a message. Return no results while the node is unreachable."""
+    """Have a node log in and send a message. Return an empty list if the node is unreachable."""
     request = json.dumps(account._asdict()).encode()
     with contextlib.suppress(errors.MailhaError):
         for output in ssh.run_remote(machine, node, ssh.VISIT, LIMIT, request):

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The test messages of a drill. Every message that the server accepts must be there in the end.
+"""The test messages of a drill. Every message that the server accepts must survive the failover.
 
-They reach the mailbox of an account on two paths. The first is IMAP, as a client stores a sent
-message: that needs a login, the mail server, its database and the disk, and works the same with
-Cyrus, Kopano and BlueMind. The second is SMTP, as other mail servers send mail.
+They reach an account's mailbox by two paths. The first is IMAP, in the way that a client stores a
+sent message. This needs a login, the mail server, its database and the disk, and works the same
+with Cyrus, Kopano and BlueMind. The second is SMTP, in the way that other servers deliver mail.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from mailha.flow import clients
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
 
 TIMEOUT = 5.0
-"""Seconds for each reply. A dead node never replies, and the next attempt may reach the new
-node."""
+"""Timeout for each reply, in seconds. A dead node never replies, but the next attempt may reach the
+new active node.
+"""
 
 PAUSE = 0.5
 
@@ -30,8 +31,9 @@ PAUSE = 0.5
 class DrillAccount(NamedTuple):
     """The account that receives the test messages.
 
-    server, port: the IMAP server. letters_to: its email address, "" for a drill without SMTP. mark:
-    a word in the subject of each message of this drill.
+    server, port: the IMAP server.
+    letters_to: the account's email address; "" for a drill without SMTP.
+    mark: a word that appears in the subject of every message of this drill.
     """
 
     server: str
@@ -43,14 +45,17 @@ class DrillAccount(NamedTuple):
 
 
 class DeliveryPath:
-    """One delivery path into the mailbox. name: the prefix of the last word of each subject."""
+    """One delivery path into the mailbox.
+
+    name: the prefix of the last word of each subject.
+    """
 
     def __init__(self, account: DrillAccount, name: str) -> None:
         self.account = account
         self.name = name
 
     def deliver(self, subject: str) -> None:
-        """Return when the server has acknowledged a message. Raises one of REFUSED."""
+        """Deliver a message, and return once the server acknowledges it. Raises one of REFUSED."""
         raise NotImplementedError
 
     def endpoint(self) -> str:
@@ -59,7 +64,7 @@ class DeliveryPath:
 
 
 class Imap(DeliveryPath):
-    """Log in as a user, and store a message. The login lasts until something fails."""
+    """Log in as a user and store messages. The session is reused until an error occurs."""
 
     def __init__(self, account: DrillAccount, name: str = "imap") -> None:
         super().__init__(account, name)
@@ -80,13 +85,13 @@ class Imap(DeliveryPath):
 
 
 class Smtp(DeliveryPath):
-    """Send each message by SMTP over a new connection."""
+    """Send each message over a new SMTP connection."""
 
     def deliver(self, subject: str) -> None:
         """Send a message to the account.
 
-        Like a bounce, it has the null sender: no server refuses that, and it gets no automatic
-        reply.
+        Like a bounce, the message uses the null sender, which no server refuses and which gets no
+        automatic replies.
         """
         recipient = self.account.letters_to
         message = (f"From: <{recipient}>\r\nTo: <{recipient}>\r\nSubject: {subject}\r\n"
@@ -107,8 +112,9 @@ class Smtp(DeliveryPath):
 class DrillSender:
     """Delivers two messages per second on one path, until it is stopped.
 
-    accepted: the last word of the subject and the time of each message that the server has
-    acknowledged. refusal: why the server currently accepts no message, or "".
+    accepted: for each message that the server has acknowledged, the last word of its subject and
+        the time.
+    refusal: why the server is currently not accepting messages, or "".
     """
 
     def __init__(self, way: DeliveryPath) -> None:
@@ -144,8 +150,9 @@ class DrillSender:
     def outage(self, begin: float) -> tuple[float, float]:
         """Return the start and end of the longest gap between two accepted messages.
 
-        begin: when the drill began; the wait for the first SMTP message before that does not count.
-        The gap is used because a quick switchover may cause no error, and only delay a connection.
+        The gap is used because a quick switchover might only delay a connection, without an error.
+
+        begin: when the drill began. Earlier waiting for the first SMTP message does not count.
         """
         moments = [begin, *(moment for _, moment in self.accepted if moment > begin)]
         return max(zip(moments, moments[1:]), key=lambda gap: gap[1] - gap[0])
@@ -157,16 +164,20 @@ class DrillSender:
 
 
 class DrillMailbox:
-    """The test messages that have arrived. arrived: the last word of each subject seen."""
+    """The test messages that have arrived.
+
+    arrived: the last word of each subject seen.
+    """
 
     def __init__(self, account: DrillAccount) -> None:
         self.account = account
         self.arrived: set[str] = set()
 
     def scan(self, *, everywhere: bool = False) -> None:
-        """Record and delete the messages of this drill in the mailbox. Raises one of REFUSED.
+        """Record and delete this drill's messages in the mailbox.
 
         everywhere: search all folders, not only the inbox.
+        Raises one of REFUSED.
         """
         client = log_in(self.account)
         for folder in clients.folders(client) if everywhere else [b"INBOX"]:
@@ -189,7 +200,7 @@ class DrillMailbox:
 
 
 def log_in(account: DrillAccount) -> imaplib.IMAP4:
-    """Return a connection that has logged in. Raises one of REFUSED."""
+    """Return a logged-in connection. Raises one of REFUSED."""
     client = clients.connect(account.server, account.port, TIMEOUT)
     clients.log_in(client, account.name, account.password)
     return client

@@ -15,47 +15,48 @@ from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.site import messages
 
-ARRIVAL = 60.0
-"""Seconds within which the first message must be in the mailbox."""
+ARRIVAL_TIMEOUT = 60.0
+"""The first message must reach the mailbox within this many seconds."""
 
-SORTED = 10.0
-"""Seconds after which all folders are searched, because a filter may have moved the message."""
+SEARCH_ALL_AFTER = 10.0
+"""After this many seconds all folders are searched, because a filter may have moved the message."""
 
 QUERY_TIMEOUT = 10.0
 
 
 def is_address(text: str) -> bool:
-    """Return True if a text is a usable email address."""
+    """Return True if a string is a usable email address."""
     return text.isascii() and re.fullmatch(r"[^\s<>@]+@[^\s<>@]+", text) is not None
 
 
 def addresses(machine: Machine, account: str) -> list[str]:
-    """Return the addresses that an account may have. All nodes have the same local domains."""
-    return [account] if "@" in account else list(filter(is_address,
-                                                        messages.addresses(machine, account)))
+    """Return an account's possible email addresses. All nodes have the same local domains."""
+    return [account] if "@" in account \
+        else list(filter(is_address, messages.addresses(machine, account)))
 
 
 def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
            report: Callable[[Sequence[DrillSender]], None], longest: float) -> DrillSender:
     """Return the sender for the first address whose message reaches the mailbox.
 
-    report: called repeatedly with all senders. longest: seconds to wait for a server that defers
-    messages. Raises errors.Failed with the reasons.
+    report: called repeatedly with all senders.
+    longest: how long to wait for a server that defers messages, in seconds.
+    Raises errors.Failed, with the reason for each address, if no message arrives.
     """
     senders = [DrillSender(Smtp(mailbox.account._replace(letters_to=address), f"smtp{number}"))
                for number, address in enumerate(candidates)]
     begin = now = machine.clock.monotonic()
-    deadline = begin + ARRIVAL
+    deadline = begin + ARRIVAL_TIMEOUT
     while now < min(deadline, begin + longest):
         for sender in senders:
             if not sender.accepted and (not sender.refusal or is_deferred(sender.refusal)):
                 with contextlib.suppress(*REFUSED):
                     sender.deliver()
-                deadline = now + ARRIVAL
+                deadline = now + ARRIVAL_TIMEOUT
         if all(sender.refusal and not is_deferred(sender.refusal) for sender in senders):
             break
         with contextlib.suppress(*REFUSED):
-            mailbox.scan(everywhere=now > begin + SORTED)
+            mailbox.scan(everywhere=now > begin + SEARCH_ALL_AFTER)
         for sender in senders:
             if sender.accepted and sender.accepted[0][0] in mailbox.arrived:
                 return sender
@@ -71,8 +72,9 @@ def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
             reasons: RefusalPrinter, longest: float) -> int:
     """Return how many accepted messages are not in the mailbox, after waiting for queued ones.
 
-    accepted: the last words of their subjects. longest: seconds to wait. Raises errors.Failed if
-    the mailbox cannot be read.
+    accepted: the last words of their subjects.
+    longest: how long to wait, in seconds.
+    Raises errors.Failed if the mailbox cannot be read.
     """
     deadline = machine.clock.monotonic() + longest
     everywhere = False
@@ -86,8 +88,8 @@ def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
         waiting = any("smtp" in word for word in lost)
         timed_out = machine.clock.monotonic() > deadline
         if refusal and timed_out:
-            raise errors.Failed(f"cannot read the mailbox: {refusal}", remedy="'mailha check' "
-                                "and 'crm_mon -1rf' show why")
+            raise errors.Failed(f"cannot read the mailbox: {refusal}",
+                                remedy="'mailha check' and 'crm_mon -1rf' show why")
         if not lost or timed_out or everywhere and not refusal and not waiting:
             return len(lost)
         everywhere = not refusal

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Show the waiting administrator why a service is not back yet."""
+"""Show the waiting administrator why a service is not up again yet."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ from typing import Callable, Mapping, Sequence
 from mailha.drill.mail import DrillSender
 from mailha.node.machine import Clock
 
-QUIET = 30.0
-"""Seconds before the first reason is printed, and between two reasons for the same service."""
+PRINT_DELAY = 30.0
+"""Delay before the first reason is printed, and between reasons for the same service, in
+seconds."""
 
 
 class RefusalPrinter:
     """Prints a server's refusal after half a minute, and again when the refusal changes.
 
-    output: prints a paragraph.
+    output: a function that prints a paragraph.
     """
 
     def __init__(self, clock: Clock, output: Callable[[str], None]) -> None:
@@ -25,13 +26,13 @@ class RefusalPrinter:
         self._printed: dict[str, str] = {}
 
     def report(self, refusals: Mapping[str, str]) -> None:
-        """Record the current refusal of each service, "" if it works. Print those that are due."""
+        """Record each service's current refusal ("" if it works), and print those that are due."""
         now = self._clock.monotonic()
         for service, reason in refusals.items():
             if not reason:
                 self._since.pop(service, None)
                 self._printed.pop(service, None)
-            elif now - self._since.setdefault(service, now) >= QUIET \
+            elif now - self._since.setdefault(service, now) >= PRINT_DELAY \
                     and reason != self._printed.get(service):
                 self._printed[service], self._since[service] = reason, now
                 self._output(f"{service}: {reason}")

@@ -24,8 +24,9 @@ td:last-child { width: 5em; text-align: right; white-space: nowrap }
 class DrillReport(NamedTuple):
     """The result of a drill.
 
-    begin: seconds since 1970. outage_seconds: how long no message was accepted. accepted, lost:
-    numbers of messages.
+    begin: when the drill began, in seconds since 1970.
+    outage_seconds: the length of the period in which no message was accepted.
+    accepted, lost: message counts.
     """
 
     description: str
@@ -37,7 +38,7 @@ class DrillReport(NamedTuple):
 
 
 def text(report: DrillReport) -> list[str]:
-    """Return the lines of the timeline, in seconds after the beginning."""
+    """Return the lines of the timeline, with times in seconds since the drill began."""
     lines = [report.description]
     for event in report.events:
         lines.append(f"{event.end - report.begin:5.0f} s  {event.label}")
@@ -50,7 +51,7 @@ def outage(report: DrillReport) -> str:
 
 
 def verdict(report: DrillReport) -> str:
-    """Return the last line."""
+    """Return the last line, which says how many messages were lost."""
     return f"{report.lost} of {report.accepted} acknowledged messages lost"
 
 

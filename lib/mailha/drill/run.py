@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run a drill: check the cluster, cause the fault, wait for the mail, and count the losses."""
+"""Run a drill: check the cluster, cause the fault, wait for recovery, and count lost messages."""
 
 from __future__ import annotations
 
@@ -25,20 +25,22 @@ from mailha.site import history
 RISKY_FINDINGS = ("fence-device-failed", "node-offline", "node-standby", "move-left-behind",
                   "not-installed", "masked", "failed-too-often", "disk-missing", "maintenance-mode",
                   "mirror-behind")
-"""With one of these findings the mail may not come back, so the drill does not start."""
+"""Findings that prevent a drill from starting, because the mail service might not recover."""
 
 TIMEOUT = 900.0
-"""Seconds to wait for the mail service, and then for the old active node. A large database needs
-time to recover, and greylisting takes some minutes."""
+"""How long to wait for the mail service, and then for the previously active node, in seconds. A
+large database needs time to recover, and greylisting takes a few minutes.
+"""
 
-AFTERWARDS = 5.0
-"""Seconds for which messages are still delivered after the mail service is back."""
+EXTRA_DELIVERY_TIME = 5.0
+"""How long to keep delivering messages after the mail service is up again, in seconds."""
 
 
 class Drill:
-    """One drill. The constructor checks the cluster and changes nothing. Raises errors.Failed.
+    """One drill. The constructor checks the cluster and changes nothing.
 
-    inform, warn: print a paragraph for the administrator.
+    inform, warn: functions that print a paragraph for the administrator.
+    Raises errors.Failed.
     """
 
     def __init__(self, machine: Machine, inform: Callable[[str], None], warn: Callable[[str], None],
@@ -56,8 +58,8 @@ class Drill:
         active = self.group.node
         self._here = pacemaker.own_name(machine, failover.QUERY_TIMEOUT)
         others = [node.name for node in self._cib.members() if node.name != active]
-        self.by_watchdog = by_watchdog or not switchover and watchdog.is_only_fencing(self._cib,
-                                                                                      active)
+        self.by_watchdog = by_watchdog \
+            or not switchover and watchdog.is_only_fencing(self._cib, active)
         if active == self._here and not switchover:
             effect = "reset it" if self.by_watchdog else "cut its power"
             raise errors.Failed(f"{active} is the active node, and this command would {effect}",
@@ -75,22 +77,23 @@ class Drill:
         if self._switchover:
             return f"'{name}' moves from {node} to {self.target}"
         if self.by_watchdog:
-            return f"the watchdog resets {node}, which runs '{name}'"
-        return f"the drill cuts the power of {node}, which runs '{name}'"
+            return f"the watchdog resets {node}, which is running '{name}'"
+        return f"the drill cuts the power to {node}, which is running '{name}'"
 
     def run(self, account: DrillAccount, addresses: Sequence[str], *, require_smtp: bool
             ) -> tuple[DrillReport, list[str]]:
-        """Return the report, and what the new active node refuses to the old one.
+        """Run the drill. Return the report, and any refusals that the previously active node got.
 
-        addresses: the possible email addresses of the account; none for a drill without SMTP.
-        require_smtp: fail if none of them works. Raises errors.Failed.
+        addresses: the possible email addresses of the account; empty for a drill without SMTP.
+        require_smtp: fail if none of the addresses works.
+        Raises errors.Failed.
         """
         senders = [DrillSender(Imap(account))]
         require_login(senders[0])
         mailbox = DrillMailbox(account)
         if addresses:
             senders += self._smtp_senders(mailbox, addresses, require_smtp)
-        self._require_spare_vote()      # again: the questions and greylisting may take minutes
+        self._require_spare_vote()      # recheck: the prompts and greylisting may take minutes
         begin = self._fail_over(senders)
         final, refused = self._final_check(senders[-1].path.account)
         accepted = [*(tag for sender in senders for tag, _ in sender.accepted), *final]
@@ -110,14 +113,14 @@ class Drill:
             witness.require_spare_vote(self._machine, "a drill")
 
     def _require_ready(self) -> bool:
-        """Warn about the findings of `mailha check`; return True if another node answers by SSH.
+        """Warn about findings from `mailha check`. Return True if another node answers over SSH.
 
-        Raises errors.Failed if the mail may not come back.
+        Raises errors.Failed if the mail service might not recover.
         """
         result = safety.run_checks(self._machine, [], login=True)
         for finding in result.findings:
             if finding.level == CRITICAL or finding.check in RISKY_FINDINGS:
-                raise errors.Failed(f"the mail may not come back: {finding.found}",
+                raise errors.Failed(f"the mail service might not recover: {finding.found}",
                                     remedy=finding.remedy)
             if finding.level == WARNING:
                 self._warn(f"{finding.found}; {finding.remedy}")
@@ -128,21 +131,20 @@ class Drill:
 
     def _smtp_senders(self, mailbox: DrillMailbox, addresses: Sequence[str], is_required: bool
                       ) -> list[DrillSender]:
-        """Return the sender for the first address that works, or no sender."""
+        """Return a list with the sender for the first address that works; [] if none works."""
         try:
             return [probe_messages.choose(self._machine, mailbox, addresses,
-                                          self._reasons.report_senders,
-                                          TIMEOUT)]
+                                          self._reasons.report_senders, TIMEOUT)]
         except errors.Failed as error:
             remedy = f"'postqueue -p' on {self.group.node} shows the queued messages; specify " \
-                "another address of the account with --mail-to"
+                "a different address for the account with --mail-to"
             if is_required:
                 raise errors.Failed(error.reason, remedy=remedy) from None
             self._warn(f"this drill does not test SMTP: {error.reason}; {remedy}")
             return []
 
     def _fail_over(self, senders: Sequence[DrillSender]) -> float:
-        """Cause the fault while the senders run, and wait for the mail. Return the start time."""
+        """Cause the fault while the senders run, and wait for recovery. Return the start time."""
         machine, group = self._machine, self.group
         for sender in senders:
             sender.start()
@@ -159,12 +161,12 @@ class Drill:
             self._wait_for_mail(senders, deadline)
             if self._switchover:
                 failover.release(machine, group)
-            machine.clock.sleep(AFTERWARDS)
+            machine.clock.sleep(EXTRA_DELIVERY_TIME)
         except KeyboardInterrupt:
             raise KeyboardInterrupt(
-                f"The drill has already started, and is not undone: {self.description}, if that "
-                "has not happened yet. 'mailha status' shows the result. The test messages stay "
-                f"in the inbox of {senders[0].path.account.name}.") from None
+                f"The drill has already started and is not being undone: {self.description}, if "
+                "that has not happened yet. 'mailha status' shows the result. The test messages "
+                f"remain in the inbox of {senders[0].path.account.name}.") from None
         finally:
             fault.close()
             for sender in senders:
@@ -178,27 +180,28 @@ class Drill:
             if clock.monotonic() > deadline:
                 reasons = "; ".join(f"{sender.path.endpoint()}: {sender.refusal}"
                                     for sender in senders if sender.refusal)
-                raise errors.Failed(f"the mail is not back after {TIMEOUT:.0f} s. {reasons}",
-                                    remedy="'mailha check' and 'crm_mon -1rf' show why")
+                raise errors.Failed(
+                    f"the mail service has not recovered after {TIMEOUT:.0f} s. {reasons}",
+                    remedy="'mailha check' and 'crm_mon -1rf' show why")
             clock.sleep(1.0)
             self._reasons.report_senders(senders)
             if not moved_at and failover.has_moved(self._machine, self.group):
                 moved_at = clock.wall()
 
     def _final_check(self, account: DrillAccount) -> tuple[list[str], list[str]]:
-        """Test a login and a message from the old active node; see final_check.wait()."""
+        """Test login and delivery from the previously active node; see final_check.wait()."""
         node = self.group.node
         if self._here != self.target:
             return [], []
         if not self._has_ssh:
-            self._warn(f"{node} cannot be queried by SSH, so no login and no message were tested "
+            self._warn(f"{node} cannot be reached over SSH, so login and delivery were not tested "
                        "from there")
             return [], []
-        self._inform(f"The mail is back. Waiting for {node}, to test a login and a message from "
-                     "there. Ctrl-C ends this wait.")
+        self._inform(f"The mail service is up again. Waiting for {node}, in order to test login "
+                     "and delivery from there. Press Ctrl-C to stop waiting.")
         accepted, refused = final_check.wait(self._machine, node, account, TIMEOUT)
         if not accepted and not refused:
-            self._warn(f"{node} has not come back, so no login and no message were tested from "
+            self._warn(f"{node} has not come back, so login and delivery were not tested from "
                        "there")
         return accepted, refused
 
@@ -208,9 +211,9 @@ def require_login(sender: DrillSender) -> None:
     try:
         sender.deliver()
     except REFUSED as error:
-        remedy = "specify an account that can log in by IMAP" \
+        remedy = "specify an account that can log in over IMAP" \
             if isinstance(error, imaplib.IMAP4.error) else "'mailha check' shows whether the " \
-            "mail server runs; specify its IMAP port with --port"
+            "mail server is running; specify its IMAP port with --port"
         raise errors.Failed("cannot store a message in the mailbox. "
                             f"{sender.path.endpoint()}: {sender.refusal}", remedy=remedy) from None
 

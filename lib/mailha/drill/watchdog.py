@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The watchdog drill: sbd is suspended on the active node, so the watchdog resets that node.
 
-Corosync keeps running until the reset. So a watchdog that fails does no harm: the node is never
-lost, and the other node does not take over.
+Corosync keeps running until the reset, so a watchdog that fails to fire does no harm: the node is
+never lost, and the other node does not take over.
 
-The fencing levels before the watchdog are removed from the memory of this node's fencer; the CIB is
-not changed. Each change belongs to a transient unit, which reverts it when it ends.
+The fencing levels that precede the watchdog are deregistered from this node's fencer; the CIB is
+not changed. Each change is tied to a transient unit, which reverts the change when the unit ends.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mailha.site.node import local
 UNIT = "mailha-drill.service"
 
 RESET = 120
-"""Seconds until the node must be lost. Vendors use watchdog timeouts of up to 60 s."""
+"""The node must be lost within this many seconds. Vendors use watchdog timeouts of up to 60 s."""
 
 QUERY_TIMEOUT = 5.0
 
@@ -38,9 +38,10 @@ def is_only_fencing(cib: Cib, node: str) -> bool:
 
 
 def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
-    """Return the devices of the levels before the watchdog, by index. Raises errors.Failed."""
+    """Return the devices in the levels before the watchdog, by index. Raises errors.Failed."""
     if not relies_on_sbd(cib, node):
-        raise errors.Failed(f"no watchdog fences {node}", remedy="run the drill without --watchdog")
+        raise errors.Failed(f"{node} is not fenced by a watchdog",
+                            remedy="run the drill without --watchdog")
     watchdog_devices = {watchdog.LEVEL} if is_diskless(cib) else set(sbd_devices(cib))
     member = next(member for member in cib.members() if member.name == node)
     if not _other_devices(cib, node) and not levels(cib, member):
@@ -65,9 +66,9 @@ def _other_devices(cib: Cib, node: str) -> frozenset[str]:
 
 @contextlib.contextmanager
 def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
-    """Let the watchdog reset a node; only the watchdog fences it inside the block.
+    """Let the watchdog reset a node. Within the `with` block, only the watchdog can fence it.
 
-    Raises errors.Failed, also if the node is not reset.
+    Raises errors.Failed if a step fails or the node is not reset.
     """
     here, skipped = local(machine), earlier_levels(cib, node)
     target = shlex.quote(node)
@@ -81,7 +82,7 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
             if skipped:
                 here.run("\n".join([_run_at_end(RESET + 60, restore), *remove]))
             peer.run(f"systemctl is-active --quiet {sbd.UNIT} || "
-                     "{ echo sbd does not run >&2; exit 1; }\n"
+                     "{ echo sbd is not running >&2; exit 1; }\n"
                      + _run_at_end(RESET, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
                      + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}")
         _wait_for_loss(machine, node)
@@ -92,7 +93,7 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
 
 
 def _run_at_end(seconds: int, commands: list[str]) -> str:
-    """Return the command for a unit that runs some commands when it ends or is stopped."""
+    """Return the command for a unit that runs the given commands when it ends or is stopped."""
     return shlex.join(["systemd-run", "--quiet", "--collect", f"--unit={UNIT}",
                        *(f"--property=ExecStopPost=-{command}" for command in commands),
                        "sleep", str(seconds)])
@@ -107,6 +108,7 @@ def _wait_for_loss(machine: Machine, node: str) -> None:
                 return
         machine.clock.sleep(1.0)
     raise errors.Failed(
-        f"the watchdog has not reset {node}, so it does not protect the mail. sbd resumes on that "
-        "node now, and may reboot it", remedy=f"test SBD_WATCHDOG_DEV on {node} while it is the "
-        "standby; disable the watchdog until it works")
+        f"the watchdog has not reset {node}, so it does not protect the mail service. sbd is now "
+        "resuming on that node, and may reboot it",
+        remedy=f"test SBD_WATCHDOG_DEV on {node} while it is the standby; disable the watchdog "
+        "until it works")
