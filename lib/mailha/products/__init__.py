@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """One package for each mail server, MTA or database that needs code of its own.
 
-product   what the commands must know about a product
+product   what the mailha commands need to know about a product
 catalog   the list of all products
-programs  the table of the programs that need only a setting
+programs  the table of programs that need only configuration changes
 """

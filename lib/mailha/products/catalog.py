@@ -28,13 +28,16 @@ MAIL_SERVERS = tuple(product for product in PRODUCTS if product.has_mailboxes)
 
 
 def independent(products: list[Product]) -> list[Product]:
-    """Return the products without those that another of them includes."""
+    """Return the products, omitting any that are included in another product in the list."""
     included = {name for product in products for name in product.contains}
     return [product for product in products if product.name not in included]
 
 
 def installed(machine: Machine, timeout: float) -> list[Product]:
-    """Return the mail servers that are installed on a machine. timeout: seconds for each."""
+    """Return the mail servers that are installed on a machine.
+
+    timeout: the limit for each product, in seconds.
+    """
     products: list[Product] = []
     for product in MAIL_SERVERS:
         try:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of a mail server or database for the administrator's commands.
+"""What the mailha commands need to know about a mail server or database.
 
 Each product has a package with a module `product`, which defines PRODUCT: an instance of Product or
 of a subclass. mailha.products.catalog collects them. The resource agents load none of this. The
-files that config-sync copies are listed in the module `config_sync` of the package.
+files that config-sync copies are listed in the package's `config_sync` module.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from mailha.services.service import Service
 class Primitive:
     """A resource as `mailha setup` writes it.
 
-    operations: as in "start timeout=60s".
+    operations: strings such as "start timeout=60s".
     """
 
     name: str
@@ -39,8 +39,10 @@ class Primitive:
 
 @dataclass
 class Volume:
-    """A mail disk. place: its mount point. directories: those that are bind-mounted from it.
+    """A mail disk.
 
+    place: its mount point.
+    directories: the directories that are bind-mounted from it.
     resource: the Filesystem resource that mounts it.
     """
 
@@ -54,11 +56,11 @@ class Volume:
 class Accounts:
     """Where a mail server looks up its users' passwords; "" for a source that it does not use.
 
-    saslauthd: the socket of that daemon.
+    saslauthd: the saslauthd socket.
     sasldb: a Cyrus SASL password file.
     realm: the realm of the passwords in that file.
     unread: a second password file, which saslpasswd2 writes by default and no program reads.
-    system: its users are system accounts.
+    system: the mail server's users are system accounts.
     """
 
     saslauthd: str = ""
@@ -70,9 +72,11 @@ class Accounts:
 
 @dataclass
 class MailboxState:
-    """The names of damaged mailboxes, and of those that were repaired in the last days.
+    """The names of mailboxes that are damaged, or were repaired in the last few days.
 
-    closed: damaged. mended: repaired. dropped: removed from the server's list by an upgrade.
+    closed: damaged mailboxes.
+    mended: repaired mailboxes.
+    dropped: mailboxes that an upgrade has removed from the server's list.
     """
 
     closed: list[str] = field(default_factory=list)
@@ -89,23 +93,23 @@ class Product:
     agent: Agent
     """The declaration of its resource agent."""
     services: Mapping[str, Service]
-    """Its services by name. A resource runs all of them, or those of its parameter "services"."""
+    """Its services, by name. A resource runs all of them, or those in its 'services' parameter."""
     units: Sequence[str]
-    """Its systemd units, as patterns of fnmatch(3), in the order in which they stop."""
+    """Its systemd units, as fnmatch(3) patterns, in the order in which they stop."""
     users: Sequence[str]
     """The users who own its data. Their uid and gid must be equal on all nodes; see any_uid."""
     files: Sequence[str]
-    """Its configuration, which `mailha check` compares; "*" for any name in that directory."""
+    """Its configuration files, which `mailha check` compares. A file name may contain "*"."""
     directories: Sequence[str]
     """The directories with its data."""
     resource: str
     """The name of its resource in a cluster that `mailha setup` builds, such as "cyrus_imapd".
-    It must differ from the name of the agent, which the group uses."""
+    It must differ from the agent's name, which is used as the name of the group."""
 
     package: str = ""
     """The package whose version is the product's version. installed_version() may override it."""
     version_service: str = ""
-    """The service that upgrades the data, or the only service. Its start compares versions."""
+    """The service that upgrades the data, or the only service. Starting it compares versions."""
     has_mailboxes: bool = True
     """True for a mail server. Other products move with a mail server."""
     needs: Sequence[Product] = ()
@@ -117,23 +121,26 @@ class Product:
     starts: Sequence[str] = ()
     """Units of other software that its agent starts when it needs them."""
     any_uid: bool = False
-    """True if its start changes the owner of the data, so uids may differ between the nodes."""
+    """True if its agent changes the owner of the data at start, so the nodes' uids may differ."""
     has_instances: bool = False
     """True if several instances may run on a node, each with its own disk."""
     certificate_options: Sequence[str] = ()
-    """The options in its files that name a certificate file, as regular expressions."""
+    """Regular expressions for the configuration options that specify a certificate file."""
 
     # Only for setup
 
     other_units: Sequence[str] = ()
     """Units of other software that it uses, and that stop after its own."""
     new_user: str = "as before, on the active node."
-    """How to add a user with a password in the cluster. {address}: the floating address.
-    {realm}: see Accounts."""
+    """Instructions for adding a user with a password in the cluster. They may contain placeholders:
+
+    {address}: the floating address.
+    {realm}: see Accounts.
+    """
 
     @property
     def type(self) -> str:
-        """Return its agent's type, as a cluster's configuration names it."""
+        """Return its agent's type, as written in the cluster configuration."""
         return f"ocf:mailha:{self.agent.name}"
 
     def runs(self, resource: Resource) -> bool:
@@ -150,9 +157,10 @@ class Product:
         return any(declared.name == parameter for declared in self.agent.parameters)
 
     def parse(self, parameter: str, text: str) -> Any:
-        """Return the value of one of its agent's parameters; an empty text means "not set".
+        """Return the value of one of its agent's parameters. An empty string means "not set".
 
-        An agent without the parameter "services" runs all of them. Raises values.Invalid.
+        An agent without a 'services' parameter runs all of the product's services.
+        Raises values.Invalid.
         """
         if parameter == "services" and not self.has(parameter):
             return tuple(self.services)
@@ -163,9 +171,10 @@ class Product:
     # The installation on a machine
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
-        """Return the version that is installed on a machine. timeout: seconds.
+        """Return the version that is installed on a machine.
 
-        Raises errors.NotInstalled, and errors.Failed if the version cannot be read.
+        timeout: the time limit, in seconds.
+        Raises errors.NotInstalled, or errors.Failed if the version cannot be read.
         """
         version = packages.version(machine, self.package, timeout)
         if version is None:
@@ -186,12 +195,12 @@ class Product:
     def upgrades_data(self, services: Collection[str]) -> bool:
         """Return True if a resource with these services compares versions.
 
-        A resource that names no services runs all of them.
+        A resource that specifies no services runs all of them.
         """
         return not services or self.version_service in services
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
-        """Return the possible data directories of a resource; none or several if unknown."""
+        """Return the possible data directories of a resource; none or several if uncertain."""
         return resource.possible("data_dir")
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
@@ -205,8 +214,9 @@ class Product:
                  resource: ManagedResource) -> dict[str, Unit]:
         """Return the unit of each service of a resource as systemd sees it.
 
-        names: the services. If empty, use the services whose units exist on the machine; or all
-        services if the product is not installed yet. timeout: seconds for each query to systemd.
+        names: the services. If empty, the services whose units exist on the machine are used, or
+            all services if the product is not installed yet.
+        timeout: the limit for each systemd query, in seconds.
         """
         units = self.find_units(machine, names or self.services, timeout, resource)
         if names or units[self.version_service].load == "not-found":
@@ -218,24 +228,24 @@ class Product:
         return Accounts()
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return settings on this node that lose or stop mail, each with the damage and the remedy.
+        """Return this node's settings that can lose or stop mail, as (setting, damage, remedy).
 
-        cib: None without a cluster.
+        cib: None if there is no cluster.
         """
         return []
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
-        """Return the state of the mailboxes of each resource that runs on this node.
+        """Return the state of the mailboxes for each resource running on this node.
 
         unknown: a list to which the checks that could not be done are added.
         """
         return {}
 
-    # Queries of `mailha setup` on the existing mail server
+    # What `mailha setup` needs to know about the existing mail server
 
     def needed(self, machine: Machine) -> Sequence[Product]:
-        """Return the products of may_need that it uses on the same machine."""
+        """Return the products from may_need that it actually uses on this machine."""
         return ()
 
     def runs_unit(self, unit: str) -> bool:
@@ -249,38 +259,39 @@ class Product:
     def databases(self, machine: Machine) -> list[str]:
         """Return its directories that belong on the first of several disks.
 
-        Raises errors.Failed for settings with which a failover would lose mail.
+        Raises errors.Failed if its settings would cause a failover to lose mail.
         """
         return []
 
     def journals_data(self, directories: Collection[str]) -> bool:
         """Return True if a new disk with these directories should use data journaling.
 
-        With it, a power cut leaves no half-written file: no empty lock that blocks a Maildir for
-        two minutes, and no mailbox that Cyrus refuses to open. But a database commits four times
-        slower.
+        With data journaling, a power cut leaves no half-written files: no empty lock that blocks a
+        Maildir for two minutes, and no mailbox that Cyrus refuses to open. However, database
+        commits take four times as long.
         """
         return True
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
-        """Return the resources that run it, in their order.
+        """Return the resources that run it, in start order.
 
-        units: those that run or start at boot on the single server.
+        units: the units that are running or start at boot on the original single server.
         """
         return [self.primitive()]
 
     def primitive(self, parameters: dict[str, str] | None = None) -> Primitive:
-        """Return the resource of its own agent."""
+        """Return the resource that uses the product's own agent."""
         return Primitive(self.resource, self.type, operations(self.agent), parameters or {},
                          {"priority": "1"} if self.has_mailboxes else {})
 
 
 class ManagedResource:
-    """A resource of the cluster that runs a product.
+    """A cluster resource that runs a product.
 
-    name: the resource name, after which its files are named. product: the product that it runs.
-    cib: the configuration; None if it cannot be read, and all parameters are then treated as unset.
+    name: the resource name, after which its files are named.
+    product: the product that it runs.
+    cib: the configuration; None if it cannot be read, in which case all parameters count as unset.
     """
 
     def __init__(self, name: str, product: Product, configuration: Cib | None = None,
@@ -291,7 +302,7 @@ class ManagedResource:
         self._resource = resource
 
     def possible(self, parameter: str) -> list[Any]:
-        """Return all possible values of a parameter. There are several only if a rule decides.
+        """Return all possible values of a parameter. There are several only if it depends on rules.
 
         Raises errors.Failed for an invalid value.
         """
@@ -310,7 +321,7 @@ class ManagedResource:
 
 
 def operations(agent: Agent) -> list[str]:
-    """Return the operations of a resource with the timeouts and intervals that its agent advises.
+    """Return a resource's operations, with the timeouts and intervals that its agent recommends.
 
     Each depth of the monitor is a separate operation.
     """

@@ -2,11 +2,11 @@
 """The settings that individual programs need in a pair, one row for each program.
 
 Most programs need no row: databases, directory servers, filters and web servers run unchanged from
-the mail disk. The scripts are for sh, and are safe to run several times. They get the floating
+the mail disk. The scripts are sh scripts, and are safe to run repeatedly. They get the floating
 address in $address and the fixed addresses of both nodes in $nodes. The standby scripts also get
 $origin, the domain that Postfix on the active node appends to "root".
 
-A second table, DUMPS, lists the databases whose files cannot be copied while they run.
+A second table, DUMPS, lists the databases whose files cannot be copied while they are running.
 """
 
 from __future__ import annotations
@@ -19,15 +19,16 @@ from mailha.services.contents import Contents
 
 
 class Program(NamedTuple):
-    """The row of one program.
+    """The table row for one program.
 
-    units: patterns; the row applies if a unit of the site matches. agent: the row also applies if
-    this resource runs a unit of the site.
-
+    units: patterns; the row applies if one of the site's units matches.
+    agent: a resource name; the row also applies if that resource runs one of the site's units.
     configure: a script that runs on the active node before setup stops the site. It may print a
-    warning. files: patterns of the files that the script may change. standby: a script that runs on
-    both nodes once the cluster runs the site. queues: patterns of the queue directories. note: a
-    remark for the administrator.
+        warning.
+    files: patterns for the files that the script may change.
+    standby: a script that runs on both nodes once the cluster is running the site.
+    queues: patterns for the queue directories.
+    note: a remark for the administrator.
     """
 
     units: Sequence[str] = ()
@@ -64,13 +65,13 @@ case $origin in /*) head -n 1 "$origin" ;; *) echo "$origin" ;; esac"""
 """Prints $origin."""
 
 SET_ORIGIN = f"""\
-# The active node has no mailbox or alias for root at the name of this node. Some programs, such as
-# GNU mail, append that name themselves.
+# The active node has no mailbox or alias for root@<name of this node>. Some programs, such as
+# GNU mail, append the node name themselves.
 own=$(printf 'root@%s=root\\n' $(uname -n) $(uname -n | cut -d . -f 1) $(hostname -f 2>/dev/null) |
     sort -u | xargs)
 postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps = inline:{{$own}}"
 """
-"""Makes the standby address mail for "root" as the active node does."""
+"""A script that makes the standby use the same address for "root" as the active node."""
 
 POSTFIX = Program(
     agent="postfix",
@@ -85,9 +86,9 @@ for directory in $(postconf -h config_directory multi_instance_directories); do
         "relay/unix/smtp_bind_address=$address" || : ;;
     esac
 done
-# By default one refused connection holds all mail back for five minutes, and then 20 sessions at
-# once leave no room for others. Each LMTP transport has settings with its own name. They do not
-# apply to mailbox_transport, which the transport "local" calls: that holds nothing back.
+# By default, one refused connection delays all mail for five minutes, and the 20 parallel sessions
+# that follow crowd out others. Each LMTP transport has its own settings, named after it. They do
+# not apply to mailbox_transport, which is called by the "local" transport and causes no such delay.
 for setting in minimal_backoff_time=30s maximal_backoff_time=300s queue_run_delay=30s \\
         $(postconf -M | awk '$8 == "lmtp" {
             print $1 "_destination_concurrency_failed_cohort_limit=0"
@@ -103,7 +104,7 @@ table=/etc/postfix/mailha-nodes.cidr
   printf '%s OK\\n' $address $nodes; } >$table
 networks=$(postconf -h mynetworks)
 if [ -z "$(postconf -n mynetworks)" ]; then
-    # The default has the addresses of this node.
+    # The default value contains the addresses of this node.
     networks="127.0.0.0/8 [::1]/128 $(echo "$networks" | tr ' ' '\\n' |
         grep -vE '^(127\\.|\\[::1\\]|\\[fe80)|/(32|128)$' | xargs)"
 fi
@@ -169,7 +170,7 @@ KOPANO = Program(agent="kopano_services", files=(*POSTFIX_FILES, "/etc/postfix/k
 CYRUS = Program(
     agent="cyrus_imapd", files=("/etc/imapd.conf",),
     configure="""\
-# The passwords in sasldb2 are valid under this name, which by default is that of the node.
+# The passwords in sasldb2 are valid only for this name, which defaults to the node name.
 grep -qi '^servername *:' /etc/imapd.conf ||
     printf '\\nservername: %s\\n' "$(uname -n)" >>/etc/imapd.conf
 """)
@@ -200,7 +201,7 @@ add() {
 }
 # Without primary_hostname, Exim takes its name and its local domains from the node.
 add primary_hostname "$(value primary_hostname)"
-# This file exists only below the mount point, so the standby queues the mail of its own programs.
+# This file exists only underneath the mount, so only the standby queues its local mail.
 add queue_only_file "$spool/mailha-standby"
 # Other mail servers check the address from which mail comes. Debian's transport has this macro.
 add REMOTE_SMTP_INTERFACE "$address"
@@ -223,7 +224,7 @@ relay:
 begin retry
 * * F,30d,1m
 END
-# In a private mount namespace the node's own directories can be reached on the active node, too.
+# A private mount namespace makes the local directories accessible even on the active node.
 unshare --mount sh -ec '
     for directory in "$1" /var/lib/exim4; do umount "$directory" 2>/dev/null || :; done
     touch "$1/mailha-standby"
@@ -247,8 +248,8 @@ REDIS = Program(
     units=("redis*.service", "valkey*.service"),
     files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
     configure=_REDIS + """\
-# By default Redis saves up to an hour late. The running server must write the first append-only
-# file: after a restart with only the setting changed, it would be empty.
+# By default Redis saves changes up to an hour late. The running server must write the first
+# append-only file: if Redis were simply restarted with the new setting, it would come up empty.
 if [ "$(setting appendonly)" = yes ]; then
     :
 elif [ "$config" ] && [ "$($client config set appendonly yes 2>&1)" = OK ]; then
@@ -257,8 +258,8 @@ elif [ "$config" ] && [ "$($client config set appendonly yes 2>&1)" = OK ]; then
     done
     sed -i '/^appendonly /d' "$config"; echo 'appendonly yes' >>"$config"
 else
-    echo "Redis loses its latest changes in a power cut: 'CONFIG SET appendonly yes', then" \\
-        "'CONFIG REWRITE'"
+    echo "Redis would lose its latest changes in a power cut; run 'CONFIG SET appendonly yes'," \\
+        "then 'CONFIG REWRITE'"
 fi
 """)
 
@@ -289,7 +290,7 @@ TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL,
          OTHER_MTAS)
 
 
-# Scripts with which the steps query and control the MTA, and the standby's relay for local mail
+# Scripts that the setup steps use to query and control the MTA and the standby's local mail relay
 
 READ_RELAYHOST = "postconf -xh relayhost"
 
@@ -308,7 +309,7 @@ if command -v postconf >/dev/null; then
 fi
 exim=$(command -v exim4 || command -v exim)
 [ "$($exim -be "\\${if match_domain{$domain}{+local_domains}}")" = true ]"""
-"""Succeeds if the MTA delivers the mail of $domain locally."""
+"""Succeeds if the MTA delivers mail for $domain locally."""
 
 IS_RELAY_ENABLED = ("systemctl is-enabled --quiet mailha-postfix || "
                     "systemctl is-enabled --quiet mailha-exim")
@@ -327,7 +328,10 @@ REMOVE_RELAY = ("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
 
 
 def reload_mta(marker: str) -> str:
-    """Return a script that reloads the MTA. marker: a file written when its settings changed."""
+    """Return a script that reloads the MTA.
+
+    marker: a file that was written when the MTA's settings changed.
+    """
     return f"""\
 if command -v postconf >/dev/null; then
     for directory in $(postconf -h config_directory multi_instance_directories | tr , ' '); do
@@ -345,9 +349,11 @@ for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl relo
 class Dump(NamedTuple):
     """How `mailha backup` dumps one kind of database.
 
-    name: the kind of database. units: patterns of its services; each service gets a dump. agents:
-    the resource types that run it without a unit. ending: the suffix of the dump file. script:
-    writes the dump to $file. $instance is the part of the unit's name after the "@".
+    name: the kind of database.
+    units: patterns for its services; each service gets its own dump.
+    agents: the resource types that run it without a unit.
+    suffix: the suffix of the dump file.
+    script: writes the dump to $file. $instance is the part of the unit's name after the "@".
     """
 
     name: str
@@ -388,6 +394,9 @@ def rows_for_site(site: Contents) -> list[Program]:
 
 
 def with_variables(text: str, address: str, nodes: Iterable[str], origin: str = "") -> str:
-    """Return a script of the table with its variables. nodes: their fixed addresses."""
+    """Return a script from the table, preceded by its variable definitions.
+
+    nodes: the fixed addresses of the nodes.
+    """
     return f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}; " \
         f"origin={shlex.quote(origin)}\n{text}"

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Postfix in front of a mail server, with its queue on the mail disk.
 
-agent         the agent ocf:mailha:postfix: parameters, start, stop, monitor
+agent         the ocf:mailha:postfix agent: parameters, start, stop, monitor
 listeners     the port on which Postfix is checked, and whether it sends a banner there
-ownership     gives the shared queue the uid that Postfix has on this node
-queue         mounts the shared queue, and moves the messages of the local queue into it
-product       the description of Postfix for the administrator's commands
+ownership     changes the owner of the shared queue to Postfix's uid on this node
+queue         mounts the shared queue, and moves messages from the local queue into it
+product       what the mailha commands need to know about Postfix
 instances     the running instances and their settings
 settings      local domains, mailboxes and source addresses
 dependencies  filters, policy services, LMTP servers and lookup tables

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:postfix: Postfix, with a queue that moves with the mail."""
+"""The ocf:mailha:postfix agent, which runs Postfix with a queue that moves with the mail."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DEFAULT_QUEUE = "/var/spool/postfix"
 
 
 class Postfix(MailServer):
-    """One call of ocf:mailha:postfix."""
+    """One invocation of ocf:mailha:postfix."""
 
     def bare_group(self) -> Group:
         """Return the unit as a group of one service."""
@@ -40,44 +40,45 @@ class Postfix(MailServer):
         return self._group(unit, DEFAULT_QUEUE)
 
     def validate(self) -> Group:
-        """Return the group for a start. Raises an error if Postfix cannot run on this node."""
+        """Return the service group to start. Raises an error if Postfix cannot run on this node."""
         group = self.bare_group()
         unit = group.services[0].unit
         state = self.machine.systemd.units([unit], timeout=self.call.time_left() / 4)[unit]
         if state.load in ("masked", "not-found"):
-            raise errors.NotInstalled(f"the unit {unit} is {state.load} on this node",
-                                      remedy="install postfix, or "
-                                             f"'systemctl unmask {shlex.quote(unit)}'")
+            raise errors.NotInstalled(
+                f"the unit {unit} is {state.load} on this node",
+                remedy=f"install postfix, or run 'systemctl unmask {shlex.quote(unit)}'")
         timeout = disk_timeout(self.call)
         return self._group(unit, queue.directory(self.machine, timeout),
                            listeners.read(self.machine, timeout))
 
     def touches_data(self) -> bool:
-        """Return True: two running instances would send messages twice and damage the queue."""
+        """Postfix touches shared data: two instances would send mail twice and damage the queue."""
         return True
 
     def release(self, group: Group) -> None:
-        """Check nothing: every release of Postfix reads the queue of every other release."""
+        """No version check is needed, because every Postfix release can read any other's queue."""
 
     def is_complete(self, recorded: set[str]) -> bool:
-        """Return True if the start has recorded the only service of the resource."""
+        """Return True if the start action has recorded the resource's only service."""
         return recorded == {"postfix"}
 
     def prepare_start(self, group: Group) -> None:
-        """Mount the queue of the mail service. Raises errors.Failed."""
+        """Mount the shared queue. Raises errors.Failed."""
         [local] = group.mount_points
         shared = self.call.parameters["queue_dir"]
         if mounts.mount_of(self.machine, shared).mount_point == "/":
-            raise errors.Failed(f"{shared} is on the root file system, but the queue must move "
-                                "with the mail", remedy="mount the mail disk first, with a "
-                                "Filesystem resource and an order constraint")
+            raise errors.Failed(
+                f"{shared} is on the root file system, but the queue must move with the mail",
+                remedy="mount the mail disk first, with a Filesystem resource and an order "
+                "constraint")
         timeout = self.call.time_left() / 4
         self.machine.children.run(["systemctl", "stop", STANDBY, group.services[0].unit],
                                   timeout=timeout, accept=(0, 5))
         queue.mount(self.machine, shared, local, timeout)
 
     def after_start(self, group: Group) -> None:
-        """Start postfix.service, so that 'systemctl reload postfix' works, as certbot needs."""
+        """Start postfix.service so that 'systemctl reload postfix' works; certbot relies on it."""
         if group.services[0].unit == INSTANCE:
             self.machine.systemd.start(PLAIN)
 
@@ -102,7 +103,10 @@ class Postfix(MailServer):
 
 
 def unit_name(units: Mapping[str, Unit]) -> str:
-    """Return the unit that runs Postfix itself. units: the states of INSTANCE and PLAIN."""
+    """Return the unit that runs Postfix itself.
+
+    units: the states of INSTANCE and PLAIN.
+    """
     return INSTANCE if units[PLAIN].is_wrapper else PLAIN
 
 
@@ -114,27 +118,27 @@ Runs the distribution's Postfix in front of Cyrus, Kopano or another mail server
 the mail disk, so after a failover the other node delivers the messages that were accepted but not
 yet delivered.
 
-Postfix is a separate resource on the node with the floating address. So it keeps accepting mail
-while only the mail server restarts.
+Postfix is a separate resource on the node with the floating address, so it keeps accepting mail
+while the mail server is being restarted.
 
 start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages in the node's
 local queue are moved to the shared queue. If Postfix has a different uid on this node, start first
 changes the owner of the queue; if a power cut interrupts that, the next start finishes it.
 
-Mounts below the queue directory stay visible, such as the directory of saslauthd that /etc/fstab
-binds into the chroot. They belong to the node, so both nodes need the line in /etc/fstab. Sockets
-that Dovecot, OpenDKIM or saslauthd have in the queue directory stay where they are: these services
-may start before Postfix, and are not restarted.
+Mounts below the queue directory stay visible, such as the saslauthd directory that /etc/fstab binds
+into the chroot. These mounts belong to the node, so both nodes need the line in /etc/fstab. Sockets
+that Dovecot, OpenDKIM or saslauthd create in the queue directory stay where they are, so these
+services can start before Postfix and are not restarted.
 
 monitor checks the unit, its master process, one port and the mount (depth 0), and reads the banner
-of that port (depth 10). The port is 25, or another one of master.cf if Postfix does not listen on
-25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS wrapper
-mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
+on that port (depth 10). The port is 25, or another port from master.cf if Postfix does not listen
+on 25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS
+wrapper mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
 
-stop stops Postfix, verifies that none of its processes runs, and unmounts queue_dir. Any other file
-system at the queue directory stays mounted.
+stop stops Postfix, verifies that none of its processes is still running, and unmounts queue_dir.
+Any other file system at the queue directory stays mounted.
 
-On the standby, mailha-postfix.service sends the mail of local programs, such as cron, to the
+On the standby, mailha-postfix.service sends mail from local programs, such as cron, to the
 floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
 active node; 'mailha setup' adds them.""",
     parameters=(

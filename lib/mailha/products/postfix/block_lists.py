@@ -20,22 +20,25 @@ from mailha.products.postfix.settings import MAIN_CF
 SETTINGS = ("postconf", "-n", "-x")
 
 TIMEOUT = 2.0
-"""Seconds for Postfix to print its settings."""
+"""Timeout for postconf, in seconds."""
 
 RESOLVER_TIMEOUT = 0.8
-"""Seconds for the resolver; all lists are queried in parallel."""
+"""Timeout for the resolver, in seconds. All lists are queried in parallel."""
 
-# RFC 5782, 5: no list may contain these two entries.
+# RFC 5782, section 5: a list must never contain these two entries.
 _ADDRESS, _DOMAIN = "1.0.0.127", "invalid"
 
 _RESTRICTION = re.compile(r"\breject_(rbl|rhsbl)_\w+[\s,]+([^\s,=]+)(?:=([^\s,]+))?")
 _SITE = re.compile(r"([^\s,=*]+)(?:=([^\s,*]+))?(?:\*(-?\d+))?")
 _KEY = re.compile(r"^\w{20,}\.")
-"""A customer's key before the name of a list. It must not appear in any message."""
+"""Matches a customer key that precedes the name of a list. Keys must not appear in any message."""
 
 
 class BlockList(NamedTuple):
-    """A list as Postfix queries it. reply_filter: the replies that count, "" for any."""
+    """A block list, as Postfix queries it.
+
+    reply_filter: the replies that count as a match; "" if any reply does.
+    """
 
     name: str
     query: str
@@ -44,7 +47,7 @@ class BlockList(NamedTuple):
 
 
 def rejecting_all(machine: Machine) -> list[str]:
-    """Return the lists by which Postfix on this node would reject all mail.
+    """Return the lists that would make Postfix on this node reject all mail.
 
     Raises ChildFailed if Postfix cannot read its own configuration.
     """
@@ -72,7 +75,7 @@ def rejecting_all(machine: Machine) -> list[str]:
 
 
 def addresses(name: str) -> list[str]:
-    """Return the IPv4 addresses of a name, none if there is no such name."""
+    """Return the IPv4 addresses of a name, or an empty list if the name does not exist."""
     try:
         return socket.gethostbyname_ex(name)[2]
     except OSError:
@@ -100,7 +103,7 @@ def _resolve(machine: Machine, names: Sequence[str]) -> dict[str, list[str]]:
 
 
 def _is_listed(block_list: BlockList, answers: Mapping[str, Sequence[str]]) -> bool:
-    """Return True if an answer of a list counts for Postfix."""
+    """Return True if Postfix would treat one of the list's answers as a match."""
     return any(not block_list.reply_filter or _matches(block_list.reply_filter, address)
                for address in answers.get(f"{block_list.query}.{block_list.name}.", ()))
 

@@ -24,8 +24,9 @@ _TRANSPORTS = ("virtual_transport", "mailbox_transport", "local_transport")
 class Dependency(NamedTuple):
     """A service that Postfix connects to.
 
-    address: "HOST:PORT" or the path of a socket. has_banner: True for SMTP and LMTP. is_optional:
-    True if Postfix continues without it.
+    address: "HOST:PORT" or the path of a socket.
+    has_banner: True for SMTP and LMTP.
+    is_optional: True if Postfix continues without the service.
     """
 
     kind: str
@@ -62,7 +63,7 @@ def _dependencies(instance: PostfixInstance, settings: Mapping[str, str]) -> Ite
     for name in ("content_filter", *_TRANSPORTS):
         transport, _, nexthop = settings.get(name, "").partition(":")
         address = _nexthop(instance.programs.get(transport, ""), nexthop, settings)
-        # virtual_transport does not count without a virtual domain.
+        # virtual_transport is unused unless there is a virtual domain.
         if address and (name != "virtual_transport" or settings.get("virtual_mailbox_domains")):
             yield Dependency(FILTER if name == "content_filter" else DELIVERY, address, True)
     for table in _named_tables(settings, settings):
@@ -76,7 +77,7 @@ def _restriction_lists(settings: Mapping[str, str]) -> list[str]:
 
 
 def _with_default(element: str, default: str) -> tuple[str, str]:
-    """Return address and default action of "inet:..." or "{ inet:..., default_action=... }"."""
+    """Return (address, default action) from "inet:..." or "{ inet:..., default_action=... }"."""
     inner = element[1:-1] if element.startswith("{") else element
     action = re.search(r"\bdefault_action\s*=\s*\{?\s*(\w+)", inner)
     return _address((words(inner) or [""])[0]), (action[1] if action else default).lower()
@@ -93,8 +94,8 @@ def _nexthop(program: str, nexthop: str, settings: Mapping[str, str]) -> str:
     if nexthop.startswith("unix:"):
         return _address(nexthop)
     server = re.fullmatch(r"(\[.*\]|[^:]+)(?::(\w+))?", _address(nexthop))
-    if server is None or program == "smtp" and not re.fullmatch(r"\[.*|[\d.]+|localhost",
-                                                                server[1]):
+    if server is None \
+            or program == "smtp" and not re.fullmatch(r"\[.*|[\d.]+|localhost", server[1]):
         return ""
     return f"{server[1]}:{server[2] or settings.get(f'{program}_tcp_port', '25')}"
 
@@ -106,7 +107,7 @@ def connect(instance: PostfixInstance, address: str) -> socket.socket:
         return socket.create_connection((host.strip("[]").removeprefix("ipv6:"), int(port)
                                          if port.isdigit() else socket.getservbyname(port)),
                                         TIMEOUT)
-    # A service of Postfix may run chrooted in the queue directory.
+    # A Postfix service may run chrooted in the queue directory.
     in_chroot = f"{instance.settings['queue_directory']}/{address.lstrip('/')}"
     connection = socket.socket(socket.AF_UNIX)
     try:
@@ -122,7 +123,7 @@ def connect(instance: PostfixInstance, address: str) -> socket.socket:
 # Tables
 
 def tables(instance: PostfixInstance) -> list[str]:
-    """Return the tables that the administrator has configured. A default table may not exist."""
+    """Return only the explicitly configured tables, because a default table might not exist."""
     explicit = {name: instance.settings.get(name, "") for name in sorted(instance.explicit)}
     return list(dict.fromkeys(
         table for settings in (explicit, *instance.overrides.values())
@@ -142,7 +143,7 @@ def _named_tables(settings: Mapping[str, str], all_settings: Mapping[str, str]) 
 
 
 def look_up(machine: Machine, instance: PostfixInstance, table: str, key: str) -> bool:
-    """Return True if a table has a key. Raises errors.Failed with postmap's error message."""
+    """Return True if a table contains a key. Raises errors.Failed with postmap's error message."""
     # postmap exits with 1 both for "not found" and for an error.
     result = machine.children.run(instance.command("postmap", "-q", key, table), timeout=TIMEOUT,
                                   accept=range(256))

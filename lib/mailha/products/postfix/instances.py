@@ -10,7 +10,7 @@ from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 
 TIMEOUT = 15.0
-"""Seconds for a Postfix command, a lookup, or the banner of a busy filter."""
+"""Timeout for a Postfix command, a lookup, or the banner of a busy filter, in seconds."""
 
 _BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 
@@ -18,9 +18,9 @@ _BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 class PostfixInstance(NamedTuple):
     """A running instance of Postfix.
 
-    settings: all of main.cf, expanded.
-    explicit: the names that main.cf sets.
-    overrides: the -o options of each service of master.cf.
+    settings: all main.cf parameters, with variables expanded.
+    explicit: the names of the parameters that are set in main.cf.
+    overrides: the -o options of each service in master.cf.
     programs: the command of each service.
     """
 
@@ -31,7 +31,7 @@ class PostfixInstance(NamedTuple):
     programs: Mapping[str, str]
 
     def command(self, program: str, *arguments: str) -> list[str]:
-        """Return the command line of one of its programs."""
+        """Return the command line that runs a Postfix program for this instance."""
         return [f"{self.settings['command_directory']}/{program}", "-c", self.directory, *arguments]
 
     @property
@@ -56,14 +56,14 @@ def starts_at_boot(machine: Machine) -> bool:
 
 
 def running(machine: Machine) -> list[PostfixInstance]:
-    """Return the instances that run here, the primary one first. Raises errors.Failed."""
+    """Return the instances running on this node, the primary one first. Raises errors.Failed."""
     try:
         primary = _read(machine, "/etc/postfix")
     except ChildMissing:
         return []
     others = [_read(machine, directory)
               for directory in words(primary.settings.get("multi_instance_directories", ""))]
-    # "master -t" fails if a master runs. Unlike "postfix status" it logs nothing.
+    # "master -t" fails if a master process is running. Unlike "postfix status", it logs nothing.
     return [instance for instance in (primary, *others) if machine.children.run(
         [f"{instance.settings['daemon_directory']}/master", "-c", instance.directory, "-t"],
         timeout=TIMEOUT, accept=(0, 1)).code]

@@ -28,7 +28,10 @@ _LOOPBACK = ("127.0.0.1", "[127.0.0.1]", "localhost", "[::1]")
 
 
 class InetService(NamedTuple):
-    """A line of master.cf. settings: those of main.cf, overridden by the line's -o options."""
+    """A TCP service in master.cf.
+
+    settings: the main.cf parameters, overridden by the service's -o options.
+    """
 
     host: str
     port: int
@@ -52,7 +55,7 @@ class InetService(NamedTuple):
 
 
 def read(machine: Machine, timeout: float) -> list[Listening]:
-    """Return the listener to check; none if Postfix has no TCP port. Raises errors.Failed."""
+    """Return the listener to check, or [] if Postfix has no TCP port. Raises errors.Failed."""
     def postconf(*arguments: str) -> str:
         return os.fsdecode(machine.children.run(["postconf", "-x", *arguments],
                                                 timeout=timeout).stdout)
@@ -61,9 +64,10 @@ def read(machine: Machine, timeout: float) -> list[Listening]:
 
 
 def choose(master: str, settings: str) -> list[Listening]:
-    """Return port 25, or else the port whose banner shows the most about Postfix itself.
+    """Return port 25 if it is in use, otherwise the port that best reflects Postfix's own health.
 
-    master: what 'postconf -M' prints. settings: "NAME = VALUE" and "SERVICE/TYPE/NAME = VALUE".
+    master: the output of 'postconf -M'.
+    settings: lines of the form "NAME = VALUE" or "SERVICE/TYPE/NAME = VALUE".
     """
     services = list(_services(master, settings))
     if not services:
@@ -95,7 +99,7 @@ def _services(master: str, settings: str) -> Iterator[InetService]:
 
 
 def _is_disabled(name: str, patterns: str) -> bool:
-    """Return True if master_service_disable names a TCP service. The first match decides."""
+    """Return True if master_service_disable disables a TCP service. The first match decides."""
     for pattern in patterns.replace(",", " ").split():
         if pattern.lstrip("!") in ("inet", *(f"{service}{separator}{kind}"
                                              for service in (name, "*") for separator in "./"
@@ -105,7 +109,10 @@ def _is_disabled(name: str, patterns: str) -> bool:
 
 
 def _port(name: str, aliases: str) -> int:
-    """Return a port number, 0 if it is unknown. aliases: "smtp=25, smtps=submissions=465"."""
+    """Return a port number, or 0 if it is unknown.
+
+    aliases: port names, in the form "smtp=25, smtps=submissions=465".
+    """
     for entry in aliases.split(","):
         *names, number = re.split(r"\s*=\s*", entry.strip())
         if name in names:

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The owner of the shared queue. Postfix's package takes the next free uid on each node."""
+"""Ownership of the shared queue. Postfix's uid may differ between the nodes, because its package
+takes the next free one.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +11,22 @@ import stat
 
 MESSAGES = ("active", "bounce", "corrupt", "defer", "deferred", "flush", "hold", "incoming",
             "saved", "trace")
-"""The parts of a queue in which every file and directory belongs to Postfix's user."""
+"""The queue subdirectories in which every file and directory belongs to Postfix's user."""
 
 MAILDROP = "maildrop"
-"""The part in which local programs submit messages. The owner of such a file is its sender."""
+"""The subdirectory where local programs submit messages. Each file there is owned by its sender."""
 
 MARK = ".mailha-uid"
-"""A file in the shared queue with the uid of the queue's owner. It is missing during a change."""
+"""A file in the shared queue that contains the uid of the queue's owner. It is absent while the
+owner is being changed.
+"""
 
 
 def adopt(shared: str, uid: int) -> None:
-    """Change the owner of the shared queue to a uid, unless MARK has that uid. Raises OSError.
+    """Change the owner of the shared queue to a uid, unless MARK already contains it.
 
     After a power cut the files may have either node's uid, so the old owner is never relied on.
+    Raises OSError.
     """
     if _is_adopted(shared, uid):
         return
@@ -31,13 +36,16 @@ def adopt(shared: str, uid: int) -> None:
     for part in (*MESSAGES, MAILDROP):
         if os.path.isdir(f"{shared}/{part}"):
             _change_owner(shared, part, uid)
-    # The journal of the file system commits this after the owner changes.
+    # The file system journal commits this write after the ownership changes above.
     with open(f"{shared}/{MARK}", "w", encoding="ascii") as mark:
         mark.write(f"{uid}\n")
 
 
 def _is_adopted(shared: str, uid: int) -> bool:
-    """Return True if the owner change has finished. An earlier release does not update MARK."""
+    """Return True if the owner change has finished.
+
+    The actual owner is checked too, because earlier releases do not update MARK.
+    """
     try:
         with open(f"{shared}/{MARK}", "rb") as mark:
             return mark.read(32) == b"%d\n" % uid and os.stat(f"{shared}/active").st_uid == uid
@@ -46,12 +54,12 @@ def _is_adopted(shared: str, uid: int) -> bool:
 
 
 def _change_owner(shared: str, part: str, uid: int) -> None:
-    """Change the owner of one part of the queue. No symbolic link is followed."""
+    """Change the owner of one queue subdirectory and its contents, without following symlinks."""
     for _, _, names, directory in os.fwalk(f"{shared}/{part}"):
         os.fchown(directory, uid, -1)
         for name in names:
             status = os.stat(name, dir_fd=directory, follow_symlinks=False)
-            # postdrop makes its files readable for pickup. Requeued messages are not.
+            # postdrop makes its files world-readable for pickup; requeued messages are not.
             belongs_to_sender = part == MAILDROP and status.st_mode & stat.S_IROTH
             if status.st_uid != uid and not belongs_to_sender:
                 os.chown(name, uid, -1, dir_fd=directory, follow_symlinks=False)

@@ -13,8 +13,8 @@ from mailha.node.machine import Machine
 from mailha.products.postfix.dependencies import look_up
 from mailha.products.postfix.instances import TIMEOUT, PostfixInstance, words
 
-MOST_DOMAINS = 30
-"""The most domains that are looked up in tables. Those with the most recipients come first."""
+MAX_DOMAINS = 30
+"""The maximum number of domains to look up in tables. Those with the most recipients come first."""
 
 NULL_SENDER = "MAILER-DAEMON"
 """How postqueue shows the empty sender address."""
@@ -23,7 +23,10 @@ _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
 class QueuedMail(NamedTuple):
-    """One recipient of a message. reason: why the last attempt failed, "" before the first one."""
+    """One recipient of a queued message.
+
+    reason: why the last delivery attempt failed; "" if there has been no attempt yet.
+    """
 
     identifier: str
     queue: str
@@ -60,7 +63,7 @@ def local(machine: Machine, instance: PostfixInstance,
     counts: dict[str, int] = {}
     for mail in candidates:
         counts[mail.domain] = counts.get(mail.domain, 0) + 1
-    frequent = sorted(counts, key=lambda domain: -counts[domain])[:MOST_DOMAINS]
+    frequent = sorted(counts, key=lambda domain: -counts[domain])[:MAX_DOMAINS]
     domains = {domain for domain in counts if any(
         _matches(machine, instance, element, domain) for element in elements
         if ":" not in element or domain in frequent)}
@@ -68,14 +71,14 @@ def local(machine: Machine, instance: PostfixInstance,
 
 
 def _matches(machine: Machine, instance: PostfixInstance, element: str, domain: str) -> bool:
-    """Return True if an element of a domain list matches: a name, a file or a table."""
+    """Return True if a domain matches a list element, which is a name, a file or a table."""
     try:
         if element.startswith("/"):
             return domain in os.fsdecode(machine.files.read(element)).lower().split()
         if ":" in element:
             return look_up(machine, instance, element, domain)
     except (OSError, errors.Failed):
-        return False        # the test of that table reports it
+        return False        # the probe's test of that table reports the error
     return element.lower() == domain
 
 

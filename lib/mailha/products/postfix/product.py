@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of Postfix for the administrator's commands."""
+"""What the mailha commands need to know about Postfix."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class PostfixProduct(Product):
     """Postfix, whose queue moves with the mail."""
 
     def runs_with_any_agent(self, resource: Resource) -> bool:
-        """Return True if a resource runs Postfix, also with the agent of another provider."""
+        """Return True if a resource runs Postfix, even if it uses another provider's agent."""
         return self.runs(resource) or resource.type == "postfix"
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Mount the shared queue where Postfix expects its queue.
 
-Each node has a local queue in the same directory, for the mail of its cron jobs and monitoring. On
+Each node has a local queue in that directory, for mail from its cron jobs and monitoring. On
 the active node, the queue on the mail disk is mounted over it.
 
 The queue directory is also Postfix's chroot. Files that other services and the administrator have
@@ -25,14 +25,15 @@ from mailha.products.postfix.ownership import MAILDROP
 from mailha.services.contents import REHEARSAL
 
 ACTIVE = "active"
-"""The part with the messages that are being delivered. It belongs to Postfix's user."""
+"""The subdirectory for messages that are being delivered. It belongs to Postfix's user."""
 
 PRIVATE = "private"
-"""The part in which Dovecot has its sockets for Postfix, according to nearly every guide."""
+"""The subdirectory where nearly every setup guide has Dovecot create its sockets for Postfix."""
 
 HELD = "hold"
-"""The part with held messages. Their names contain an inode number, which changes on another disk;
-Postfix corrects the names when it starts."""
+"""The subdirectory for held messages. Their names contain an inode number, which changes when they
+move to another disk; Postfix corrects the names when it starts.
+"""
 
 
 def directory(machine: Machine, timeout: float) -> str:
@@ -44,17 +45,19 @@ def directory(machine: Machine, timeout: float) -> str:
 def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     """Move the local queue's messages to the shared queue, and mount that over the local queue.
 
-    No process of Postfix may run. Raises errors.Failed, also if the local queue is a separate disk,
-    because its messages would not move with the mail.
+    No Postfix process may be running when this is called.
+    Raises errors.Failed if a step fails, or if the local queue is a separate disk, whose messages
+    would not move with the mail.
     """
     if mounts.is_mountpoint(machine, local):
         if _test_disk(machine, lambda: _is_same(local, shared), timeout):
             return
-        raise errors.Failed(f"{local} is a separate disk, but the queue must move with the mail",
-                            remedy="stop Postfix, copy the disk's files into the directory under "
-                                   "the mount, and remove the disk from /etc/fstab")
+        raise errors.Failed(
+            f"{local} is a separate disk, but the queue must move with the mail",
+            remedy="stop Postfix, copy the disk's files into the directory under the mount, and "
+            "remove the disk from /etc/fstab")
     _unbind(machine, shared, local, timeout)
-    # The queue of a rehearsal is discarded, so no message may move into it.
+    # The queue used in a rehearsal is discarded, so messages must not be moved into it.
     is_rehearsal = machine.files.exists(REHEARSAL)
     if not is_rehearsal:
         # The id of a deferred message is valid only in its queue, so requeue the messages.
@@ -88,8 +91,8 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
 def _kept_parts(machine: Machine, local: str, timeout: float) -> list[str]:
     """Return the relative paths in the local queue that stay visible, parents first.
 
-    These are its mounts, the directories that are bind-mounted elsewhere, and the directories with
-    sockets of other services. So those services keep running, and may start before Postfix.
+    These are its mounts, the directories that are bind-mounted elsewhere, and the directories that
+    contain other services' sockets. Those services can then keep running, or start before Postfix.
     """
     table = mounts.mounts(machine)
     device, root = _origin(table, local)
@@ -112,7 +115,7 @@ def _kept_parts(machine: Machine, local: str, timeout: float) -> list[str]:
 
 
 def _socket_directories(local: str, table: MountTable) -> Iterator[str]:
-    """Yield the directories of the chroot with a socket, which may be bound through a link."""
+    """Yield the chroot's directories that contain a socket, even one bound through a symlink."""
     skipped = {*table.points(),
                *(f"{local}/{part}" for part in (*ownership.MESSAGES, MAILDROP, PRIVATE, "public"))}
     for parent, directories, names in os.walk(local):
@@ -142,7 +145,9 @@ def _is_same(local: str, shared: str) -> bool:
 def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     """Unmount the shared queue, so that its disk can move. Raises errors.Failed.
 
-    Any other file system at the queue directory stays. shared: "" if the parameter is wrong.
+    Any other file system at the queue directory stays mounted.
+
+    shared: the shared queue; "" if the queue_dir parameter is invalid.
     """
     if shared == local:
         return      # it was already mounted before the start
@@ -152,8 +157,9 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
         units = listeners(machine, local)
         if units:
             machine.children.run(["systemctl", "stop", *units], timeout=timeout)
-        # This also detaches the mounts below it. A shell with its working directory there must not
-        # get the node fenced. It keeps the disk busy, and Filesystem kills it when the disk moves.
+        # This also detaches the mounts below it. The unmount is lazy so that a shell whose working
+        # directory is there does not get the node fenced. Such a shell keeps the disk busy, and the
+        # Filesystem agent kills it when the disk moves.
         machine.children.run(["umount", "--lazy", "--no-canonicalize", local], timeout=timeout)
     try:
         if shared:
@@ -165,17 +171,18 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
 
 
 def _is_ours(machine: Machine, table: MountTable, shared: str, local: str, timeout: float) -> bool:
-    """Return True if a start has mounted the file system that is visible at the queue directory."""
+    """Return True if the file system at the queue directory was mounted by the start action."""
     if table.find(local).mount_point != local:
         return False
-    # The mount table needs no disk access, but fails if queue_dir has a symlink or is unmounted.
+    # Checking the mount table needs no disk access, but does not work if queue_dir contains a
+    # symlink or its disk is unmounted.
     return bool(shared) and _origin(table, shared) == _origin(table, local) or _test_disk(
         machine, lambda: _is_same(local, shared) or os.path.exists(f"{local}/{ownership.MARK}"),
         timeout)
 
 
 def _unbind(machine: Machine, shared: str, local: str, timeout: float) -> None:
-    """Unmount the bind mounts that a start has made from the local queue into the shared queue.
+    """Remove the bind mounts that the start action made from the local into the shared queue.
 
     They remain after a start that was killed, and on systems where mounts do not propagate.
     """
@@ -189,7 +196,7 @@ def _unbind(machine: Machine, shared: str, local: str, timeout: float) -> None:
 def _mount_again(machine: Machine, paths: Sequence[str], timeout: float) -> None:
     """Mount the paths that are in /etc/fstab and were mounted only in the shared queue.
 
-    The administrator has added them while the shared queue was mounted.
+    This happens if the administrator added them while the shared queue was mounted.
     """
     for path in paths:
         if not mounts.is_mountpoint(machine, path) and machine.children.run(
@@ -202,7 +209,7 @@ def _mount_again(machine: Machine, paths: Sequence[str], timeout: float) -> None
 def listeners(machine: Machine, local: str) -> list[str]:
     """Return the units of other services with sockets on the disk of the shared queue.
 
-    They started while it was mounted, and had no directory in the local queue.
+    These services started while it was mounted, and had no directory in the local queue.
     """
     table = mounts.mounts(machine)
     return sorted(set(_owners(machine, {
@@ -227,9 +234,9 @@ def _parts(local: str) -> list[str]:
 
 
 def _make_mount_point(local: str, shared: str, part: str) -> None:
-    """Create a directory or an empty file in the shared queue, as the local queue has it."""
+    """Create a directory or an empty file in the shared queue, to match the local queue."""
     path, is_directory = f"{shared}/{part}", os.path.isdir(f"{local}/{part}")
-    # mount would follow a link, which in a chroot leads to a file of the node.
+    # mount would follow a symlink, which outside the chroot points to one of the node's own files.
     if os.path.islink(path) or is_directory and os.path.lexists(path) and not os.path.isdir(path):
         os.unlink(path)
     _copy_directory(local, shared, part if is_directory else os.path.dirname(part))
@@ -252,9 +259,9 @@ def _copy_directory(local: str, shared: str, part: str) -> None:
 
 
 def _move_message(old: str, new: str) -> None:
-    """Move a message to another disk. At any time it is in at least one of the two places.
+    """Move a message to another disk, so that at least one copy exists at all times.
 
-    A message that cannot be moved stays, and is sent when this node is the standby again.
+    A message that cannot be moved stays in place, and is sent when this node is the standby again.
     """
     status = os.stat(old)
     if not status.st_mode & stat.S_IXUSR or os.path.exists(new):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Single settings of Postfix: its local domains, its mailboxes, and its source addresses."""
+"""Individual Postfix settings: local domains, mailboxes and source addresses."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def local_domains(machine: Machine) -> list[str]:
 
 
 def virtual_mailboxes(machine: Machine) -> list[str]:
-    """Return the addresses in the virtual_mailbox_maps that can be listed."""
+    """Return the addresses from those virtual_mailbox_maps tables whose contents can be listed."""
     def words(*argv: str) -> list[str]:
         try:
             output = machine.children.run(argv, timeout=30, accept=(0, 1)).stdout
@@ -46,7 +46,10 @@ def virtual_mailboxes(machine: Machine) -> list[str]:
 
 
 def configuration_files(main_cf: str) -> list[str]:
-    """Return the paths of main.cf and master.cf of all instances. main_cf: the text of MAIN_CF."""
+    """Return the paths of main.cf and master.cf for all instances.
+
+    main_cf: the contents of MAIN_CF.
+    """
     match = re.search(r"^multi_instance_directories *=((?:.|\n[ \t])*)", main_cf, re.MULTILINE)
     directories = ["/etc/postfix", *(match[1].replace(",", " ").split() if match else ())]
     return [f"{directory}/{name}" for directory in directories for name in ("main.cf", "master.cf")]
@@ -56,7 +59,8 @@ def replace_bind_addresses(path: str, texts: dict[str, str], ip: str, ip6: str,
                            is_old: Callable[[str], bool]) -> str:
     """Return the text of a file with the floating addresses in place of old source addresses.
 
-    texts: the text of each configuration file, by path. ip6: "" if there is no IPv6 address.
+    texts: the contents of each configuration file, by path.
+    ip6: the floating IPv6 address; "" if there is none.
     """
     def replace(match: re.Match[str], address: str) -> str:
         return match[1] + address if is_old(match[2]) else match[0]

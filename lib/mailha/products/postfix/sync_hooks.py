@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Postfix in the config-sync profiles of the mail servers: its files, its reload, its tables.
+"""The Postfix part of the mail servers' config-sync profiles: files, reloads and tables.
 
-The config-sync agent loads this module at every call, so it must stay quick to import.
+The config-sync agent loads this module on every call, so it must stay quick to import.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MAIN_FILES = (DIRECTORY + "main.cf", DIRECTORY + "master.cf")
 SERVICE = ReloadedService(("postfix.service",), (DIRECTORY,))
 
 NEWALIASES, POSTMAP = "newaliases", "postmap "
-"""The names of the hooks. The path of the map follows POSTMAP."""
+"""The names of the hooks. POSTMAP is a prefix, to which the path of the map is appended."""
 
 _ALIASES = ("/etc/aliases", "/etc/mail/aliases", "/etc/postfix/aliases")
 _NOT_MAPS = ("main.cf", "master.cf", "dynamicmaps.cf", "makedefs.out", "postfix-files")
@@ -44,7 +44,7 @@ class PostfixTables(TableBuilder):
 
     def command(self, machine: Machine, hook: str, why_not: Callable[[str], str],
                 replicated: Container[str]) -> tuple[str, ...]:
-        """Return the command line for a hook, or () if no table must be built."""
+        """Return the command line for a hook, or () if no table needs to be built."""
         if hook == NEWALIASES:
             if any(self._is_local(machine, path, why_not, replicated) for path in _ALIASES):
                 return ("newaliases",)
@@ -75,7 +75,7 @@ TABLES = PostfixTables()
 def _table_type(machine: Machine, path: str) -> str | None:
     """Return the type of a map, such as "hash"; "" for the default type.
 
-    Returns None if Postfix's configuration does not use the path as a map.
+    Return None if Postfix's configuration does not use the path as a map.
     """
     expression = re.compile(r"(?:\b(hash|btree|lmdb|cdb|dbm|sdbm)|default_database_type\}?):"
                             + re.escape(path) + r"(?=[\s,}]|$)")
