@@ -211,7 +211,7 @@ class FenceCall:
         deadline = settings.deadline = Deadline(
             self._start + delay + seconds - fencing_deadline.RESERVE - self._clock(), self._clock,
             self._sleep)
-        deadline.what = f"{self._action} at {settings.address()}"
+        deadline.subject = f"{self._action} at {settings.address()}"
         if self._action in _SUCCESS_LINES:
             deadline.remedy = "raise power_timeout if the BMC is just slow"
         power = Power(lambda: self._agent.connect(settings), deadline, self._phases,
