@@ -7,7 +7,7 @@ handling of internal errors are shared with the resource agents (mailha.agent). 
 declaration         the declaration of an agent, the common options, and their values in one call
 run                 one call, from the command line to the exit code
 request, values     parse stdin, the command line and the option values
-checks, secrets     the check for the right node, validate-all; passwords
+checks, secrets     the check against fencing the wrong node, validate-all, and passwords
 transition          off, on and reboot: send the command, then verify the power state
 race                the delay that decides a fence race
 deadline            the time limit of an action

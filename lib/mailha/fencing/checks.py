@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Check that an action targets the right node, and validate the device's options (validate-all).
 
-Without pcmk_host_list and pcmk_host_map, Pacemaker calls the action status with a node name to find
+Without pcmk_host_list and pcmk_host_map, Pacemaker calls the status action with a node name to find
 out whether a device can fence that node. An agent that does not know which node its BMC belongs to
-would accept every node, and the wrong node would be powered off. If the option node is set, status
-and all power actions fail for any other node name.
+would accept every node, and the wrong node would be powered off. If the 'node' option is set,
+status and all power actions fail for any other node name.
 
 validate-all uses the network only to resolve a name. It reports an error for a problem that makes
 every action fail, such as an invalid value or a missing file or library. It reports a warning for a
@@ -32,9 +32,9 @@ def require_right_node(settings: FenceSettings, action: str, *, by_fencer: bool,
                        hostname: str = "") -> None:
     """Raise FencingFailed if the action targets the wrong node.
 
-    A manual call must not power off the machine on which it runs. The fencer is allowed to do that.
+    A manual call must not power off the machine it runs on. Only Pacemaker's fencer may do that.
 
-    hostname: the name of the local machine; by default from uname.
+    hostname: the name of the local machine; by default, the name that uname reports.
     """
     if action not in NODE_ACTIONS:
         return
@@ -61,9 +61,9 @@ def _is_same_machine(first: str, second: str) -> bool:
 
 
 def findings(agent: FenceAgent, settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
-    """Yield the problems of options that are valid individually. Does not use the network.
+    """Yield the problems that parsing each option cannot detect. Does not use the network.
 
-    A string is a warning. A FencingFailed makes every action fail.
+    A string is a warning. A FencingFailed is an error that would make every action fail.
     """
     if agent.missing is not None:
         yield agent.missing

@@ -2,9 +2,9 @@
 """The time limit of an action, and the duration of its phases.
 
 Pacemaker does not pass its timeout to a fence agent, and fence_ipmilan waits forever under
-Pacemaker. So these agents set a deadline themselves. It is short enough for Pacemaker's second
-attempt to fit into the default timeout of 60 s: Pacemaker retries only while less than 70 % of the
-timeout is used.
+Pacemaker. So these agents set their own deadline. It is short enough for Pacemaker's second attempt
+to fit within the default timeout of 60 s: Pacemaker retries only if less than 70 % of the timeout
+has elapsed.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from typing import Callable, Iterator
 from mailha.fencing.failures import FenceTimedOut
 
 ACTION_TIMEOUT = 25.0
-"""Seconds from the start of a power action (after its delay) until the process exits."""
+"""Time limit of a power action in seconds, from the end of its delay until the process exits."""
 
 READ_TIMEOUT = 15.0
-"""The same limit for a read-only action. Pacemaker's default timeout for a monitor is 20 s."""
+"""Time limit of a read-only action in seconds. Pacemaker's default monitor timeout is 20 s."""
 
 RESERVE = 1.0
 """The part of these limits that is reserved for the logout and for reporting the result."""
 
 CONTACT_TIMEOUT = 8.0
-"""Seconds to wait for the BMC's first response. A BMC that does not respond for so long is dead or
-is booting, and the next level of a fencing topology may be waiting. A monitor that fails this way
-has used less than half of its 20 s, which leaves enough time for Pacemaker's second attempt."""
+"""Seconds to wait for the BMC's first response. A BMC that stays silent for this long is dead or is
+booting, and the next level of a fencing topology may be waiting. A monitor that fails this way has
+used less than half of its 20 s, which leaves enough time for Pacemaker's second attempt."""
 
 DEFAULT_POWER_TIMEOUT = 20.0
 """The default power_timeout of all fence agents. It corresponds to ACTION_TIMEOUT."""
@@ -37,7 +37,7 @@ def time_limit(action: str, largest_timeout: float) -> float:
     """Return the time limit of an action in seconds, from its start until the process exits.
 
     largest_timeout: the largest configured timeout. A value above the default indicates a slow
-    device and extends the limit. A smaller value, or 0 for "forever", has no effect.
+        device and extends the limit. A smaller value, or 0 for "forever", has no effect.
     """
     if action not in ("on", "off", "reboot"):
         return READ_TIMEOUT
@@ -49,8 +49,9 @@ class Deadline:
 
     seconds: the total time limit.
     end: the deadline, as a value of the clock.
-    subject, remedy: for the error message: what timed out, and how to give it more time.
-    clock, sleep: replaced in tests.
+    subject: what the error message says has timed out.
+    remedy: how to allow more time, for the error message.
+    clock, sleep: the time functions, which tests replace.
     """
 
     subject, remedy = "the action", ""
@@ -65,7 +66,7 @@ class Deadline:
         self.end = self._start + seconds
 
     def time_left(self) -> float:
-        """Return the remaining seconds, always more than 0. Raises FenceTimedOut otherwise."""
+        """Return the remaining time in seconds. Raises FenceTimedOut if no time is left."""
         remaining = self.end - self.clock()
         if remaining <= 0:
             raise FenceTimedOut(f"{self.subject} timed out after {self.seconds:.0f} s",
@@ -73,7 +74,7 @@ class Deadline:
         return remaining
 
     def contact_time_left(self) -> float:
-        """Return the remaining seconds for the BMC's first response, or 0."""
+        """Return how many more seconds to wait for the BMC's first response; 0 if none are left."""
         now = self.clock()
         return max(0.0, min(self._start + CONTACT_TIMEOUT, self.end) - now)
 
@@ -84,13 +85,13 @@ class Deadline:
         self.end = self._start + seconds
 
     def pause(self, seconds: float) -> None:
-        """Sleep, at most until the deadline. Raises FenceTimedOut if the deadline has passed."""
+        """Sleep, but not past the deadline. Raises FenceTimedOut if the deadline has passed."""
         self._sleep(max(0.0, min(seconds, self.time_left())))
         self.time_left()
 
 
 class Phases:
-    """The duration of each phase of an action, and counters, for the log.
+    """Records how long each phase of an action takes, and counts events, for the log.
 
         with phases("login"):
             ...

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The declaration of a fence agent (its options and its login), and the values of one call.
+"""The declaration of a fence agent (its options and how it logs in), and a call's option values.
 
 Metadata, --help, the parsers for stdin and the command line, defaults and validation all read the
 same declaration. The common options have the same names, short flags, types and defaults as in
@@ -24,9 +24,9 @@ ACTIONS = ("on", "off", "reboot", "status", "monitor", "metadata", "manpage", "v
 class PowerSession(Protocol):
     """One session with the BMC of one node.
 
-    A session that has ended or was renewed raises SessionLost. Two readings with a new login
-    between them do not count as consecutive, because the BMC may have been reset and may not know
-    the power state yet.
+    Methods raise SessionLost if the session has ended or had to be reopened. Two readings with a
+    new login between them do not count as consecutive, because the BMC may have been reset and
+    might not know the power state yet.
     """
 
     def is_on(self) -> bool:
@@ -49,11 +49,11 @@ class PowerSession(Protocol):
 class FenceOption:
     """An option of a fence agent.
 
-    name: as on stdin. The command line uses "-" instead of "_".
+    name: the name as written on stdin. The command line uses "-" instead of "_".
     kind: string, second, integer, boolean or select, as in the schema of fence agents
         (metadata.rng). A boolean takes no value on the command line.
     short: the one-line description.
-    default: as text, exactly as the metadata show it; None if there is no default.
+    default: the default as a string, exactly as shown in the metadata; None if there is no default.
     required: an action fails if the option is not set.
     choices: the values of a select; case is ignored.
     obsoletes: the names that older fence agents use for this option.
@@ -61,7 +61,8 @@ class FenceOption:
     secret: the value is never shown, keeps its spaces, and is read with FenceSettings.secret().
     why_ignored: the reason why the option has no effect, for the log.
     empty: an empty value is allowed and counts as not set.
-    check: parses the text, or raises mailha.agent.values.Invalid. By default the kind decides.
+    check: parses the string, or raises mailha.agent.values.Invalid. By default, the parser is
+        chosen according to kind.
     metavar: the placeholder for the value in --help; by default the name.
     """
 
@@ -111,9 +112,9 @@ class FenceAgent:
 
     name: the name of the executable.
     short, long: the one-line and the full description.
-    vendor_url: the documentation of the supported devices.
-    options: the agent's specific options. CONNECTION and BEHAVIOUR are added; a specific option
-        replaces a common one with the same name.
+    vendor_url: the URL of the documentation for the supported devices.
+    options: the options specific to this agent. CONNECTION and BEHAVIOUR are added to them; an
+        agent's own option replaces a common one with the same name.
     connect: logs in to the BMC within settings.deadline. Raises FencingFailed.
     check: receives valid settings and yields the conflicts between them: a string for a warning, or
         a FencingFailed if every action would fail. It must not use the network.
@@ -161,14 +162,14 @@ CONNECTION = (
 """The common options for connecting to the BMC. An agent's specific options follow them."""
 
 BEHAVIOUR = (
-    FenceOption("method", "select", "Method to fence; cycle is treated as onoff, because a power "
+    FenceOption("method", "select", "Fencing method; cycle is treated as onoff, because a power "
                 "cycle cannot be verified", flag="m", default="onoff",
                 choices=("onoff", "cycle")),
     FenceOption("delay", "second", "Delay before off or reboot, not counted in the agent's time "
                 "limit", default="0", metavar="seconds", check=values.parse_delay),
-    FenceOption("race_delay", "second", "Maximum delay before off or reboot if the other node is "
-                "lost, still has power, and runs resources of a higher priority; replaces "
-                "priority-fencing-delay and pcmk_delay_base", default="0",
+    FenceOption("race_delay", "second", "Maximum delay before off or reboot if the other node has "
+                "left the cluster, still has power, and is running higher-priority resources; "
+                "replaces priority-fencing-delay and pcmk_delay_base", default="0",
                 metavar="seconds", check=values.parse_delay),
     FenceOption("power_timeout", "second", "Each second above 20 extends the action's time limit "
                 "of 25 seconds", default="20", metavar="seconds", check=values.parse_timeout),
@@ -203,7 +204,7 @@ BEHAVIOUR = (
 class FenceSettings:
     """The option values of one call, with the defaults applied.
 
-    nodename: the node that Pacemaker requests the action for; empty if it was not passed.
+    nodename: the target node of the action, as passed by Pacemaker; empty if none was passed.
     problems: one reason for each missing or invalid value.
     deadline: the deadline of the action, which also applies to password_script.
     """
@@ -233,7 +234,7 @@ class FenceSettings:
         """Return the value of an option: str, int, float, bool, or None if it is not set.
 
         Raises KeyError for an undeclared name. It also does so for a secret, so that a secret
-        cannot get into a message by accident; use secret() instead.
+        cannot end up in a message by accident; use secret() instead.
         """
         return self._values[name]
 
@@ -250,9 +251,8 @@ class FenceSettings:
 
     def largest_timeout(self) -> float:
         """Return the largest configured timeout among the options that have an effect."""
-        return max(float(self[name]) for name in ("power_timeout", "login_timeout",
-                                                  "shell_timeout")
-                   if not self._options[name].why_ignored)
+        names = ("power_timeout", "login_timeout", "shell_timeout")
+        return max(float(self[name]) for name in names if not self._options[name].why_ignored)
 
     def require(self) -> None:
         """Raise InvalidOption, with all reasons, if any value is invalid."""
@@ -263,8 +263,9 @@ class FenceSettings:
         """Return a secret; "" if it is not set.
 
         If password_script or password_file is set, the password is read from it on first use.
-        Invalid UTF-8 is preserved, so encode the result with ("utf-8", "surrogateescape"). Raises
-        FencingFailed.
+        Invalid UTF-8 is preserved, so encode the result with ("utf-8", "surrogateescape").
+
+        Raises FencingFailed.
         """
         program, path = self["password_script"], self["password_file"]
         if name == "password" and (program or path) and not self._has_read_password:

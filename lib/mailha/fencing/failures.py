@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The errors of fence agents. An error has a separate class if callers handle it differently.
+"""Errors raised by fence agents. An error has its own class if callers handle it differently.
 
-All of them exit with 1. Pacemaker also reads the reason, and treats a text with "timed out" or
-"timeout" as a timeout (st_actions.c). So only FenceTimedOut should use these words. run.py rewords
-them in other errors, for example in a quoted reply.
+All of them result in exit code 1. Pacemaker also reads the reason, and treats any reason that
+contains "timed out" or "timeout" as a timeout (st_actions.c). So only FenceTimedOut should use
+these words. run.py rewords them in other errors, for example in a quoted reply.
 """
 
 from __future__ import annotations
@@ -80,15 +80,15 @@ class NoCommonCipher(FencingFailed):
 
 
 class WrongKey(FencingFailed):
-    """The BMC's key does not match (the Kg of IPMI, the SSH host key, the TLS certificate)."""
+    """The BMC's key (the IPMI Kg, the SSH host key or the TLS certificate) does not match."""
 
 
 class PowerCommandRefused(FencingFailed):
     """The BMC refused a power command.
 
     maybe_done: the BMC may have refused because the power is already in the requested state (Dell
-    replies 0xd5 to "off" if the node is off). This never counts as success: the caller must read
-    the power state.
+        replies 0xd5 to "off" if the node is off). This never counts as success: the caller must
+        read the power state.
     """
 
     def __init__(self, reason: str, *, remedy: str = "", maybe_done: bool = False) -> None:
@@ -105,4 +105,4 @@ def missing_library(module: str, error: ImportError) -> FencingFailed:
     problem = "is not installed on this node" if error.name == module \
         else f"cannot be loaded on this node: {error}"
     return FencingFailed(f"the Python library {module} {problem}",
-                         remedy=f"install the package python3-{module}")
+                         remedy=f"install the python3-{module} package")

@@ -6,7 +6,7 @@ because fence_redfish either rejects self-signed certificates or accepts any cer
 
 Only the PowerState of the ComputerSystem shows whether a node is off. OpenBMC has reported a
 chassis as on while its host was off, and the response to a command only confirms that the BMC
-received it. The agent sends ForceOff and On (DMTF DSP0266). A hanging node ignores a graceful
+received it. The agent sends ForceOff and On (DMTF DSP0266), because a hung node ignores a graceful
 shutdown, and a restart or a power cycle cannot be verified.
 """
 
@@ -29,10 +29,10 @@ SESSIONS = "/redfish/v1/SessionService/Sessions"
 RESET = "#ComputerSystem.Reset"
 
 STATES = {"Off": False, "On": True, "PoweringOn": True, "PoweringOff": True, "Paused": True}
-"""Maps each standard PowerState to True if the node may still write."""
+"""Maps each standard PowerState to True if the node might still write to its disks."""
 
 REDIRECTS = 3
-"""Maximum redirects to follow. iLO redirects to the same URI with a trailing slash."""
+"""Maximum number of redirects to follow. iLO redirects to the same URI with a trailing slash."""
 
 MAX_MESSAGE = 160
 
@@ -67,7 +67,7 @@ OPTIONS = (
     FenceOption("ipport", "integer", "TCP port of the BMC", flag="u", default="443",
                 check=Port().parse, metavar="port"),
     FenceOption("certificate_sha256", "string", "SHA-256 fingerprint of the BMC's certificate; "
-                "during a renewal, the old and the new one, separated by a comma",
+                "during a renewal, the old and new fingerprints, separated by a comma",
                 check=_parse_fingerprints, metavar="fingerprint"),
     FenceOption("ca_file", "string", "CA certificate for verifying the BMC's certificate, if this "
                 "node does not already trust the CA", check=Path().parse, metavar="path"),
@@ -117,7 +117,7 @@ class Redfish:
                 self._system = self._read(self._uri)
             kind = str(self._system.get("@odata.type", "ComputerSystem"))
             if "ComputerSystem" not in kind:
-                raise FencingFailed(f"{self._name} has a {kind} at {self._uri}, expected a "
+                raise FencingFailed(f"{self._uri} on {self._name} is a {kind}, expected a "
                                     "ComputerSystem", remedy="check systems_uri")
         except BaseException:
             self.close()
@@ -125,7 +125,7 @@ class Redfish:
         self._is_fresh = True
 
     def poll_power(self) -> bool | None:
-        """Return None, because a reading would delay the power command too much."""
+        """Return None, because reading the state would delay the power command too much."""
         return None
 
     def is_on(self) -> bool:
@@ -144,9 +144,9 @@ class Redfish:
         self._is_fresh = False
         target = _lookup(self._system, "Actions", RESET, "target")
         if not isinstance(target, str):
-            raise PowerCommandRefused(f"{self._name} does not offer {self._user_label} a reset "
-                                      f"action for {self._uri}", remedy="give the user the role "
-                                                                        "Operator")
+            raise PowerCommandRefused(
+                f"{self._name} does not offer {self._user_label} a reset action for {self._uri}",
+                remedy="give the user the Operator role")
         reset_type = "On" if on else "ForceOff"
         response = self._request("POST", target, {"ResetType": reset_type})
         if response.status == 400 and on and "ForceOn" in self._reset_types():
@@ -155,7 +155,7 @@ class Redfish:
         if response.status < 300:
             return
         if response.status in (400, 409):
-            # iDRAC (409) and iLO (400) reply this if the node is already in the requested state.
+            # iDRAC replies 409, and iLO 400, if the node is already in the requested state.
             reset_types = self._reset_types()
             offered = f"; it offers {', '.join(reset_types)}" \
                 if reset_types and reset_type not in reset_types else ""
@@ -166,7 +166,7 @@ class Redfish:
         raise self._failure(response, f"refused {reset_type}")
 
     def close(self) -> None:
-        """Log out, because a BMC has only a few sessions."""
+        """Log out, because a BMC allows only a few sessions."""
         self._connection.begin_closing()
         session, self._session = self._session, ""
         try:
@@ -200,8 +200,8 @@ class Redfish:
                 and not self._is_authenticated \
                 and "basic" not in response.headers.get("WWW-Authenticate", "").lower():
             # A service that accepts Basic authentication announces it, unless that is disabled
-            # (HTTPBasicAuth in its AccountService). If it does, it has rejected the password, and
-            # a second attempt could lock the account.
+            # (HTTPBasicAuth in its AccountService). If it does announce it, the password was
+            # wrong, and a second attempt could lock the account.
             self._log_in()
             response = self._follow(method, uri, content, self._auth_headers)
         return response
@@ -213,14 +213,14 @@ class Redfish:
             response = self._connection.request(method, uri, content, headers)
             if response.status not in (301, 302, 307, 308):
                 return response
-            # Ignore the host in the Location header, so that the password goes to no other host.
+            # Ignore the host in the Location header, so the password is never sent to another host.
             uri = urlsplit(urljoin(uri, response.headers.get("Location", ""))).path
         raise BadResponse(f"{self._name} redirects {method} {uri} too many times")
 
     def _log_in(self) -> None:
         """Create a session on the BMC. Raises FencingFailed."""
-        response = self._follow("POST", SESSIONS, {"UserName": self._user,
-                                                   "Password": self._password}, {})
+        response = self._follow(
+            "POST", SESSIONS, {"UserName": self._user, "Password": self._password}, {})
         token = response.headers.get("X-Auth-Token")
         if response.status in (200, 201) and token:
             self._auth_headers = {"X-Auth-Token": token}
@@ -241,7 +241,7 @@ class Redfish:
         if len(uris) > 1 or "Members@odata.nextLink" in collection:
             # Setup recognizes "has several systems" (steps/bmc.py).
             raise FencingFailed(f"{self._name} has several systems: {_shorten(', '.join(uris))}",
-                                remedy="set systems_uri to the system of this node")
+                                remedy="set systems_uri to this node's system")
         return uris[0]
 
     def _reset_types(self) -> list[str]:
@@ -258,14 +258,17 @@ class Redfish:
                 for reset_type in reset_types] if isinstance(reset_types, list) else []
 
     def _failure(self, response: RedfishResponse, problem: str) -> FencingFailed:
-        """Return the error for a failed request. problem: the text that follows the BMC's name."""
+        """Return the error for a failed request.
+
+        problem: the text that follows the BMC's name in the message.
+        """
         if response.status == 401:
             if not self._is_authenticated:
                 return self._login_failed(response)
             return SessionLost(f"{self._name} {problem}: {self._user_label} is no longer logged in")
         reason = f"{self._name} {problem}: {_error_text(response)}"
         if response.status == 403:
-            return PrivilegeTooLow(reason, remedy=f"give {self._user_label} the role Operator")
+            return PrivilegeTooLow(reason, remedy=f"give {self._user_label} the Operator role")
         if response.status == 404:
             return FencingFailed(reason, remedy="check systems_uri")
         return FencingFailed(reason, transient=response.status >= 500 or response.status == 429)
@@ -305,12 +308,12 @@ AGENT = FenceAgent(
     short="Fence agent for Redfish that verifies the power-off",
     long="""
 fence_bmc_redfish controls the power of a node through its BMC (iDRAC, iLO, XCC, OpenBMC and others)
-with Redfish, which is enabled on BMCs that have IPMI disabled. off and reboot succeed only after
+using Redfish, which is available on BMCs that have IPMI disabled. off and reboot succeed only after
 the power state has been read as off twice, half a second apart. The command is repeated while the
-node stays on. The action ends within 25 seconds, also under Pacemaker, and reports a failure in one
-line. The agent verifies the BMC's certificate. For a self-signed certificate, set
+node stays on. The action ends within 25 seconds, even under Pacemaker, and reports any failure in
+one line. The agent verifies the BMC's certificate. For a self-signed certificate, set
 certificate_sha256 to the fingerprint that the agent prints when it rejects the certificate. The
-user needs the role Operator. The agent replaces fence_redfish. Set node to the name of the cluster
+user needs the Operator role. The agent replaces fence_redfish. Set node to the name of the cluster
 node that this BMC belongs to; the agent then refuses to act on any other node.
 """,
     vendor_url="https://www.dmtf.org/standards/redfish",

@@ -2,8 +2,8 @@
 """fence_ipmi: control a node's power through IPMI 2.0 over LAN.
 
 It replaces fence_ipmilan. Each option of that agent has the same meaning here or is declared to
-have no effect. Only target is rejected, because without bridging the wrong node would be powered
-off.
+have no effect. Only the 'target' option is rejected: this agent does not support bridging, so it
+would power off the wrong node.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _parse_kg(text: str) -> str:
 OPTIONS = (
     FenceOption("ipport", "integer", "UDP port of the BMC", flag="u", default="623",
                 check=Port().parse, metavar="port"),
-    FenceOption("lanplus", "boolean", "IPMI 2.0, which is always used", flag="P", default="1"),
+    FenceOption("lanplus", "boolean", "Use IPMI 2.0 (always enabled)", flag="P", default="1"),
     FenceOption("cipher", "string", "Cipher suite, 3 or 17; if it is unset or insecure, the agent "
                 "uses the better of the two that the BMC supports", flag="C",
                 check=Integer(0, 255).parse),
@@ -67,7 +67,7 @@ OPTIONS = (
 
 
 def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
-    """Yield the options that IPMI does not allow, and warnings about unsuitable ones."""
+    """Yield errors for option values that IPMI does not allow, and warnings for unsuitable ones."""
     user = settings["username"] or ""
     if len(user.encode("utf-8", "surrogateescape")) > MAX_USER:
         yield InvalidOption(f"option username: longer than the {MAX_USER} bytes that IPMI allows")
@@ -90,14 +90,14 @@ AGENT = FenceAgent(
     "fence_ipmi",
     short="Fence agent for IPMI 2.0 that verifies the power-off",
     long="""
-fence_ipmi controls the power of a node through its BMC (iDRAC, iLO, XCC, IMM and others) with IPMI
+fence_ipmi controls the power of a node through its BMC (iDRAC, iLO, XCC, IMM and others) using IPMI
 2.0 over LAN. off and reboot succeed only after the power state has been read as off twice, half a
 second apart, in one session. The command is repeated while the node stays on. Within 25 seconds,
-also under Pacemaker, the node is off or the agent reports the reason in one line: wrong password,
-insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for up to 10
-more seconds to power the node on. The agent replaces fence_ipmilan: in a working definition, only
-the agent name needs to change. Set node to the name of the cluster node that this BMC belongs to;
-the agent then refuses to act on any other node.
+even under Pacemaker, either the node is off or the agent reports the reason in one line: wrong
+password, insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for
+up to 10 more seconds to power the node on. The agent replaces fence_ipmilan: in a working
+definition, only the agent name needs to change. Set node to the name of the cluster node that this
+BMC belongs to; the agent then refuses to act on any other node.
 """,
     vendor_url="https://www.intel.com/content/www/us/en/products/docs/servers/ipmi/"
                "ipmi-home.html",

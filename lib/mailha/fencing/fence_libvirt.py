@@ -2,11 +2,12 @@
 """fence_libvirt: control a virtual machine's power with virsh on its KVM host, over SSH.
 
 fence_virsh treats every unknown reply as "off" and then sends no command. That happens with a
-localized virsh, and with a virtual machine that is shutting down or suspended and may still write.
-This agent always sends the command, runs virsh in the C locale, and accepts only one state as off.
+localized virsh, and with a virtual machine that is shutting down or suspended and might still write
+to its disks. This agent always sends the command, runs virsh in the C locale, and accepts only one
+state as off.
 
-A virtual machine that its host has saved is also "shut off", but would resume with its disks still
-mounted. So it counts as on until its saved state is removed.
+A virtual machine that its host has saved is also reported as "shut off", but it would resume with
+its disks still mounted. So it counts as on until its saved state is removed.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ from mailha.fencing.failures import (BadResponse, FencingFailed, InvalidOption, 
 
 OFF = "shut off"
 ON = ("running", "idle", "paused", "in shutdown", "crashed", "pmsuspended", "no state")
-"""The states in "virsh dominfo". In every ON state, the virtual machine may write now or later."""
+"""The states that "virsh dominfo" reports. In every ON state, the virtual machine might write to
+its disks, now or later."""
 
 _INFO = re.compile(rf"\bState: (?P<state>{'|'.join((OFF, *ON))}) "
                    r".*\bManaged save: (?P<saved>\w+)")
@@ -64,9 +66,9 @@ OPTIONS = (
                 check=Path().parse, metavar="path"),
     FenceOption("missing_as_off", "boolean", "Must be 0, because a missing virtual machine may be "
                 "running on another host", check=_reject_missing_as_off),
-    FenceOption("ssh", "boolean", "SSH, which is always used; 0 is rejected", flag="x",
+    FenceOption("ssh", "boolean", "Use SSH (always enabled; 0 is rejected)", flag="x",
                 obsoletes=("secure",), default="1", check=ssh.reject_telnet),
-    FenceOption("ssh_options", "string", "ssh options that enable the algorithms of old hosts",
+    FenceOption("ssh_options", "string", "ssh options to enable algorithms that old hosts need",
                 check=ssh.check_options, metavar="options"),
     FenceOption("ssh_path", "string", "Path of the OpenSSH client", default="/usr/bin/ssh",
                 check=Path().parse, metavar="path"),
@@ -92,8 +94,8 @@ def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
 class Libvirt:
     """Controls one virtual machine; see mailha.fencing.declaration.PowerSession.
 
-    Each command uses a separate login. That is safe, because libvirt keeps the state, not the
-    session.
+    Each command uses a separate login. That is safe, because the power state is kept by libvirt and
+    does not depend on the session.
     """
 
     def __init__(self, settings: FenceSettings) -> None:
@@ -104,14 +106,16 @@ class Libvirt:
         self.is_on()
 
     def poll_power(self) -> bool | None:
-        """Return None, because a reading would delay the power command too much."""
+        """Return None, because reading the state would delay the power command too much."""
         return None
 
     def is_on(self) -> bool:
-        """Return True if the virtual machine may write, now or later. Raises FencingFailed.
+        """Return True if the virtual machine might write to its disks, now or later.
 
-        Pacemaker's monitor names no virtual machine. In that case it is enough that libvirt
-        responds.
+        Pacemaker's monitor does not specify a virtual machine. In that case it is enough that
+        libvirt responds.
+
+        Raises FencingFailed.
         """
         code, output = self._virsh("dominfo" if self._guest else "uri")
         if code == 0 and not self._guest:
@@ -147,7 +151,7 @@ class Libvirt:
         if _PRIVILEGE.search(output):
             raise PrivilegeTooLow(f"{self._address} does not allow {self._settings['username']} to "
                                   f"use libvirt: {ssh.quoted(output)}",
-                                  remedy="use root, or add the user to the group libvirt")
+                                  remedy="use root, or add the user to the libvirt group")
 
     def _virsh(self, *commands: str) -> tuple[int, str]:
         """Run virsh commands. Return the exit code of the last one, and all output on one line.
@@ -175,12 +179,11 @@ class Libvirt:
         stderr = ssh.terminal_text(result.stderr)
         if result.returncode == SSH_FAILED:
             raise ssh.login_error(stderr, self._settings)
-        # stderr also contains the login messages of ssh.
+        # stderr also contains ssh's login messages.
         errors = [line for line in stderr.splitlines() if line.startswith("error:")]
-        return result.returncode, " ".join((ssh.terminal_text(result.stdout)
-                                            if not result.returncode
-                                            else " ".join(errors)
-                                            or ssh.last_message(stderr)).split())
+        output = ssh.terminal_text(result.stdout) if not result.returncode \
+            else " ".join(errors) or ssh.last_message(stderr)
+        return result.returncode, " ".join(output.split())
 
 
 AGENT = FenceAgent(
@@ -192,11 +195,11 @@ runs virsh managedsave-remove, destroy, start --force-boot and dominfo. off and 
 after virsh has reported "shut off" and "Managed save: no" twice, half a second apart. So a saved
 virtual machine loses its saved state and never resumes with its disks mounted. The command is sent
 regardless of the previous state, and is repeated while the virtual machine stays on. Within 25
-seconds, also under Pacemaker, the virtual machine is off or the agent reports the reason in one
-line. ip must be the host on which the virtual machine runs, because a host that it has left keeps
-reporting it as off. If the host itself is dead, the agent cannot confirm the power-off. Set node to
-the name of the cluster node in this virtual machine; the agent then refuses to act on any other
-node.
+seconds, even under Pacemaker, either the virtual machine is off or the agent reports the reason in
+one line. ip must be the host on which the virtual machine is running, because after a migration the
+previous host keeps reporting it as off. If the host itself is dead, the agent cannot confirm the
+power-off. Set node to the name of the cluster node that runs in this virtual machine; the agent
+then refuses to act on any other node.
 """,
     vendor_url="https://libvirt.org/",
     options=OPTIONS, connect=Libvirt, check=check)

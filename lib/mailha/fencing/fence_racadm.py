@@ -4,8 +4,8 @@
 This agent is for sites that disable IPMI because it gives a password hash to any client. The
 options are those of fence_drac5, so existing definitions keep working.
 
-The command and all readings of one power change use a single interactive session, which every iDRAC
-from 6 to 9 with SSH provides. `ssh HOST racadm ...` would log in for every command, so two readings
+The power command and all the readings that verify it use a single interactive session, which iDRAC
+6 to 9 all provide over SSH. `ssh HOST racadm ...` would log in for every command, so two readings
 would never come from the same session.
 
 Replies are matched strictly. A reading needs exactly one line that reports the power state. The
@@ -29,12 +29,12 @@ CHASSIS = "DRAC CMC"
 
 _STATES = {"on": True, "off": False, "powering on": True, "powering off": True}
 """Maps the output of serveraction powerstatus, in lower case, to True if the power is on. "powering
-off" counts as on, because the node may still write."""
+off" counts as on, because the node might still write to its disks."""
 
 _SERVER = re.compile(r"server power status *: *(on|off|powering on|powering off)\.?", re.IGNORECASE)
 _MODULE = re.compile(r"(?:server power status *: *)?(on|off|powering on|powering off)\.?",
                      re.IGNORECASE)
-"""The status line of an iDRAC (_SERVER) and of a CMC, which may print only the state."""
+"""The status lines of an iDRAC (_SERVER) and a CMC (_MODULE). A CMC may print only the state."""
 
 _ALREADY = re.compile(r"\balready\b[^\n]{0,200}\b(?:on|off)\b|present state|"
                       r"current (?:power )?state", re.IGNORECASE)
@@ -96,27 +96,27 @@ OPTIONS = (
                 default="yes", choices=("yes", "accept-new"), check=ssh.host_key_checking),
     FenceOption("module", "string", "Server in the chassis (server-1), if ip is a chassis "
                 "controller (CMC)", check=_parse_module, metavar="name"),
-    FenceOption("drac_version", "select", "With DRAC CMC, plug names the server in the chassis; "
+    FenceOption("drac_version", "select", "If DRAC CMC, plug specifies the server in the chassis; "
                 "otherwise not needed", flag="d", choices=("DRAC 5", CHASSIS, "DRAC MC"),
                 check=_parse_version, metavar="version"),
     FenceOption("command_prompt", "string", "Regular expression for the end of the prompt line, "
                 "if the iDRAC has a non-standard prompt", flag="c", obsoletes=("cmd_prompt",),
                 check=_parse_prompt, metavar="prompt"),
-    FenceOption("ssh", "boolean", "SSH, which is always used; 0 is rejected", flag="x",
+    FenceOption("ssh", "boolean", "Use SSH (always enabled; 0 is rejected)", flag="x",
                 obsoletes=("secure",), default="1", check=ssh.reject_telnet),
-    FenceOption("ssh_options", "string", "ssh options that enable the algorithms of old iDRACs, "
+    FenceOption("ssh_options", "string", "ssh options to enable algorithms that old iDRACs need, "
                 "such as '-o KexAlgorithms=+diffie-hellman-group14-sha1'", check=ssh.check_options,
                 metavar="options"),
     FenceOption("ssh_path", "string", "Path of the OpenSSH client", default="/usr/bin/ssh",
                 check=Path().parse, metavar="path"),
     FenceOption("inet4_only", "boolean", "Use IPv4 only", flag="4"),
     FenceOption("inet6_only", "boolean", "Use IPv6 only", flag="6"),
-    FenceOption("login_timeout", "second", "Time limit of the login, at least 15; a value above 20 "
-                "also extends the whole action", default="5", metavar="seconds",
-                check=values.parse_timeout),
-    FenceOption("shell_timeout", "second", "Time limit of each command, at least 12; a value above "
-                "20 also extends the whole action", default="3", metavar="seconds",
-                check=values.parse_timeout),
+    FenceOption("login_timeout", "second", "Login timeout; at least 15 seconds are always allowed, "
+                "and a value above 20 also extends the action's time limit", default="5",
+                metavar="seconds", check=values.parse_timeout),
+    FenceOption("shell_timeout", "second", "Timeout for each command; at least 12 seconds are "
+                "always allowed, and a value above 20 also extends the action's time limit",
+                default="3", metavar="seconds", check=values.parse_timeout),
     ignored_option("telnet_path", "string", "telnet is not supported", metavar="path", empty=True),
     ignored_option("separator", "string", "there is no list of plugs", flag="C", default=",",
                    metavar="char", empty=True),
@@ -154,7 +154,7 @@ class Racadm:
         self._shell = Shell(settings)
 
     def poll_power(self) -> bool | None:
-        """Return None, because a reading would delay the power command too much."""
+        """Return None, because reading the state would delay the power command too much."""
         return None
 
     def is_on(self) -> bool:
@@ -187,9 +187,9 @@ class Racadm:
             self._raise_known_error(output)
         if is_already or _REFUSED.search(output):
             # Not every firmware prints "already", so read the power state after any refusal.
-            raise PowerCommandRefused(f"{self._address} refused the power command: "
-                                      f"{self._quoted(output)}",
-                                      maybe_done=True)
+            raise PowerCommandRefused(
+                f"{self._address} refused the power command: {self._quoted(output)}",
+                maybe_done=True)
         # Older DRACs print nothing on success (DRAC 4 User's Guide, serveraction). An unknown reply
         # is also not an error here, because the caller reads the power state next.
 
@@ -209,8 +209,8 @@ class Racadm:
         if _PRIVILEGE.search(output):
             raise PrivilegeTooLow(f"{self._address} does not allow {self._settings['username']} to "
                                   f"run this command: {self._quoted(output)}",
-                                  remedy="give the user the privilege Execute Server Control "
-                                         "Commands (role Operator)")
+                                  remedy="give the user the Execute Server Control Commands "
+                                         "privilege (Operator role)")
 
     def _quoted(self, output: str) -> str:
         return ssh.quoted(output, self._settings.secret("password"))
@@ -235,12 +235,12 @@ AGENT = FenceAgent(
 fence_racadm controls the power of a Dell server through its iDRAC. It logs in over SSH and runs
 racadm serveraction powerdown, powerup and powerstatus. off and reboot succeed only after the power
 state has been read as off twice, half a second apart, in one session. The command is repeated while
-the node stays on. Within 25 seconds, also under Pacemaker, the node is off or the agent reports the
-reason in one line. A reboot then tries for up to 10 more seconds to power the node on. The agent
-verifies the iDRAC's host key, so add it to known_hosts_file on every node. The user needs the
-privileges to log in and to execute server control commands (role Operator). Use this agent if IPMI
-is disabled, or as the second level of a fencing topology. Set node to the name of the cluster node
-that this iDRAC belongs to; the agent then refuses to act on any other node.
+the node stays on. Within 25 seconds, even under Pacemaker, either the node is off or the agent
+reports the reason in one line. A reboot then tries for up to 10 more seconds to power the node on.
+The agent verifies the iDRAC's host key, so add that key to known_hosts_file on every node. The user
+needs the privileges to log in and to execute server control commands (the Operator role). Use this
+agent if IPMI is disabled, or as the second level of a fencing topology. Set node to the name of the
+cluster node that this iDRAC belongs to; the agent then refuses to act on any other node.
 """,
     vendor_url="https://www.dell.com/",
     options=OPTIONS, connect=Racadm, check=check, missing=MISSING)

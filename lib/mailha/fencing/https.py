@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """An HTTPS connection to a BMC, with certificate verification.
 
-Most BMCs have a self-signed certificate, which is verified by its fingerprint. So no other host
-receives the password or can report a node as off. An expired certificate is accepted, because a
-date must not prevent fencing, and the clock of a node that has just booted may be wrong.
+Most BMCs have a self-signed certificate, which is verified by its fingerprint. This ensures that no
+other host receives the password or can report a node as off. An expired certificate is accepted,
+because an expiry date must not prevent fencing, and the clock of a node that has just booted may be
+wrong.
 """
 
 from __future__ import annotations
@@ -24,19 +25,19 @@ from mailha.fencing.failures import (BadResponse, BmcUnreachable, InvalidOption,
 PORT = 443
 
 RESPONSE_TIMEOUT = 10.0
-"""Timeout in seconds for a BMC that has responded before. Many BMCs take one or two seconds."""
+"""Timeout in seconds once the BMC has responded. Many BMCs take one or two seconds to reply."""
 
 CLOSE_TIMEOUT = 0.9
 """Timeout in seconds for the whole logout."""
 
 MAX_RESPONSE = 1 << 20
-"""Maximum size of a response in bytes. A ComputerSystem has some tens of thousands."""
+"""Maximum size of a response in bytes. A ComputerSystem resource is a few tens of kilobytes."""
 
-IGNORE_DATES = 0x200000     # X509_V_FLAG_NO_CHECK_TIME of OpenSSL
+IGNORE_DATES = 0x200000     # OpenSSL's X509_V_FLAG_NO_CHECK_TIME
 
 
 class RedfishResponse(NamedTuple):
-    """A response of the BMC: the status, the headers, and the JSON object in the body.
+    """A response from the BMC: the status, the headers, and the JSON object in the body.
 
     body is {} if the response does not contain a JSON object.
     """
@@ -50,7 +51,7 @@ class RedfishConnection:
     """A persistent connection that reconnects if the BMC has closed it.
 
     BMCs can close a connection at any time, some after every response. Repeating the request is
-    safe, because all requests of this agent are idempotent.
+    safe, because all requests that this agent sends are idempotent.
     """
 
     def __init__(self, settings: FenceSettings) -> None:
@@ -91,12 +92,12 @@ class RedfishConnection:
                 if not was_open:
                     raise
                 return self._exchange(method, path, data, headers)
-        except BaseException as error:      # also a signal: a pending request blocks the connection
+        except BaseException as error:      # signals too: a pending request blocks the connection
             self._http.close()
             raise self._failure(error, f"{method} {path}") from None
 
     def _failure(self, error: BaseException, request: str) -> BaseException:
-        """Convert the exception of a failed request to a fencing error, if possible."""
+        """Convert the exception from a failed request to a fencing error, if possible."""
         if isinstance(error, socket.timeout):
             self._timeout()         # raises if the deadline of the whole action has passed
             return NoResponse(f"{self._name} stopped responding during {request}",
@@ -139,8 +140,8 @@ class RedfishConnection:
             body = json.loads(text)
         except (ValueError, RecursionError):
             body = None
-        return RedfishResponse(response.status, response.headers, body if isinstance(body, dict)
-                               else {})
+        return RedfishResponse(response.status, response.headers,
+                               body if isinstance(body, dict) else {})
 
     def _open(self) -> ssl.SSLSocket:
         """Connect to the BMC and verify its certificate."""
@@ -155,7 +156,10 @@ class RedfishConnection:
         return tls_socket
 
     def _connect_tls(self, context: ssl.SSLContext) -> ssl.SSLSocket:
-        """Return a TLS connection. Raises WrongKey with the certificate's fingerprint."""
+        """Return a TLS connection.
+
+        Raises WrongKey, which shows the certificate's fingerprint, if verification fails.
+        """
         tcp_socket = self._connect_tcp()
         try:
             return context.wrap_socket(tcp_socket, server_hostname=self._host.partition("%")[0])
@@ -204,7 +208,7 @@ def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
     """Return the TLS context. Raises InvalidOption."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Python's default list omits ciphers such as AES256-SHA, the only ones some current BMCs have.
+    # Python's default list omits ciphers such as AES256-SHA, and some current BMCs offer no others.
     context.set_ciphers("DEFAULT")
     if not checked:
         context.check_hostname = False
@@ -223,5 +227,5 @@ def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
 
 
 def _fingerprint(connection: ssl.SSLSocket) -> str:
-    """Return the SHA-256 fingerprint of the peer's certificate, in the format of browsers."""
+    """Return the SHA-256 fingerprint of the peer's certificate, formatted as browsers show it."""
     return hashlib.sha256(connection.getpeercert(True) or b"").digest().hex(":").upper()

@@ -3,7 +3,7 @@
 
 Only two power requests are used: Get Chassis Status, and Chassis Control with 0 (power down) or 1
 (power up). Power cycle and hard reset are not used, because they cannot be verified, and a
-duplicated datagram would execute them twice. Soft shutdown is not used, because a hanging node
+duplicated datagram would execute them twice. Soft shutdown is not used, because a hung node
 ignores it.
 
 Within a session, a request is retransmitted quickly, because the response to any copy is valid. A
@@ -67,13 +67,13 @@ COMPLETION_CODES = {
 """The descriptions of completion codes (table 5-2)."""
 
 BUSY_FOR, BUSY_PAUSE = 3.0, 0.2
-"""For how many seconds a request to a busy BMC is retried, and the pause between two attempts."""
+"""How long to keep retrying a request to a busy BMC, and the pause between attempts, in seconds."""
 
 FIRST_INTERVAL, GROWTH, MAX_INTERVAL = 0.15, 1.5, 0.75
 """The first retransmission interval in seconds, its growth factor, and its maximum."""
 
 POLL_TIMEOUT = 0.1
-"""Timeout in seconds for the reading before the first power command, which must not be delayed."""
+"""Timeout in seconds for reading the state before the first power command, which cannot wait."""
 
 MAX_ATTEMPTS = 8
 """After this many unanswered transmissions (4 s), the session counts as lost. With 20 % packet loss
@@ -87,10 +87,10 @@ STEP_ATTEMPTS = 4
 BMCs ignore a retransmitted step."""
 
 MAX_LOGINS = 10
-"""Maximum login attempts, for a BMC that keeps dropping them."""
+"""Maximum number of login attempts, in case the BMC keeps dropping the session."""
 
-NO_RESOURCES, INVALID_SESSION, LEVEL_REFUSED, WRONG_PROOF = (0x01, 0x0b), (0x02, 0x08), (0x09,
-                                                                                         0x0a), 0x0f
+NO_RESOURCES, INVALID_SESSION = (0x01, 0x0b), (0x02, 0x08)
+LEVEL_REFUSED, WRONG_PROOF = (0x09, 0x0a), 0x0f
 """RMCP+ status codes of a refused login (table 13-15)."""
 
 STATUS_CODES = {
@@ -108,7 +108,7 @@ SESSION_OPEN = bytes(8)
 """Replaces a lost RAKP 4 message if the session has already responded to a request."""
 
 KEEP_PRIVILEGE = bytes(1)
-"""The data of Set Session Privilege Level that only queries the current level (22.18)."""
+"""Request data that makes Set Session Privilege Level only query the current level (22.18)."""
 
 RMCP = b"\x06\x00\xff\x07"
 
@@ -124,7 +124,7 @@ class Suite:
 
 
 SUITES = {17: Suite(3, 4, hashlib.sha256, 16), 3: Suite(1, 1, hashlib.sha1, 12)}
-"""The supported suites, best first. The others of IPMI 2.0 lack encryption or use MD5 or RC4."""
+"""The supported suites, best first. The other IPMI 2.0 suites lack encryption or use MD5 or RC4."""
 
 
 @dataclass(frozen=True)
@@ -169,7 +169,7 @@ class IpmiLogin:
                 f"{self.name} has no free session: {cause}",
                 remedy="close the sessions of other tools; idle sessions expire after a while")
         if status in LEVEL_REFUSED:
-            remedy = f"give the user the privilege {self.level_name}"
+            remedy = f"give the user the {self.level_name} privilege"
             if self.level > LEVELS["operator"]:
                 remedy = ("set privlvl=operator, which is enough for power control, or give the "
                           "user that privilege")
@@ -187,11 +187,10 @@ class IpmiLogin:
 
     def no_common_suite(self) -> NoCommonCipher:
         """Return the error for a BMC that accepts none of the offered cipher suites."""
-        return NoCommonCipher(f"{self.name} does not accept cipher suite "
-                              f"{' or '.join(map(str, self.suites))}",
-                              remedy="unset cipher, so that the agent tries 17 and then 3"
-                              if len(self.suites) == 1 else
-                              "enable suite 17 or 3 on the BMC")
+        return NoCommonCipher(
+            f"{self.name} does not accept cipher suite {' or '.join(map(str, self.suites))}",
+            remedy="unset cipher, so that the agent tries 17 and then 3" if len(self.suites) == 1
+            else "enable suite 17 or 3 on the BMC")
 
     def wrong_key(self) -> WrongKey:
         """Return the error for a Kg that does not match."""
@@ -224,8 +223,9 @@ class IpmiSession:
     def request(self, function: int, command: int, data: bytes = b"") -> tuple[int, bytes]:
         """Send a request and return the completion code and the data of the response.
 
-        The request is retried for a while if the BMC is busy. Raises SessionLost, BmcUnreachable or
-        FenceTimedOut.
+        The request is retried for a while if the BMC is busy.
+
+        Raises SessionLost, BmcUnreachable or FenceTimedOut.
         """
         # Stop before the deadline, because "busy" is a more useful reason than "timed out".
         until = min(time.monotonic() + BUSY_FOR, self._deadline.end - 2 * BUSY_PAUSE)
@@ -245,7 +245,7 @@ class IpmiSession:
         if code == INSUFFICIENT_PRIVILEGE:
             raise PrivilegeTooLow(f"{self._login.name} does not allow {self._login.user_label} to "
                                   "read the power state",
-                                  remedy="give the user the privilege operator")
+                                  remedy="give the user the operator privilege")
         if code or len(data) < 3:
             problem = describe_code(code) if code else \
                 f"the response has {len(data)} bytes, expected at least 3"
@@ -278,7 +278,7 @@ class IpmiSession:
                                   maybe_done=code in MAYBE_DONE)
 
     def close(self) -> None:
-        """Close the session, because a BMC has only a few. Never raises."""
+        """Close the session, because a BMC allows only a few. Never raises."""
         try:
             if self._established:
                 self._established = False
@@ -360,10 +360,10 @@ class IpmiSession:
                     continue
                 raise login.refused(open_response[1]) if open_response[1] in LEVEL_REFUSED else \
                     login.no_common_suite()
-            bmc_id, random = open_response[8:12], os.urandom(16)
-            rakp2 = self._step(RAKP1, bmc_id + random + role_and_user[:1] + bytes(2)
-                               + role_and_user[1:],
-                               40 + suite.hash().digest_size)
+            bmc_id, console_random = open_response[8:12], os.urandom(16)
+            rakp2 = self._step(
+                RAKP1, bmc_id + console_random + role_and_user[:1] + bytes(2) + role_and_user[1:],
+                40 + suite.hash().digest_size)
             if rakp2 is None or rakp2[1] in INVALID_SESSION:
                 continue
             if rakp2[1]:
@@ -372,25 +372,26 @@ class IpmiSession:
             # Some BMCs store only the first 16 bytes of a password.
             for password in (login.password, login.password[:16]):
                 if hmac.compare_digest(proof, self._digest(
-                        password, console_id + bmc_id + random + bmc_random + guid
+                        password, console_id + bmc_id + console_random + bmc_random + guid
                         + role_and_user)):
                     break
             else:
                 raise login.refused(WRONG_PROOF)
-            key = self._digest(login.key or password, random + bmc_random + role_and_user)
+            key = self._digest(login.key or password, console_random + bmc_random + role_and_user)
             self._bmc_id = bmc_id
             self._integrity_key, self._encryption_key = (self._digest(key, bytes([number]) * 20)
                                                          for number in (1, 2))
-            rakp4 = self._step(RAKP3, bmc_id
-                               + self._digest(password, bmc_random + console_id + role_and_user),
-                               8 + suite.length)
-            # After a retransmission, the BMC may have answered one copy but kept the other's state.
+            rakp4 = self._step(
+                RAKP3, bmc_id + self._digest(password, bmc_random + console_id + role_and_user),
+                8 + suite.length)
+            # After a retransmission, the BMC may have answered one copy of the request but kept the
+            # state that belongs to the other.
             if rakp4 is None or rakp4[1] in INVALID_SESSION or rakp4[1] and self._repeated:
                 continue
             if rakp4[1]:
                 raise login.refused(rakp4[1])
-            if rakp4 != SESSION_OPEN \
-                    and rakp4[8:] != self._digest(key, random + bmc_id + guid)[:suite.length]:
+            if rakp4 != SESSION_OPEN and rakp4[8:] != self._digest(
+                    key, console_random + bmc_id + guid)[:suite.length]:
                 raise login.wrong_key()
             self._established = True
             return
@@ -400,9 +401,9 @@ class IpmiSession:
         """Send one login message. Return the response, or None if the login must be restarted.
 
         For RAKP 1, only the response to the last transmission is valid, because the BMC may choose
-        a new random number each time. A BMC accepts RAKP 3 only once. If just its response was
-        lost, the session is open and responds to a request. That is equal proof, and the result is
-        SESSION_OPEN.
+        a new random number each time. A BMC accepts RAKP 3 only once. If only its response was
+        lost, the session is open and the BMC answers requests in it. Such an answer authenticates
+        the BMC just as well, and SESSION_OPEN is returned.
         """
         sent: dict[int, float] = {}
         last_response = None
@@ -492,8 +493,8 @@ class IpmiSession:
                 or not hmac.compare_digest(signature,
                                            self._digest(self._integrity_key, packet)[:size]):
             return b""
-        clear: bytes = self._cipher(body[:16]).decryptor().update(body[16:])
-        return clear[:-clear[-1] - 1]
+        plaintext: bytes = self._cipher(body[:16]).decryptor().update(body[16:])
+        return plaintext[:-plaintext[-1] - 1]
 
     def _cipher(self, iv: bytes) -> Any:
         return Cipher(algorithms.AES(self._encryption_key[:16]), modes.CBC(iv))
@@ -509,7 +510,10 @@ class IpmiSession:
             self._count_error(error)
 
     def _receive(self, seconds: float) -> Iterator[bytes]:
-        """Yield the datagrams that arrive in this time. Raises BmcUnreachable, FenceTimedOut."""
+        """Yield the datagrams that arrive within the given number of seconds.
+
+        Raises BmcUnreachable or FenceTimedOut.
+        """
         until = time.monotonic() + seconds
         while True:
             remaining = min(until - time.monotonic(), self._deadline.time_left())
@@ -528,7 +532,7 @@ class IpmiSession:
             yield datagram if datagram[:4] == RMCP and len(datagram) >= 18 else bytes(18)
 
     def _count_error(self, error: OSError) -> None:
-        """Raise BmcUnreachable on the second error in a row. One error may be a BMC restart."""
+        """Raise BmcUnreachable on the second error in a row; a single one may be a BMC restart."""
         self._socket_errors += 1
         if self._socket_errors > 1:
             raise self._unreachable(error)
@@ -537,11 +541,11 @@ class IpmiSession:
         reasons = {errno.ECONNREFUSED: "connection refused (the port is closed)",
                    errno.EHOSTUNREACH: "no host responds at that address",
                    errno.ENETUNREACH: "this node has no route to it",
-                   errno.EPERM: "the firewall of this node blocks it"}
-        return BmcUnreachable(f"cannot connect to {self._login.name}: "
-                              f"{reasons.get(error.errno or 0) or error.strerror}",
-                              remedy="check ip, ipport, and that IPMI over LAN is enabled on the "
-                                     "BMC")
+                   errno.EPERM: "this node's firewall blocks it"}
+        return BmcUnreachable(
+            f"cannot connect to {self._login.name}: "
+            f"{reasons.get(error.errno or 0) or error.strerror}",
+            remedy="check ip, ipport, and that IPMI over LAN is enabled on the BMC")
 
 
 def connect(settings: FenceSettings) -> IpmiSession:

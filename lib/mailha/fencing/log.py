@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Logging for fence agents: like that of resource agents, but secrets are masked.
+"""Logging for fence agents. It works as for resource agents, except that secrets are masked.
 
 Pacemaker reads stderr to classify a failure. So stderr contains only the reason, unless verbose is
 set.
@@ -28,7 +28,10 @@ _WRITE_TIMEOUT = 1.0
 
 
 class FenceLog(Output):
-    """Writes a fence agent's messages. quiet: nothing goes to stderr unless verbose."""
+    """Writes a fence agent's messages.
+
+    quiet: write nothing to stderr, unless verbose is set.
+    """
 
     def __init__(self, agent: str) -> None:
         super().__init__(agent, {})
@@ -50,7 +53,7 @@ class FenceLog(Output):
         self._secrets.sort(key=len, reverse=True)
 
     def reason(self, text: str) -> None:
-        """Print the reason of a failure. Call this once, as the last output."""
+        """Print the reason for a failure. Call this once, as the last output."""
         self._print(self.one_line(text))
 
     def finding(self, level: str, text: str) -> None:

@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Generate the metadata, --help and --version of a fence agent from its declaration.
 
-The metadata have three consumers:
+The metadata has three consumers:
 
-* The schema of fence agents (metadata.rng) fixes the order of the elements and allows no long
-  description of a parameter.
+* The fence agent schema (metadata.rng) prescribes the order of the elements and does not allow a
+  long description for a parameter.
 * pcs shows an option under its new name if the old name is "deprecated" and the new name
   "obsoletes" it.
 * Pacemaker passes the node name as plug because that parameter is listed, and uses only the listed
   actions.
 
-The action on has automatic="0", because power fencing needs no unfencing. The old option names are
-listed too, because crmsh and pcs reject any parameter that is not in the metadata.
+The "on" action has automatic="0", because power fencing needs no unfencing. The old option names
+are listed too, because crmsh and pcs reject any parameter that is not in the metadata.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ def text(agent: FenceAgent) -> str:
     SubElement(root, "vendor-url").text = agent.vendor_url
     parameters = SubElement(root, "parameters")
     for option in agent.options:
-        _add_parameter(parameters, option, option.name, {"obsoletes": option.obsoletes[0]}
-                       if option.obsoletes else {})
+        _add_parameter(parameters, option, option.name,
+                       {"obsoletes": option.obsoletes[0]} if option.obsoletes else {})
         for old in option.obsoletes:
             _add_parameter(parameters, option, old, {"deprecated": "1"})
     actions = SubElement(root, "actions")
@@ -91,7 +91,7 @@ off; 1 failure, with the reason in one line on stderr.
 
 
 def _format_option(option: FenceOption) -> str:
-    """Format the help of one option, with the description in the second column."""
+    """Format the help text for one option, with the description in the second column."""
     remarks = [" or ".join(option.choices)] if option.choices else []
     if option.default:
         remarks.append(f"default {option.default}")

@@ -3,8 +3,9 @@
 
 Pacemaker's delays (priority-fencing-delay, pcmk_delay_base) let the active node win. But Pacemaker
 waits for the full delay before it calls the agent, even if the other node has no power and there is
-no race. That was 8 s of the 16 s from a power cut to the first message. The option race_delay is
-the same delay, but it ends as soon as the other node is read as off.
+no race. That delay accounted for 8 of the 16 seconds between a power cut and the first message
+delivered afterwards. The race_delay option provides the same delay, but ends it as soon as the BMC
+reports that the other node is off.
 """
 
 from __future__ import annotations
@@ -24,15 +25,16 @@ PAUSE = 1.0
 """Seconds between two readings of a node that has power."""
 
 CONFIRM = 0.1
-"""Seconds before a reading of "off" is repeated. It only ends the delay; the proof comes later."""
+"""Seconds before an "off" reading is repeated. This only ends the delay; the power-off is verified
+separately afterwards."""
 
 
 def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
     """Wait until this node may fence the target.
 
     Returns immediately if the target is not a rival (see :func:`is_rival`). Otherwise it waits for
-    the given seconds, counted from the BMC's first response, or until the target is read as off
-    twice in one session.
+    the given number of seconds, counted from the BMC's first response, or until the target is read
+    as off twice in one session.
 
     Raises FencingFailed if a rival's BMC is unreachable. When the network comes back, the rival
     must fence first. Otherwise both nodes could be powered off, with no node left to power one on.
@@ -77,9 +79,9 @@ def is_rival(machine: Machine, target: str) -> bool:
             return False
         local = pacemaker.own_name(machine, QUERY_TIMEOUT)
         locations = pacemaker.status(machine, QUERY_TIMEOUT).places
-        priorities = {resource.identifier: max(_parse_priority(value)
-                                               for value in resource.meta("priority"))
-                      for resource in cib.all_resources(cib.read(machine, QUERY_TIMEOUT))}
+        priorities = {
+            resource.identifier: max(_parse_priority(value) for value in resource.meta("priority"))
+            for resource in cib.all_resources(cib.read(machine, QUERY_TIMEOUT))}
     except errors.MailhaError:
         return True
 

@@ -2,13 +2,13 @@
 """Parse the options of a fence agent from stdin or from the command line.
 
 The syntax is that of fencing.py in fence-agents 4.12.1, so that existing definitions keep their
-meaning. stdin has "name=value" lines, and "#" starts a comment. The last of repeated options wins,
-"-" and "_" are equivalent in a name, double quotes around a value are removed, and an unknown name
-is ignored.
+meaning. stdin contains "name=value" lines, and "#" starts a comment. If an option is repeated, the
+last value wins. "-" and "_" are equivalent in a name, double quotes around a value are removed, and
+an unknown name is ignored.
 
-There are two differences. Spaces around a password are kept, whereas fencing.py strips the line.
-And for an ignored line, only the name is logged, and only if it looks like a name, because the line
-may be a mistyped password.
+There are two differences. First, spaces around a password are kept, whereas fencing.py strips the
+line. Second, when a line is ignored, only its name is logged, and only if it looks like an option
+name, because the line may be a mistyped password.
 
 The command line follows getopt(3): "--name=value", "--name value", "-nvalue", combined flags,
 unambiguous abbreviations, and "--".
@@ -24,7 +24,7 @@ from mailha.fencing.declaration import CONNECTION, FenceOption
 from mailha.fencing.failures import InvalidOption
 
 MAX_INPUT = 1 << 20
-"""Maximum bytes on stdin."""
+"""Maximum number of bytes on stdin."""
 
 NODENAME = "nodename"
 """The extra option in which Pacemaker passes the target node."""
@@ -95,7 +95,7 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> RawOptions:
 def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> RawOptions:
     """Parse the command line. Raises InvalidOption for a syntax error.
 
-    arguments: without the program name.
+    arguments: the command-line arguments, without the program name.
     """
     given = RawOptions()
     declared = tuple(options)
@@ -185,7 +185,7 @@ def _find_option(names: dict[str, FenceOption], name: str) -> FenceOption:
     if not matches:
         raise InvalidOption(f"unknown option {label}", remedy="see --help")
     if len(matches) > 1:
-        raise InvalidOption(f"option {label} is ambiguous: it can be "
+        raise InvalidOption(f"option {label} is ambiguous: it could be "
                             + " or ".join("--" + option.name.replace("_", "-")
                                           for option in matches.values()))
     return next(iter(matches.values()))

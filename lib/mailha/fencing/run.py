@@ -54,7 +54,7 @@ def main(agent: FenceAgent) -> NoReturn:
         signal.signal(number, call.interrupt)
     # An ignored SIGCHLD is inherited from the parent and would hide the exit status of children.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    # Skip the interpreter's shutdown: nothing needs it, and it could hang on a thread.
+    # Skip interpreter shutdown: it is not needed, and it could hang waiting for a thread.
     os._exit(call.perform())
 
 
@@ -64,8 +64,8 @@ class FenceCall:
     agent: the declaration.
     arguments: the command line; if it is empty, the options are read from stdin.
     log: writes the messages.
-    clock, sleep: replaced in tests.
-    begun: the start time of the action, as a value of the clock; by default now.
+    clock, sleep: the time functions, which tests replace.
+    begun: the start time of the action, as a value of the clock; by default, the current time.
     """
 
     def __init__(self, agent: FenceAgent, arguments: Sequence[str],
@@ -97,8 +97,8 @@ class FenceCall:
             finally:
                 self._is_reporting = True
                 self._alarm.disarm()
-        # The only place that catches everything. Otherwise Pacemaker's log would show a traceback
-        # instead of the reason why a node was not fenced.
+        # This is the only place that catches every exception. Without it, Pacemaker's log would
+        # show a traceback instead of the reason why a node was not fenced.
         except BaseException as error:
             self._set_result(error)
         try:
@@ -239,7 +239,10 @@ class FenceCall:
         power.deadline.restart(seconds - fencing_deadline.RESERVE)
 
     def _switch(self, power: Power, wait: float) -> int:
-        """Run the action and return the exit code. wait: seconds between off and on in a reboot."""
+        """Run the action and return the exit code.
+
+        wait: seconds between off and on in a reboot.
+        """
         if self._action == "off":
             transition.off(power)
         elif self._action == "on":
@@ -310,9 +313,8 @@ class FenceCall:
         failure = internal_error.to_failure(error, self._action or "the agent", self._log)
         if isinstance(failure, (FenceTimedOut, NoResponse, BmcUnreachable)):
             return str(failure)
-        hint = self._login_hint(self._settings) if isinstance(failure,
-                                                              LoginRefused) and self._settings \
-            else ""
+        hint = self._login_hint(self._settings) \
+            if isinstance(failure, LoginRefused) and self._settings else ""
         return avoid_timeout_words(f"{failure}{hint}")
 
     def _login_hint(self, settings: FenceSettings) -> str:
@@ -329,7 +331,7 @@ class FenceCall:
 def avoid_timeout_words(reason: str) -> str:
     """Replace the words that make Pacemaker treat a failure as a timeout.
 
-    They occur in option names and in the messages of libraries and devices.
+    These words occur in option names and in messages from libraries and devices.
     """
     reason = re.sub("timeout", "time-out", reason, flags=re.IGNORECASE)
     return re.sub("timed out", "ran out of time", reason, flags=re.IGNORECASE)

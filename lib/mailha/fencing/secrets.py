@@ -17,7 +17,7 @@ from mailha.fencing.failures import FencingFailed, InvalidOption
 from mailha.node import commands
 
 MAX_PASSWORD = 4096
-"""Maximum bytes in a password, far more than any BMC accepts."""
+"""Maximum length of a password in bytes, far more than any BMC accepts."""
 
 TIME_SHARE = 0.5
 """The share of the remaining time that password_script may use. The action needs the rest."""
@@ -44,8 +44,8 @@ def from_program(command: str, deadline: Deadline) -> str:
         result = commands.Children().run(["/bin/sh", "-c", command], timeout=timeout,
                                          environment=os.environ)
     except commands.ChildTimedOut:
-        raise FencingFailed(f"{program} did not finish within {timeout:.1f} s and was killed"
-                            ) from None
+        raise FencingFailed(
+            f"{program} did not finish within {timeout:.1f} s and was killed") from None
     except commands.ChildFailed as failure:
         problem = commands.describe_exit(failure.exit_code) if failure.exit_code \
             else "cannot be started"
@@ -81,10 +81,12 @@ def _checked_program(command: str) -> str:
 
 
 def from_file(path: str) -> str:
-    """Return the password from a file with one line. Raises FencingFailed.
+    """Return the password from a one-line file.
 
     The file must be owned by root or by the calling user, and other users must not have access to
     it.
+
+    Raises FencingFailed.
     """
     source = f"the password file {path}"
     try:

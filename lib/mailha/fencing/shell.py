@@ -41,28 +41,28 @@ _PAGER = re.compile(r"(?:-- ?more ?--|\(more\)|press (?:any key|<?enter>?|<?retu
                     r"[^\n]*) *\Z", re.IGNORECASE)
 
 _MAX_PAGER_LINE = 200
-"""Maximum characters in the prompt of a pager."""
+"""Maximum length of a pager's prompt, in characters."""
 
 _NEW_SECRET = re.compile(r"\b(?:new|change|again|retype|confirm)\b", re.IGNORECASE)
 _SECRET = re.compile(r"pass ?(?:word|phrase|code|wort)?\b|\bPIN\b", re.IGNORECASE)
 
 LOGIN_TIMEOUT = 15.0
-"""Timeout in seconds for the login. An iDRAC takes 2 to 5."""
+"""Timeout in seconds for the login. An iDRAC takes 2 to 5 seconds."""
 
 RECONNECT_TIMEOUT = 5.0
 """Timeout in seconds for the connection and the key exchange if the BMC has responded before."""
 
 COMMAND_TIMEOUT = 12.0
-"""Timeout in seconds for one command. A racadm command takes 1 to 5 on an iDRAC."""
+"""Timeout in seconds for one command. A racadm command takes 1 to 5 seconds on an iDRAC."""
 
 _FIRST_PROMPT_QUIET = 0.1
-"""Seconds without output after the first prompt, because a banner line may look like a prompt."""
+"""Seconds of silence required after the first prompt, because a banner may look like a prompt."""
 
 _UNKNOWN_PROMPT_QUIET = 4.0
 """Seconds without output after which an unterminated line is treated as an unknown prompt."""
 
 _EMPTY_OUTPUT_QUIET = 1.0
-"""Seconds without output after a prompt, before a command's output is treated as empty."""
+"""Seconds of silence required after a prompt before a command's output is treated as empty."""
 
 _MAX_OUTPUT = 1 << 18
 """Maximum bytes of output from one command."""
@@ -87,10 +87,9 @@ class Shell:
         if any(ord(char) < 32 and char != "\t" or ord(char) == 127 for char in self._secret):
             raise LoginRefused("the password contains a control character, which cannot be entered "
                                "at the ssh prompt", remedy="change the password of the BMC user")
-        # If the time for the first response has passed, this is a repeated login.
-        self._child = _start(ssh.command(settings,
-                                         deadline.contact_time_left()
-                                         or min(RECONNECT_TIMEOUT, deadline.time_left())))
+        # If the time allowed for the first response has passed, this is not the first login.
+        self._child = _start(ssh.command(
+            settings, deadline.contact_time_left() or min(RECONNECT_TIMEOUT, deadline.time_left())))
         try:
             self._log_in()
         except BaseException:
@@ -150,8 +149,8 @@ class Shell:
                 if question.endswith(":") or not self._receive(_TICK):
                     self._send_secret(question, answers)
                     answers += 1
-            elif not self._receive(_TICK) and self._deadline.clock() > (end if answers
-                                                                        else contact):
+            elif not self._receive(_TICK) \
+                    and self._deadline.clock() > (end if answers else contact):
                 raise self._timeout_error(f"{self._address} accepted the connection, but did not "
                                           "complete the login within "
                                           f"{self._deadline.clock() - start:.0f} s")
@@ -169,7 +168,7 @@ class Shell:
         """Read until a prompt is followed by `quiet` seconds without output; return True if so.
 
         unknown: give up if an unterminated line is followed by this many seconds without output,
-        because the line is then an unknown prompt.
+            because the line is then an unknown prompt.
         """
         silent_since = self._deadline.clock()
         while True:
@@ -190,7 +189,10 @@ class Shell:
         return bool(self._prompt.search(ssh.last_line(text)))
 
     def _wait_limit(self, seconds: float) -> float:
-        """Return the end of a wait. It is before the deadline, to leave time for the reason."""
+        """Return the time at which to stop waiting.
+
+        This is always before the deadline, to leave time for reporting the reason.
+        """
         return min(self._deadline.clock() + seconds, self._deadline.end - _TICK)
 
     def _timeout_error(self, reason: str) -> FencingFailed:
@@ -205,7 +207,8 @@ class Shell:
         quoted = ssh.quoted(question, self._secret)
         if _NEW_SECRET.search(question):
             raise LoginRefused(f"{self._address} requires a new password for {self._user}: "
-                               f"it prompts {quoted}", remedy="log in by hand and set a new one")
+                               f"it prompts with {quoted}",
+                               remedy="log in by hand and set a new one")
         if not _SECRET.search(question):
             raise LoginRefused(f"{self._address} asks {self._user} for more than a password: "
                                f"{quoted}", remedy="use an account without a second factor")
@@ -257,12 +260,15 @@ class Shell:
         return ssh.terminal_text(self._received)
 
     def _receive(self, seconds: float) -> bool:
-        """Read output for up to these seconds; return True if any came. Raises FenceTimedOut."""
+        """Wait up to the given number of seconds for output; return True if any arrived.
+
+        Raises FenceTimedOut.
+        """
         if self._has_ended:
             return False
         try:
-            data: bytes = self._child.read_nonblocking(65536,
-                                                       min(seconds, self._deadline.time_left()))
+            data: bytes = self._child.read_nonblocking(
+                65536, min(seconds, self._deadline.time_left()))
         except pexpect.TIMEOUT:
             return False
         except (pexpect.ExceptionPexpect, OSError):
@@ -293,9 +299,9 @@ def _start(command: list[str]) -> Any:
     except pexpect.ExceptionPexpect:
         raise ssh.missing_client(command[0]) from None
     except OSError as error:
-        raise FencingFailed(f"cannot start {command[0]}: {error.strerror}",
-                            remedy="check the limits on processes and pseudo terminals on this node"
-                            ) from None
+        raise FencingFailed(
+            f"cannot start {command[0]}: {error.strerror}",
+            remedy="check the limits on processes and pseudo terminals on this node") from None
     # pexpect's delay before sending is not needed: the terminal mode shows when ssh is ready.
     child.delaybeforesend = child.delayafterread = None
     child.ptyproc.delayafterclose = 0.01

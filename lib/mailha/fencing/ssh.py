@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The OpenSSH client for fence agents: its command line, its output, and its errors.
 
-ssh runs without a configuration file, an agent, forwarding or connection sharing, so that unrelated
-settings in root's ~/.ssh/config cannot affect fencing. It never asks whether to trust an unknown
-host, because an agent cannot answer. The command line contains no secrets.
+ssh runs without a configuration file, ssh-agent, forwarding or connection sharing, so that
+unrelated settings in root's ~/.ssh/config cannot affect fencing. It never asks whether to trust an
+unknown host, because a fence agent cannot answer. The command line contains no secrets.
 
 ssh exits with 255 for every error, so the cause must be parsed from its messages. They are in
 English in every locale, and the ones matched here are the same from OpenSSH 7 to 10. The output of
@@ -40,7 +40,7 @@ OPTIONS = ("addressfamily", "bindaddress", "bindinterface", "ciphers", "hostkeya
 settings. None of them runs a program, reads another file or weakens host key checking."""
 
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "TERM": "dumb"}
-"""The environment of ssh: no agent, no display, and the C locale."""
+"""The environment for ssh: no ssh-agent, no display, and the C locale."""
 
 
 def parse_options(text: str) -> list[str]:
@@ -89,10 +89,10 @@ def host_key_checking(text: str) -> str:
 
 
 def reject_telnet(text: str) -> bool:
-    """Return True. Raises Invalid if the option ssh is false, which would select telnet."""
+    """Return True. Raises Invalid if the 'ssh' option is false, which would select telnet."""
     if not Boolean().parse(text):
         raise Invalid("0 would select telnet, which is unencrypted and not supported; remove the "
-                      "option, SSH is always used")
+                      "option, because SSH is always used")
     return True
 
 
@@ -108,10 +108,10 @@ def check_options(text: str) -> list[str]:
 def command(settings: FenceSettings, connect_timeout: float) -> list[str]:
     """Return the ssh command line for an interactive login to the BMC.
 
-    connect_timeout: seconds in which the BMC must respond.
+    connect_timeout: the time within which the BMC must respond, in seconds.
 
-    The caller enters the password at the prompt. With identity_file, it is the passphrase of the
-    key.
+    The caller enters the password at the prompt. If identity_file is set, the password is the key's
+    passphrase.
     """
     key = settings["identity_file"]
     options = [
@@ -151,7 +151,7 @@ def command(settings: FenceSettings, connect_timeout: float) -> list[str]:
 
 
 def findings(settings: FenceSettings) -> Iterator[str | FencingFailed]:
-    """Yield the problems of the SSH settings on this node: errors, and strings as warnings."""
+    """Yield the problems with the SSH settings on this node. A string is only a warning."""
     program = settings["ssh_path"]
     if not (os.path.isfile(program) and os.access(program, os.X_OK)):
         yield missing_client(program)
@@ -170,8 +170,8 @@ def findings(settings: FenceSettings) -> Iterator[str | FencingFailed]:
 def missing_client(program: str) -> FencingFailed:
     """Return the failure for a machine without ssh."""
     return FencingFailed(f"{program} is not installed on this node",
-                         remedy="install the package openssh-client (Debian) or openssh-clients "
-                                "(RHEL, SUSE), or set ssh_path")
+                         remedy="install the openssh-client (Debian) or openssh-clients (RHEL, "
+                                "SUSE) package, or set ssh_path")
 
 
 def _findings_of_key(path: str) -> Iterator[str | FencingFailed]:
@@ -207,22 +207,22 @@ def _quote_path(path: str) -> str:
     return '"' + path.replace("%", "%%") + '"'
 
 
-# Errors of ssh
+# Errors reported by ssh
 
 
 SESSIONS = re.compile(r"RAC0?218\b|\b(?:maximum|max\.?|too many|no (?:more|free)|limit)\b"
                       r"[^\n]{0,200}\b(?:sessions?|connections?|logins?|users)\b|"
                       r"\bsessions?\b[^\n]{0,200}"
                       r"\b(?:limit|exceeded|exhausted|in use|not available)\b", re.IGNORECASE)
-"""Matches the messages of a BMC with no free session. RAC0218 is from other iDRAC interfaces."""
+"""Matches a BMC's message that no session is free. RAC0218 comes from other iDRAC interfaces."""
 
 _STATISTICS = re.compile(r"Transferred: |Bytes per second: |Authenticated ")
 
 
 def login_error(text: str, settings: FenceSettings) -> FencingFailed:
-    """Return the error for an ssh that exited before the shell started.
+    """Return the error to report when ssh exits before the shell has started.
 
-    text: all output of ssh and of the BMC.
+    text: all output from ssh and the BMC.
     """
     return next(_reasons(text, settings))
 
@@ -248,7 +248,7 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
         yield WrongKey(f"the host key of {address} is not in {known_hosts}, so the host cannot be "
                        "verified",
                        remedy=f"compare the output of `{keyscan}` with the key that the BMC shows "
-                              "and add it on every node; or set host_key_checking=accept-new to "
+                              "and add it on every node, or set host_key_checking=accept-new to "
                               "trust it on first use")
 
     match = re.search(r"connect to (?:host|address) [^\n]* port \d+: ([^\n]*)", text)
@@ -285,7 +285,8 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
     match = re.search(r'Load key "?[^\n]*?"?: ([^\n]*)', text)
     if match:
         yield LoginRefused(f"cannot load the key {key}: {match[1].strip()}",
-                           remedy="check the file, and password if the key has a passphrase")
+                           remedy="check the file and, if the key has a passphrase, the password "
+                                  "option")
     if re.search(r"no such identity|not accessible", text):
         yield LoginRefused(f"cannot read the key {key}", remedy="check identity_file")
     if re.search(r"Permission denied|Too many authentication failures|Access denied|Login failed",
@@ -304,9 +305,10 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
 
 
 def _no_common_encryption(address: str, kind: str, offer: str, with_key: bool) -> NoCommonCipher:
-    """Return the error for a BMC with only old algorithms; the remedy names the ssh option.
+    """Return the error for a BMC that offers only old algorithms. The remedy names the ssh option.
 
-    kind: the kind of algorithm, in ssh's words. offer: the BMC's algorithms, separated by commas.
+    kind: the kind of algorithm, as ssh calls it.
+    offer: the BMC's algorithms, separated by commas.
     """
     name = {"key exchange": "KexAlgorithms", "host key": "HostKeyAlgorithms",
             "cipher": "Ciphers", "MAC": "MACs"}.get(kind, "KexAlgorithms")
@@ -321,14 +323,14 @@ def _no_common_encryption(address: str, kind: str, offer: str, with_key: bool) -
 
 
 def session_error(text: str, settings: FenceSettings) -> FencingFailed:
-    """Return the error for an ssh that exited after the login."""
+    """Return the error to report when ssh exits after the login."""
     address = settings.address()
     if SESSIONS.search(text):
         return no_session(text, settings)
     if re.search(r"(?:shell|PTY allocation) request failed", text):
         return BadResponse(f"{address} accepted the login of {settings['username']}, but refused a "
                            "shell", transient=False,
-                           remedy="allow the user to use the command line of the BMC")
+                           remedy="allow the user to use the BMC's command line")
     last = last_message(text)
     return SessionLost(f"{address} closed the session"
                        + (f": {quoted(last, settings.secret('password'))}" if last else ""),
@@ -376,7 +378,7 @@ _SEQUENCES = re.compile(
 """The escape sequences of ECMA-48."""
 
 _MAX_QUOTED = 160
-"""Maximum characters that a message quotes."""
+"""Maximum number of characters that a message quotes."""
 
 
 def terminal_text(data: bytes) -> str:
@@ -404,9 +406,9 @@ def last_line(text: str) -> str:
 
 
 def quoted(text: str, secret: str = "", *, end: int = 0) -> str:
-    """Quote a text for a message: on one line, truncated, and with the secret masked.
+    """Quote a string for a message: on one line, truncated, and with the secret masked.
 
-    secret: a BMC that echoes its input may also echo the password.
+    secret: the password to mask, because a BMC that echoes its input may echo the password too.
     end: if not 0, keep only this many characters from the end.
     """
     for form in {secret, terminal_text(secret.encode("utf-8", "surrogateescape"))} - {""}:

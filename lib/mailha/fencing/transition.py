@@ -5,10 +5,10 @@ off: the command is always sent. The state must then be read as off twice, half 
 one session. A single reading proves little, because BMCs reply from a cache and some nodes power
 themselves on again. The command is repeated while the node stays on.
 
-reboot: off as above, then on until the state is read as on. The node is fenced once it is off, so a
-failed power-on does not fail the action.
+reboot: the node is powered off as above, and then powered on until the state is read as on. The
+node is fenced once it is off, so a failed power-on does not fail the action.
 
-A power cycle or reset is never used, because it cannot be verified that the node was ever off
+A power cycle or reset is never used, because there is no way to verify that the node was ever off
 (fence_ipmilan with method=cycle reports success even if nothing happened).
 """
 
@@ -77,7 +77,7 @@ class Power:
     def _send(self, bmc: PowerSession, on: bool) -> None:
         """Send a power command. Before the first "off", poll the power state for the log.
 
-        The cluster cannot distinguish a power cut from a hang, but this log field does.
+        The cluster cannot tell a power cut from a hung node, but this log field shows which it was.
         """
         if not (on or self._has_polled):
             self._has_polled = True
@@ -214,10 +214,10 @@ def _verify_off(power: Power, command: PowerCommand) -> None:
     except FenceTimedOut:
         if not (was_on or came_back):
             raise
-        problem = "keeps powering on again" if came_back else "is still on"
+        detail = f"{deadline.seconds:.0f} s after the power-off command{command.refused()}"
         raise FencingFailed(
-            f"the node at {power.address} {problem} {deadline.seconds:.0f} s after the power-off "
-            f"command{command.refused()}",
+            f"the node at {power.address} keeps powering on again {detail}" if came_back
+            else f"the node at {power.address} is still on {detail}",
             remedy="check the BMC; if it requests an ACPI shutdown, set HandlePowerKey=ignore in "
                    "that node's logind.conf, or raise power_timeout") from None
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Parse the option values for which fence agents accept more than mailha.agent.values does."""
+"""Parse the option values for which fence agents are more lenient than mailha.agent.values."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from mailha.agent.values import (Boolean, Choice, Host, Invalid, Seconds, canoni
 from mailha.fencing.failures import NameUnknown
 
 MAX_TIME = 3600
-"""Maximum seconds. Fencing never waits for an hour; a larger value was meant as milliseconds."""
+"""The longest allowed time, in seconds. Fencing never waits for an hour, so a larger value was
+probably meant as milliseconds."""
 
 
 def parse_line(text: str) -> str:
@@ -35,7 +36,8 @@ def parse_verbose(text: str) -> bool:
 def parse_number(text: str) -> float:
     """Parse any number or duration, for an option that has no effect. Raises Invalid.
 
-    There is no range check, because existing definitions have retry_on=-1 and login_timeout=7200.
+    There is no range check, because existing definitions contain values such as retry_on=-1 and
+    login_timeout=7200.
     """
     value = text.strip()
     return Seconds(0, 2**31 - 1).parse(value[1:] if value.startswith("-") else value)
@@ -89,7 +91,7 @@ def resolve(host: str, port: int, seconds: float) -> list[tuple[int, Any]]:
     server it blocks for as long as resolv.conf specifies.
     """
     addresses: list[tuple[int, Any]] = []
-    cause = ["no name server responds"]
+    cause = ["no response from any name server"]
 
     def look_up() -> None:
         try:
