@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The time budget of an action.
 
-At the timeout, Pacemaker kills the agent's process group with SIGKILL. No signal handler runs, and
-an exit reason that was already written is lost. The administrator only sees "did not complete
-within 60s", not what the agent was waiting for. So the agent must exit before the timeout.
+When the timeout expires, Pacemaker kills the agent's process group with SIGKILL. No signal handler
+runs, and any exit reason that was already written is lost. The administrator only sees "did not
+complete within 60s", not what the agent was waiting for. So the agent must exit before the timeout.
 
 The timeout has two parts: the budget, which the action may use, and a reserve for reporting the
 result. An alarm fires in the middle of the reserve and interrupts code that ignores the budget.
@@ -28,8 +28,8 @@ _ALARM_INTERVAL = 0.2
 def remaining(seconds: float, start_time: str, now: float) -> float:
     """Return the remaining seconds of a timeout, at least 1.
 
-    start_time: when the timeout started, as text. An invalid or future time is treated as now.
-    now: seconds of the same monotonic clock.
+    start_time: when the timeout started, as a string. An invalid or future time is treated as now.
+    now: the current time in seconds, from the same monotonic clock.
     """
     try:
         spent = now - float(start_time)
@@ -53,7 +53,10 @@ class ActionAlarm:
     """
 
     def __init__(self, make_error: Callable[[str], errors.MailhaError]) -> None:
-        """make_error: creates the error from the file and line that are being executed."""
+        """Install the signal handler.
+
+        make_error: creates the error, given the file and line that are being executed.
+        """
         self.failure: errors.MailhaError | None = None
         self._make_error = make_error
         self._is_armed = False

@@ -43,14 +43,14 @@ Findings = Callable[["Call", Machine], Iterable[errors.MailhaError]]
 class Agent(NamedTuple):
     """The declaration of a resource agent.
 
-    name: as in ocf:mailha:NAME.
+    name: the NAME in ocf:mailha:NAME.
     short, long: the one-line and the full description.
-    actions: without meta-data and validate-all, which every agent has.
+    actions: all actions except meta-data and validate-all, which every agent has.
     check: receives the parameter values and yields a reason for each conflict between them. It must
         not inspect the node.
-    findings: for validate-all. It receives the call and the machine, and yields the problems that
-        prevent a start on this node. It skips checks that the calling user is not permitted to
-        make.
+    findings: the node checks for validate-all. It receives the call and the machine, and yields the
+        problems that prevent a start on this node. It skips checks that the calling user is not
+        permitted to make.
     """
 
     name: str
@@ -79,10 +79,10 @@ class Agent(NamedTuple):
 class Parameter(NamedTuple):
     """A parameter of an agent.
 
-    name: as in the cluster configuration.
+    name: the name used in the cluster configuration.
     type: parses and validates the value.
     short, long: the one-line and the full description.
-    default: as text, exactly as the meta-data show it; empty if there is no default.
+    default: the default as a string, exactly as shown in the meta-data; empty if there is none.
     required: start and validate-all fail if the parameter is not set.
     unique_group: two resources must not have the same values for all parameters of this group.
     reloadable: a change needs no restart, because reload-agent or the next action reads the value.
@@ -125,10 +125,10 @@ class Call:
     agent: the declaration.
     action: the name of the action.
     resource: the resource name, with the suffix ":N" for a clone; empty if it is not set.
-    check_level: OCF_CHECK_LEVEL of a monitor or of validate-all.
+    check_level: the OCF_CHECK_LEVEL of a monitor or validate-all action.
     node: the name of this node in the cluster; empty outside a cluster.
     in_cluster: True if Pacemaker is the caller.
-    is_probe: True for a monitor that checks whether the resource runs on this node at all.
+    is_probe: True for a monitor that checks whether the resource is running on this node at all.
     is_recurring: True for a monitor of a resource that was started on this node.
     timeout: seconds until Pacemaker kills the agent.
     log: writes the log messages.
@@ -161,7 +161,7 @@ class Call:
         self.parameters = self._read_parameters()
 
     def meta(self, name: str, default: str = "") -> str:
-        """Return a meta-attribute of the resource or the operation as text."""
+        """Return a meta-attribute of the resource or the operation as a string."""
         return self._environment.get(_META + name, default)
 
     def time_left(self) -> float:
@@ -193,5 +193,5 @@ def _number(text: str) -> int:
 
 
 def reload_agent(call: Call, machine: Machine) -> None:
-    """Handle reload-agent. It only logs, because every action reads the parameters again."""
+    """Handle reload-agent. It only logs a message, because every action rereads the parameters."""
     call.log.info("the changed parameters are in effect")

@@ -16,8 +16,7 @@ from mailha.common import errors
 
 _LIBRARY = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
-# Errors of the machine that can occur anywhere, with their remedies. They are not bugs of the
-# agent.
+# System errors that can occur anywhere, with their remedies. They are not bugs in the agent.
 _SYSTEM_ERRORS = {
     errno.EMFILE: "raise the open file limit of pacemaker.service",
     errno.ENFILE: "raise fs.file-max, or find the process that keeps so many files open",
@@ -30,7 +29,7 @@ _SYSTEM_ERRORS = {
 def to_failure(error: BaseException, action: str, log: Output) -> errors.MailhaError:
     """Convert an exception to the MailhaError that the action reports.
 
-    A MailhaError is returned unchanged. Any other exception is an internal error or a problem of
+    A MailhaError is returned unchanged. Any other exception is an internal error or a problem with
     the machine, and its traceback goes to the log.
     """
     if isinstance(error, errors.MailhaError):
@@ -49,7 +48,7 @@ def to_failure(error: BaseException, action: str, log: Output) -> errors.MailhaE
                              remedy=_SYSTEM_ERRORS[error.errno])
     text = f": {error}" if str(error) else ""
     return errors.Failed(f"internal error in {action}: {kind} at {location}{text}",
-                         remedy="report it to the authors of mailha, with the log of this node")
+                         remedy="report it to the mailha authors, and include this node's log")
 
 
 def _log_traceback(error: BaseException, log: Output) -> None:

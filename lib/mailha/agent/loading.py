@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Load all modules of an agent first, and re-execute it if an upgrade was in progress.
+"""Load all of an agent's modules up front, and re-execute the agent if an upgrade was in progress.
 
 A package manager replaces the library files one by one, so an agent that starts during an upgrade
-can load modules of two releases. In 100 upgrades, 35 of 9,668 monitors failed for this reason, and
-Pacemaker would have restarted the mail services each time. Repeating the call is safe, because the
-agent does not read stdin or act until all modules are loaded.
+can load modules from two releases. In 100 upgrades, 35 of 9,668 monitors failed for this reason,
+and Pacemaker would have restarted the mail services each time. Repeating the call is safe, because
+the agent does not read stdin or act until all modules are loaded.
 
 Imports are most of the cost of a monitor, which bench/monitor measures. So resource agents run
 without site-packages (python3 -S) and use NamedTuples, because dataclasses imports inspect.
@@ -27,8 +27,8 @@ AGENT_MODULES = {"config-sync": "mailha.sync.agent",
                  "cyrus-storage": "mailha.products.cyrus.storage_agent",
                  "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
                  "site-services": "mailha.site.services_agent"}
-"""The modules of the agents that do not belong to a product. A product's agent is in the module
-`agent` of its package, and a fence agent is in mailha.fencing. Each module defines AGENT."""
+"""The modules of the agents that do not belong to a product. A product's agent is in the `agent`
+module of its package, and a fence agent is in mailha.fencing. Each module defines AGENT."""
 
 FENCE_AGENTS = ("fence_bmc_redfish", "fence_ipmi", "fence_libvirt", "fence_racadm")
 
@@ -37,15 +37,15 @@ RUNNERS = ("mailha.agent.run", "mailha.fencing.run")
 
 START_VARIABLE = "MAILHA_BEGUN"
 """The environment variable that holds the start time of the first call, from which Pacemaker counts
-its timeout. The value is in seconds of the monotonic clock, which all processes share."""
+its timeout. The value is in seconds on the monotonic clock, which all processes share."""
 
 QUIET_PERIOD = 0.5
 """Seconds without a change after which the library counts as complete. dpkg syncs and renames the
 files one by one, which takes 0.1 s per file on a slow disk."""
 
 MAX_WAIT = 3.0
-"""Maximum seconds to wait for the quiet period. After that, the agent runs with the files as they
-are."""
+"""The longest wait for the quiet period, in seconds. After that, the agent runs with the files as
+they are."""
 
 RECENT = 10.0
 """An import error within this many seconds of the last change is attributed to an upgrade, because
@@ -59,7 +59,8 @@ LIBRARY = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 METADATA = f"{LIBRARY}/metadata"
 """'make metadata' writes NAME.xml to this directory for each agent. Pacemaker requests the
-meta-data before every start, and loading the agent for that would cost as much as most starts."""
+meta-data before every start, and loading the agent just for that would take as long as most start
+actions do."""
 
 _BEGIN = time.monotonic()
 
@@ -103,7 +104,7 @@ def run(name: str) -> None:
 
 
 def _print_metadata(name: str) -> bool:
-    """Print the pre-generated meta-data of an agent. Return False if they are not available."""
+    """Print the pre-generated meta-data of an agent. Return False if it is not available."""
     try:
         with open(f"{METADATA}/{name}.xml", "rb") as file:
             document = file.read()
@@ -149,7 +150,7 @@ def _reexecute(deadline: float) -> None:
 
 
 def _has_changed(seconds: float) -> bool:
-    """Return True if the library changed recently. A future time (wrong clock) is ignored."""
+    """Return True if the library changed recently. A future timestamp (bad clock) is ignored."""
     last = _last_change(LIBRARY)        # before reading the clock: a file may change right now
     return 0 <= time.time() - last < seconds
 

@@ -3,12 +3,12 @@
 
 The document must be valid for three consumers:
 
-* The schema of OCF 1.1 fixes the order of the elements and has four content types.
-* The schema of pcs reads <version> as the OCF version and rejects private="1".
-* Pacemaker calls reload-agent only for agents of OCF version 1.1.
+* The OCF 1.1 schema prescribes the order of the elements and defines four content types.
+* The pcs schema reads <version> as the OCF version and rejects private="1".
+* Pacemaker calls reload-agent only for agents that declare OCF version 1.1.
 
-Timeouts include their unit, as the checks of resource-agents require. The meta-data do not depend
-on the machine or the user.
+Timeouts include their unit, as the checks in the resource-agents project require. The meta-data
+does not depend on the machine or the user.
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ OCF_VERSION = "1.1"
 
 # Only ocf-tester needs a document type: it runs "xmllint --valid", which fails without one. The DTD
 # that comes with it, ra-api-1.dtd, is for OCF 1.0 and lacks select, reload-agent, unique-group and
-# reloadable. Agents for OCF 1.1 fail against it, including Pacemaker's agents. So the meta-data
-# include this DTD. It declares no default values, so it does not change what a parser reads.
+# reloadable. OCF 1.1 agents fail to validate against it, including Pacemaker's own. So the
+# meta-data includes this DTD. It declares no default values, so it does not change what a parser
+# reads.
 DOCTYPE = b"""<!DOCTYPE resource-agent [
 <!ELEMENT resource-agent (version, longdesc, shortdesc, parameters, actions)>
 <!ATTLIST resource-agent name CDATA #REQUIRED version CDATA #IMPLIED>
@@ -70,7 +71,7 @@ def document(agent: Agent) -> bytes:
 
 
 def _describe(parent: Element, long: str, short: str) -> None:
-    """Append both descriptions, in the order of the specification."""
+    """Append both descriptions, in the order that the specification requires."""
     for tag, text in (("longdesc", long), ("shortdesc", short)):
         SubElement(parent, tag, {"lang": "en"}).text = text.strip()
 

@@ -20,7 +20,7 @@ from mailha.common import errors
 REASON_PREFIX = "ocf-exit-reason:"
 
 MAX_LINE = 1000
-"""Maximum characters in a line. A longer line is useless in crm_mon and bloats the CIB status."""
+"""Maximum line length in characters. A longer line is useless in crm_mon and bloats the CIB."""
 
 MAX_REASON = 128
 """crm_mon shows this many characters of a reason (EXIT_REASON_MAX_LEN in lib/services of Pacemaker
@@ -36,7 +36,7 @@ SOCKET = "/dev/log"
 PRIORITIES = {"ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
 
 DAEMON = 3
-"""The facility of system daemons (<syslog.h>)."""
+"""The syslog facility for system daemons (<syslog.h>)."""
 
 _FACILITIES = {"user": 1, "daemon": 3, "local0": 16, "local1": 17, "local2": 18, "local3": 19,
                "local4": 20, "local5": 21, "local6": 22, "local7": 23}
@@ -45,7 +45,9 @@ _FACILITIES = {"user": 1, "daemon": 3, "local0": 16, "local1": 17, "local2": 18,
 class Output:
     """Writes an agent's messages to stderr and to syslog.
 
-    agent: the agent's name. environment: the environment of the call. verbose: log debug messages.
+    agent: the agent's name.
+    environment: the environment variables of the call.
+    verbose: True if debug messages are logged.
     """
 
     def __init__(self, agent: str, environment: Mapping[str, str]) -> None:
@@ -114,8 +116,8 @@ class Output:
 def open_standard_files() -> None:
     """Make sure that the file descriptors 0, 1 and 2 are open.
 
-    Otherwise the next file or socket could get one of these numbers and receive the output for
-    stderr.
+    Otherwise the next file or socket to be opened could get one of these numbers and receive output
+    meant for stderr.
     """
     while True:
         descriptor = os.open(os.devnull, os.O_RDWR)
@@ -147,8 +149,10 @@ def send_to_syslog(tag: str, level: str, text: str, *, facility: int = DAEMON) -
 
     syslog(3) would block, so a stopped journald could delay a stop or a power-off forever.
 
-    tag: the program name. level: a key of PRIORITIES. text: one printable line; invalid UTF-8 is
-    escaped. facility: the facility number.
+    tag: the program name.
+    level: a key of PRIORITIES.
+    text: one printable line; invalid UTF-8 is escaped.
+    facility: the facility number.
     """
     record = (f"<{facility * 8 + PRIORITIES[level]}>{time.strftime('%b %e %H:%M:%S')} "
               f"{tag}[{os.getpid()}]: {text}")

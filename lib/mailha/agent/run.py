@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Run an agent, from the command line to the exit code.
 
-:func:`main` is the only place that exits. It calls the handler of the action and turns a failure
+:func:`main` is the only place that exits. It calls the action's handler and turns a failure
 into an exit reason and an exit code.
 """
 
@@ -22,7 +22,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 
 LOCAL_LEVEL = 10
-"""From this check level on, validate-all also fails for problems of this node."""
+"""At this check level and above, validate-all also fails for problems on this node."""
 
 
 def main(agent: Agent) -> NoReturn:
@@ -58,14 +58,14 @@ def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str]) -
                 # that the result depends on.
                 raise alarm.failure
         return errors.SUCCESS
-    # The only place that catches everything. An uncaught exception would end in a traceback and,
-    # during a stop, in a node that is fenced without a reason in the log.
+    # This is the only place that catches every exception. An uncaught one would produce a traceback
+    # and, during a stop, get the node fenced without a reason in the log.
     except BaseException as error:
         return _report_failure(error, agent, action, environment, call)
 
 
 def _dispatch(call: Call) -> None:
-    """Validate the call and run the handler of the action."""
+    """Validate the call and run the action's handler."""
     if call.action == VALIDATE:
         _validate_all(call, Machine())
         return
@@ -101,8 +101,8 @@ def _timeout_error(action: str, seconds: float, location: str) -> errors.ActionT
     """Return the error for an action that has used up its timeout."""
     return errors.ActionTimedOut(
         f"{action} timed out (limit {seconds:g} s) at {location}",
-        remedy="raise the timeout of the operation if this node is just slow, otherwise report a "
-               "bug in the agent")
+        remedy="raise the operation's timeout if this node is just slow; otherwise, report a bug "
+               "in the agent")
 
 
 # Reporting a failed action
@@ -116,8 +116,8 @@ def _report_failure(error: BaseException, agent: Agent, action: str, environment
         probe = call is not None and call.is_probe
         code = _permitted_code(failure.code, action, probe=probe)
         if code == errors.NOT_RUNNING and probe:
-            # This is the normal result on every node that does not run the resource. With an exit
-            # reason, crm_mon would show it like a fault.
+            # This is the normal result on every node that is not running the resource. With an exit
+            # reason, crm_mon would show it as a fault.
             log.debug(str(failure))
         else:
             log.reason(str(failure))
@@ -131,9 +131,9 @@ def _permitted_code(code: int, action: str, *, probe: bool) -> int:
     """Return the code if the action may exit with it, otherwise ERR_GENERIC.
 
     Code that several actions share can raise an error that does not suit this action. A stop must
-    not report "not installed", because the service may still run. Only a monitor may report "not
-    running". Only start and validate-all may report "not configured", because Pacemaker then stops
-    the resource on every node.
+    not report "not installed", because the service may still be running. Only a monitor may report
+    "not running". Only start and validate-all may report "not configured", because Pacemaker then
+    stops the resource on every node.
     """
     if code == errors.NOT_RUNNING and action != "monitor":
         return errors.ERR_GENERIC
@@ -147,27 +147,30 @@ def _permitted_code(code: int, action: str, *, probe: bool) -> int:
 # Validation of the parameters and of this node
 
 def _validate_all(call: Call, machine: Machine) -> None:
-    """Run the action validate-all.
+    """Run the validate-all action.
 
-    According to the OCF specification, check level 0 validates only the parameters, and level 10
-    and above also the machine. crm and pcs call it without a level, on the node where the
-    administrator works. They get an error for a parameter that is invalid on every node. A problem
-    of this node is only a warning, because the resource may be meant for another node.
+    According to the OCF specification, check level 0 validates only the parameters, while levels 10
+    and above also validate the machine. crm and pcs call the action without a level, on the node
+    where the administrator is working. They get an error for a parameter that is invalid on every
+    node. A problem on this node is only a warning, because the resource may be meant for another
+    node.
 
-    All problems are logged. Raises errors.WrongParameter, or from check level 10 on the first
-    problem of this node.
+    All problems are logged.
+
+    Raises errors.WrongParameter for invalid parameters. At check level 10 and above, also raises
+    the first problem found on this node.
     """
     problems = _parameter_problems(call)
     for problem in problems:
         call.log.error(problem)
     if problems:
         raise errors.WrongParameter("; ".join(problems))
-    local = call.check_level >= LOCAL_LEVEL
+    checks_node = call.check_level >= LOCAL_LEVEL
     findings = []
     for finding in _findings(call, machine):
-        (call.log.error if local else call.log.warning)(str(finding))
+        (call.log.error if checks_node else call.log.warning)(str(finding))
         findings.append(finding)
-    if local and findings:
+    if checks_node and findings:
         raise findings[0]
 
 
@@ -190,7 +193,10 @@ def _parameter_problems(call: Call) -> list[str]:
 
 
 def _findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield the problems that prevent a start on this node. A raised error is the last one."""
+    """Yield the problems that prevent a start on this node.
+
+    If the agent's check raises an error, that error is yielded as the last problem.
+    """
     if call.agent.findings is not None:
         try:
             yield from call.agent.findings(call, machine)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The state file in /run that marks a resource without a process as started in this boot.
+"""A state file in /run, which records that a resource with no process was started since boot.
 
-The file disappears on a power loss, like everything else that was started.
+A power loss removes the file, just as it ends everything else that was started.
 
 A stop cannot remove it while /run is read-only. A later probe would then find the resource on two
 nodes, and Pacemaker would restart the healthy mail services on the other node. So in that case the
@@ -57,7 +57,7 @@ class StateFile:
         try:
             return self._files.read(self._void) != self._timestamp()
         except (OSError, errors.Failed):
-            return True     # not voided, or /var has failed, which must not stop the mail
+            return True     # not voided, or /var has failed, which must not stop the mail service
 
     def clear(self) -> str:
         """Remove the state file. Return a warning if that fails, otherwise "".
@@ -84,5 +84,5 @@ class StateFile:
         return True
 
     def _timestamp(self) -> bytes:
-        """Return the modification time of the state file, in the format of VOID_DIRECTORY."""
+        """Return the state file's modification time, in the format used in VOID_DIRECTORY."""
         return pack([repr(self._files.modified(self.path))])

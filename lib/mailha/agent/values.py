@@ -2,8 +2,9 @@
 """The types of parameter values.
 
 Every type strips surrounding spaces. Every type rejects control characters, line breaks, quotes, a
-leading dash and invalid UTF-8. These are never intended: they come from one level of shell quoting
-too many or from a pasted line. They would end up in command arguments, a unit file or a log.
+leading dash and invalid UTF-8. These are never intended: they come from an extra level of shell
+quoting or from a pasted line. If accepted, they would end up in command arguments, a unit file or a
+log.
 """
 
 from __future__ import annotations
@@ -14,16 +15,16 @@ from typing import Any
 from mailha.common import errors
 
 MAX_LENGTH = 4096
-"""Maximum characters in a value. This is PATH_MAX; no other type needs more."""
+"""Maximum length of a value in characters. This is PATH_MAX; no other type needs more."""
 
 MAX_NAME = 255
-"""Maximum bytes in one path component (NAME_MAX)."""
+"""Maximum length of one path component in bytes (NAME_MAX)."""
 
 MAX_USER = 32
-"""Maximum characters in a user name (useradd(8))."""
+"""Maximum length of a user name in characters (useradd(8))."""
 
 _MAX_QUOTED = 60
-"""Maximum characters of a value that a message quotes."""
+"""A value that is quoted in a message is truncated to this many characters."""
 
 _QUOTES = "'\"`"
 
@@ -45,7 +46,7 @@ _TAGS = ("UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=")
 
 
 class Invalid(ValueError):
-    """A value does not match its type. The one-line text names the value and what is expected."""
+    """A value does not match its type. The one-line message shows it and says what is expected."""
 
 
 class Type:
@@ -59,7 +60,7 @@ class Type:
 
     content_type = "string"
     options: tuple[str, ...] = ()
-    expected = "a text"
+    expected = "a string"
     absent: Any = None
 
     def parse(self, text: str) -> Any:
@@ -87,7 +88,10 @@ class Type:
         return value
 
     def invalid(self, text: str, problem: str) -> Invalid:
-        """Return the error for an invalid text. problem: for example "contains a space"."""
+        """Return the error for an invalid value.
+
+        problem: what is wrong with it, for example "contains a space".
+        """
         return Invalid(f"{quote_value(text)} {problem}, expected {self.expected}")
 
 
@@ -131,7 +135,8 @@ class Boolean(Type):
 class Words(Type):
     """A list of words, separated by spaces or commas.
 
-    allowed: the accepted words, or None for any word. unique: reject duplicates.
+    allowed: the accepted words, or None to accept any word.
+    unique: reject duplicates.
     """
 
     absent: tuple[str, ...] = ()
@@ -144,7 +149,7 @@ class Words(Type):
             self.expected = f"one or more of {', '.join(allowed)}"
 
     def parse(self, text: str) -> tuple[str, ...]:
-        """Return the words in their order. Raises Invalid, which names the word."""
+        """Return the words in the order given. Raises Invalid, which names the offending word."""
         words = self.clean(text, blanks=True).replace(",", " ").split()
         if not words:
             raise self.invalid(text, "is an empty list")
@@ -217,7 +222,7 @@ class Seconds(Type):
                          "2min")
 
     def parse(self, text: str) -> float:
-        """Return seconds. Raises Invalid."""
+        """Return the duration in seconds. Raises Invalid."""
         value = self.clean(text, blanks=True)
         number = value.rstrip("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
         factor = _UNITS.get(value[len(number):].lower())
@@ -373,7 +378,10 @@ class Paths(Type):
         self._slash = slash
 
     def parse(self, text: str) -> tuple[str, ...]:
-        """Return the paths in order, without duplicates. Raises Invalid, which names the path."""
+        """Return the paths in order, without duplicates.
+
+        Raises Invalid, which names the offending path.
+        """
         words = self.clean(text, blanks=True).replace(",", " ").split()
         if not words:
             raise self.invalid(text, "is an empty list")
@@ -383,10 +391,11 @@ class Paths(Type):
 
 
 class Devices(Type):
-    """The expected mounts: DEVICE for all paths, PATH=DEVICE for everything at or below PATH.
+    """The devices that paths are expected to be mounted from.
 
-    DEVICE is a path in /dev, UUID=... or LABEL=... of a file system (or PARTUUID=, PARTLABEL= of a
-    partition), or SERVER:/EXPORT.
+    A plain DEVICE applies to all paths, and PATH=DEVICE to everything at or below PATH. DEVICE is a
+    path in /dev, a file system's UUID=... or LABEL=..., a partition's PARTUUID=... or
+    PARTLABEL=..., or SERVER:/EXPORT.
     """
 
     expected = ("a list of DEVICE or PATH=DEVICE, where DEVICE is /dev/..., UUID=..., LABEL=... or "
@@ -406,7 +415,7 @@ class Devices(Type):
                 device = Path().parse(device)
             path = Path().parse(path) if path else ""
             if path in pairs:
-                raise self.invalid(text, f"has two devices for {path or 'all paths'}")
+                raise self.invalid(text, f"specifies two devices for {path or 'all paths'}")
             pairs[path] = device
         if not pairs:
             raise self.invalid(text, "is an empty list")
@@ -426,7 +435,7 @@ def _is_device(text: str) -> bool:
 # Values in messages
 
 def quote_value(text: str) -> str:
-    """Quote a text for a message: on one line, printable, and truncated if it is long."""
+    """Quote a string for a message: on one line, printable, and truncated if it is long."""
     cut = text if len(text) <= _MAX_QUOTED else text[:_MAX_QUOTED - 3] + "..."
     return f"'{errors.printable(cut)}'"
 

@@ -4,7 +4,7 @@
 Code raises an error where it detects the problem. The top level of the agent catches it, prints it
 as the ``ocf-exit-reason:`` line and exits with its code. No other code calls ``sys.exit``.
 
-The codes come from the OCF resource agent API 1.1. Choose the class by Pacemaker's reaction:
+The codes come from the OCF resource agent API 1.1. Choose a class by how Pacemaker should react:
 
 * 1: it restarts the resource on this node or, after ``migration-threshold``, on another node;
 * 3, 4, 5: it bans the resource from this node until an administrator runs a cleanup;
@@ -56,7 +56,7 @@ class UnknownAction(MailhaError):
 
 
 class NotRoot(MailhaError):
-    """The action needs root and was called by another user."""
+    """The action requires root, but was called by a different user."""
 
     code = ERR_PERM
 
@@ -64,9 +64,10 @@ class NotRoot(MailhaError):
 class NotAllowedHere(MailhaError):
     """This node must not run the resource, but another node may.
 
-    Raised for problems of this node only: missing software or unit, unusable STONITH, unsuitable
-    storage, data newer than the software. The code is OCF's "not installed". After a probe,
-    Pacemaker silently treats it as "not running here". After a start, it bans the node.
+    Raised only for problems that are local to this node: missing software or a missing unit,
+    unusable STONITH, unsuitable storage, or data that is newer than the software. The code is OCF's
+    "not installed". After a probe, Pacemaker silently treats it as "not running here". After a
+    start, it bans the resource from the node.
     """
 
     code = ERR_INSTALLED
@@ -79,8 +80,8 @@ class NotInstalled(NotAllowedHere):
 class WrongParameter(MailhaError):
     """A parameter of the resource is invalid on every node.
 
-    This error stops the resource everywhere. Raise it only for the text of a parameter, never for
-    the state of a node's files or mounts, and never from a probe or a monitor.
+    This error stops the resource everywhere. Raise it only because of a parameter's value, never
+    because of the state of a node's files or mounts, and never from a probe or a monitor.
     """
 
     code = ERR_CONFIGURED

@@ -33,15 +33,18 @@ def normalize(data: bytes) -> bytes:
 
 
 def decode(data: bytes, invalid: str = "replace") -> str:
-    """Return the text of a file. invalid: Python's error handler for bytes that are not UTF-8."""
+    """Return the text of a file.
+
+    invalid: Python's error handler for bytes that are not valid UTF-8.
+    """
     return normalize(data).decode("utf-8", invalid)
 
 
 def load(path: str, limit: int = MAX_SIZE) -> bytes:
     """Read a file that was named on the command line; "-" is the standard input.
 
-    Raises errors.Failed if the file is unreadable or larger than limit bytes. It never reads
-    further than the limit.
+    Raises errors.Failed if the file is unreadable or larger than limit bytes. Reading stops as soon
+    as the limit is exceeded.
     """
     try:
         with open(0 if path == "-" else path, "rb", closefd=path != "-") as file:
@@ -52,7 +55,7 @@ def load(path: str, limit: int = MAX_SIZE) -> bytes:
 
 
 def require_size(path: str, data: bytes, limit: int) -> bytes:
-    """Return the data unchanged. Raises errors.Failed if they exceed limit bytes."""
+    """Return the data unchanged. Raises errors.Failed if it exceeds limit bytes."""
     if len(data) > limit:
         raise errors.Failed(f"{path} is larger than the limit of {limit >> 20} MiB",
                             remedy="check that it is the right file")
@@ -76,7 +79,9 @@ def parse_list(text: str) -> list[str]:
 
 
 def parse_settings(data: bytes, path: str, title: str) -> dict[str, str]:
-    """Parse the "name: answer" lines of a file. title: the name of the file in messages.
+    """Parse the "name: answer" lines of a file.
+
+    title: what to call the file in messages.
 
     If a name is repeated with the same spelling, the last line wins, because scripts append to the
     file. Quotes and comments are removed, except from passwords, which may contain them.

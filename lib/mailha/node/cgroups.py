@@ -19,7 +19,7 @@ _GONE = (errno.ENOENT, errno.ENODEV, errno.EOPNOTSUPP)
 
 
 class Cgroups:
-    """The cgroup hierarchy of systemd: unified, hybrid or legacy.
+    """systemd's cgroup hierarchy: unified, hybrid or legacy.
 
     A path is a unit's ControlGroup property ("/system.slice/x.service"). systemd reports an empty
     path for a unit without a control group; that path is treated as an empty group.
@@ -31,7 +31,7 @@ class Cgroups:
         self._unified = True
 
     def populated(self, path: str) -> bool:
-        """Return True if the group or a subgroup has a running process. Zombies do not count.
+        """Return True if the group or a subgroup contains a running process. Zombies do not count.
 
         Returns False if the group does not exist. Raises errors.Failed if it cannot be read.
         """
@@ -84,11 +84,11 @@ class Cgroups:
             if os.access(f"{self._mount}{directory}/{marker}", os.F_OK):
                 self._base, self._unified = self._mount + directory, unified
                 return self._base
-        raise errors.Failed(f"cannot find the control groups of systemd under {self._mount}",
+        raise errors.Failed(f"cannot find systemd's control groups under {self._mount}",
                             remedy="mount cgroup2 there, or boot with systemd")
 
     def _read(self, path: str) -> bytes:
-        """Read a file of the hierarchy; return b"" if its group does not exist."""
+        """Read a file in the hierarchy; return b"" if its group does not exist."""
         try:
             with open(path, "rb") as file:
                 return file.read()
@@ -106,8 +106,8 @@ def default_path(unit: str) -> str:
     """Return the default control group of a service, which applies if it does not set Slice=.
 
     If this group is populated, it belongs to the unit. Otherwise the caller must query the unit's
-    ControlGroup property. The instances of a template share a slice (systemd.unit(5)), in whose
-    name special characters are escaped.
+    ControlGroup property. The instances of a template share a slice (systemd.unit(5)); special
+    characters in the name of that slice are escaped.
     """
     prefix, is_instance, _ = unit.partition("@")
     if not is_instance:

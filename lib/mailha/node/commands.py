@@ -2,11 +2,12 @@
 """Run programs and functions in child processes, each with a deadline.
 
 mailha starts all other programs through :class:`Children`. Each child runs in a new session, for
-two reasons. Its whole process group can be killed at the deadline. And a daemon that signals its
-process group cannot hit the agent (kopano-server up to 8.7 does that when it cannot bind).
+two reasons. First, its whole process group can be killed at the deadline. Second, a daemon that
+signals its process group cannot hit the agent (kopano-server up to 8.7 does that when it cannot
+bind).
 
-A child does not inherit open files, the environment or stdout, because Pacemaker waits for a daemon
-that keeps the agent's output open.
+A child does not inherit open files, the environment or stdout, because Pacemaker keeps waiting as
+long as a daemon holds the agent's output open.
 
 A forked child never returns to the caller's code. It exits with os._exit, so that the parent's
 handlers, `finally` blocks and buffered output do not run twice.
@@ -49,7 +50,8 @@ class ChildFailed(errors.Failed):
     command: its argument list.
     exit_code: its exit code; negative for a signal, None if it did not exit. (`code` is the exit
         code of the agent, as in every MailhaError.)
-    errno: from the failed start, or from an OSError in a forked function; otherwise 0.
+    errno: the error number from the failed start, or from an OSError in a forked function;
+        otherwise 0.
     stdout, stderr: its output.
     """
 
@@ -88,7 +90,7 @@ class Children:
             accept: Sequence[int] = (0,)) -> ChildResult:
         """Run a program, wait for it, and return its exit code and output.
 
-        argv[0] is searched in the PATH of the child's environment, which defaults to ENVIRONMENT.
+        argv[0] is looked up in the PATH of the child's environment, which defaults to ENVIRONMENT.
         Pass secrets through stdin, never through argv.
 
         Raises ChildMissing or ChildTimedOut. Raises ChildFailed if the child cannot be started or
@@ -115,7 +117,7 @@ class Children:
         if is_killed:
             problem = f"timed out after {timeout:g} s" if time.monotonic() >= deadline else \
                 f"printed more than {MAX_OUTPUT >> 20} MB"
-            stuck = "; it hangs in the kernel and cannot be killed"
+            stuck = "; it is stuck in the kernel and cannot be killed"
             raise ChildTimedOut(
                 f"{format_command(command)} {problem}{stuck if child.returncode is None else ''}",
                 command=command, stdout=stdout, stderr=stderr)
@@ -130,7 +132,7 @@ class Children:
         """Run function() in a forked child and return its result.
 
         Use this for any access to a file system that may be dead. A process that waits for a dead
-        NFS server cannot be killed, so the agent must not wait itself.
+        NFS server cannot be killed, so the agent itself must not be the one that waits.
 
         Raises ChildTimedOut at the timeout, without waiting for the child. If the function raises
         an exception, raises ChildFailed with its text (and the errno of an OSError).
@@ -168,8 +170,8 @@ class Children:
                        output: str | None = None) -> int:
         """Start a daemon in a new session, with exactly the given environment, and return its pid.
 
-        output: the file to append its stdout and stderr to (created with mode 0640); default
-        /dev/null.
+        output: the file to append its stdout and stderr to (created with mode 0640); by default,
+            /dev/null.
 
         Returns as soon as the program has been executed. Raises ChildMissing or ChildFailed.
         """
@@ -217,13 +219,12 @@ def _start_error(command: Sequence[str], error: Exception) -> ChildFailed:
     if number in (errno.ENOENT, errno.EACCES, errno.ENOEXEC, errno.ENOTDIR, errno.ELOOP):
         return ChildMissing(f"cannot execute {command[0] if command else ''!r}: {text}",
                             command=command, errno=number,
-                            remedy="install it, or put it into a directory in PATH")
+                            remedy="install it, or put it in a directory in PATH")
     remedies = {errno.EAGAIN: "too many processes: raise the limit or find what starts them",
-                errno.ENOMEM: "out of memory: find the process that uses it",
+                errno.ENOMEM: "out of memory: find the process that is using it up",
                 errno.EMFILE: "too many open files: raise the limit"}
     return ChildFailed(f"cannot start {format_command(command)}: {text}", command=command,
-                       errno=number,
-                       remedy=remedies.get(number, ""))
+                       errno=number, remedy=remedies.get(number, ""))
 
 
 def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes, bytes, bool]:
@@ -269,8 +270,8 @@ def _run_in_child(function: Callable[[], bytes], writer: int, timeout: float) ->
             result = _EXCEPTION + b"0 " + _one_line(str(error))
         except Exception as error:
             number = error.errno or 0 if isinstance(error, OSError) else 0
-            result = _EXCEPTION + b"%d %s" % (number,
-                                              _one_line(f"{type(error).__name__}: {error}"))
+            result = _EXCEPTION + b"%d %s" % (
+                number, _one_line(f"{type(error).__name__}: {error}"))
         with open(writer, "wb") as pipe:
             pipe.write(result)
     finally:
@@ -284,8 +285,8 @@ def _one_line(text: str) -> bytes:
 def _close_inherited(writer: int) -> None:
     """Close all inherited files except the pipe, and redirect 0, 1 and 2 to /dev/null.
 
-    Otherwise a child that hangs in the kernel would hold the agent's locks and its output, for
-    which Pacemaker waits.
+    Otherwise a child that hangs in the kernel would keep holding the agent's locks, and also its
+    output, which Pacemaker waits on.
     """
     null = os.open("/dev/null", os.O_RDWR)
     for standard in range(3):

@@ -2,12 +2,13 @@
 """Follow a mount from its source device down to the disks, using only /proc and /sys.
 
 /sys/dev/block lists every block device by its number. In a device's directory, `slaves` names the
-components of a device mapper, md or bcache device. `loop/backing_file` names the file of a loop
-device, which is on another mount. The kernel name and the path in /sys/devices show how a device is
-connected: a SCSI disk below "session3" uses iSCSI, and one below "rport-1:0-0" uses Fibre Channel.
+components of a device mapper, md or bcache device. `loop/backing_file` names a loop device's
+backing file, which is on another mount. The kernel name and the path in /sys/devices show how a
+device is connected: a SCSI disk below "session3" uses iSCSI, and one below "rport-1:0-0" uses Fibre
+Channel.
 
 No device is opened and no file system is accessed. lsblk is not used, because it shows neither
-where the file of a loop device is, nor whether a disk is dead, suspended or disconnected.
+where a loop device's backing file is stored, nor whether a disk is dead, suspended or disconnected.
 """
 
 from __future__ import annotations
@@ -25,39 +26,41 @@ DEV = "/dev/"
 EXT4 = "/sys/fs/ext4"
 """Contains a directory for each ext4 file system that is mounted anywhere on this node."""
 
-REPAIR = "stop the mail, unmount the disk on every node, and check it with 'fsck -f'"
+REPAIR = "stop the mail service, unmount the disk on every node, and check it with 'fsck -f'"
 """The remedy for errors that a file system has recorded."""
 
 VIRTUAL = "/devices/virtual/"
 """Part of the /sys path of every device that is not hardware."""
 
 MAX_LINKS = 10
-"""The most symbolic links from a name in /dev to the device. udev creates one."""
+"""Maximum number of symbolic links between a name in /dev and the device. udev creates one."""
 
 MAX_DEPTH = 16
-"""The most stacked devices. A volume in a loop file on a volume in a loop file has eight."""
+"""Maximum number of stacked devices. A volume in a loop file, nested in another such volume, makes
+a stack of eight."""
 
 REMOVED = " (deleted)"
 """The suffix that the kernel adds to the path of an open file that has been removed."""
 
 NO_FILE = "mount the disk itself, not a file"
-"""The remedy for any problem with the file of a loop device."""
+"""The remedy for any problem with a loop device's backing file."""
 
 # Kinds of devices that are treated in a special way.
 MEMORY = "memory"
 NBD = "network block device"
 
 _COMPOSED = ("md", "bcache")
-"""The kinds of devices that consist of other devices, like all device mapper devices."""
+"""The kinds of devices that consist of other devices, as all device mapper devices also do."""
 
 
 class Chain:
     """The devices under a mount.
 
     names: the devices from the top down, for display: "dm-0 (LVM vg-mail)", "sdb1", "sdb (iSCSI)".
-    numbers: the numbers of the file system's top devices, such as "8:17". faults: why the mount is
-    unfit, the most important first. damage: the errors that the file system has recorded, "" for
-    none. warnings: for the administrator.
+    numbers: the device numbers of the file system's top-level devices, such as "8:17".
+    faults: the reasons why the mount is unusable, the most important first.
+    damage: a message about the errors that the file system has recorded; "" if there are none.
+    warnings: messages for the administrator.
     """
 
     def __init__(self) -> None:
@@ -71,7 +74,7 @@ class Chain:
 class DiskFault(NamedTuple):
     """A problem with the devices under a mount.
 
-    reason: the end of a sentence that begins with the path and its mount.
+    reason: completes a message that begins by naming the path and its mount.
     """
 
     reason: str
@@ -82,8 +85,10 @@ def follow(machine: Machine, table: MountTable, mount: Mount,
            kinds: Sequence[FileSystemKind]) -> Chain:
     """Follow the devices under a mount whose type is accepted.
 
-    table: our mounts, to locate the files of loop devices. kinds: the file systems on which such a
-    file is allowed. Raises errors.Failed if /sys cannot be read at all.
+    table: this process's mount table, used to locate the backing files of loop devices.
+    kinds: the kinds of file system on which a backing file is allowed.
+
+    Raises errors.Failed if /sys cannot be read at all.
     """
     return _Walk(machine, table, kinds).from_mount(mount)
 
@@ -91,8 +96,10 @@ def follow(machine: Machine, table: MountTable, mount: Mount,
 def number_of(machine: Machine, device: str) -> str:
     """Return the number ("8:17") of a block device by its path; "" if it does not exist.
 
-    device: "/dev/sdb1", "/dev/mapper/vg-mail", "/dev/disk/by-uuid/...". /dev is in memory and never
-    blocks. Raises errors.Failed for a link that cannot be read.
+    device: a path such as "/dev/sdb1", "/dev/mapper/vg-mail" or "/dev/disk/by-uuid/...". /dev is in
+        memory, so accessing it never blocks.
+
+    Raises errors.Failed for a link that cannot be read.
     """
     path = device
     for _ in range(MAX_LINKS):
@@ -136,12 +143,12 @@ class _Walk:
         return self._chain
 
     def _check_dead_disks(self) -> None:
-        """Record a fault only if all disks are dead, because a mirror works with one disk less."""
+        """Record a fault only if all disks are dead, because a mirror survives the loss of one."""
         if self._dead and len(self._dead) == self._leaves:
-            self._fault("; ".join(self._dead), "find the cause in the kernel log, reconnect the "
-                        "disk, and mount it again")
+            self._fault("; ".join(self._dead),
+                        "find the cause in the kernel log, reconnect the disk, and mount it again")
         else:
-            self._chain.warnings.extend(f"{dead}; other disks are left" for dead in self._dead)
+            self._chain.warnings.extend(f"{dead}; other disks remain" for dead in self._dead)
 
     def _numbers(self, mount: Mount) -> list[str]:
         """Return the numbers of the devices that hold a file system."""
@@ -155,7 +162,7 @@ class _Walk:
         return _members(self._machine, number) if mount.fstype == "btrfs" else [number]
 
     def _fault(self, reason: str, remedy: str) -> None:
-        """Record why the mount is unfit."""
+        """Record why the mount is unusable."""
         self._chain.faults.append(DiskFault(reason, remedy))
 
     def _device(self, number: str, depth: int) -> None:
@@ -173,7 +180,7 @@ class _Walk:
                         "unmount the file system, and mount it again")
             return
         parent, name = link.split("/")[-2:]
-        # The parent directory of a disk is "block", or for NVMe that of its controller.
+        # A disk's parent directory is "block" or, for NVMe, the directory of its controller.
         partition = parent != "block" and text(self._machine, f"{base}/partition") != ""
         state = state_of(self._machine, base, link, name, partition)
         self._chain.names.append(f"{name} ({state.words})" if state.words else name)
@@ -202,7 +209,8 @@ class _Walk:
                 ) -> bool:
         """Continue with the components of a device. Return False if it has none.
 
-        virtual: True if the device is not hardware. needs_slaves: True if it must have components.
+        virtual: True if the device is not hardware.
+        needs_slaves: True if it must have components.
         """
         # Hardware has no components.
         slaves = self._machine.files.names(f"{base}/slaves") if virtual else []
@@ -219,17 +227,18 @@ class _Walk:
         return bool(slaves)
 
     def _loop(self, base: str, name: str, depth: int) -> None:
-        """Continue with the mount that holds the file of a loop device. It must be local."""
+        """Continue with the mount that holds a loop device's backing file. It must be local."""
         file = text(self._machine, f"{base}/loop/backing_file")
         if not file.startswith("/") or file.endswith(REMOVED):
-            self._fault(f"the file of its device {name} is gone: {file or 'it has none'}", NO_FILE)
+            self._fault(f"the backing file of {name} is gone: {file or 'it has none'}",
+                        NO_FILE)
             return
         # The path comes from the kernel, so it contains no links.
         mount = self._table.find(file)
         kind = mounts.kind_of(mount.fstype)
         self._chain.names.append(f"'{file}' on {mount.fstype} {mount.source}")
         if not mounts.is_local(mount) or kind is mounts.MEMORY and kind not in self._kinds:
-            self._fault(f"the file of its device {name}, '{file}', is on {mount.fstype} "
+            self._fault(f"the backing file of {name}, '{file}', is on {mount.fstype} "
                         f"'{mount.source}' at '{mount.mount_point}', which is {kind.words}",
                         NO_FILE)
         elif kind in (mounts.DISK, mounts.CLUSTER):
@@ -238,7 +247,7 @@ class _Walk:
 
 
 def _members(machine: Machine, number: str) -> list[str]:
-    """Return the numbers of all devices of the btrfs that contains the given device."""
+    """Return the numbers of all devices in the btrfs file system that uses the given device."""
     name = name_of(machine, number)
     for identity in machine.files.names("/sys/fs/btrfs"):
         directory = f"/sys/fs/btrfs/{identity}/devices"
@@ -273,8 +282,8 @@ _MAPPED = (("LVM-", "LVM"), ("CRYPT-", "encrypted"), ("mpath-", "multipath"))
 
 _DEAD = ("offline", "transport-offline", "cancel", "deleted", "dead", "deleting",
          "deleting (no IO)")
-"""The kernel's states for a disk that does not recover automatically: for SCSI (scsi_sysfs.c) and
-NVMe (nvme/host/sysfs.c). "blocked" and "connecting" are temporary."""
+"""The kernel's states for a disk that does not recover automatically, for both SCSI (scsi_sysfs.c)
+and NVMe (nvme/host/sysfs.c). "blocked" and "connecting" are temporary."""
 
 _ALIVE = ("", "running", "created", "live", "new", "Connected", "Reconfigured")
 """The states of a working disk. The last two are Xen's (xenbus_probe.c)."""
@@ -283,8 +292,9 @@ _ALIVE = ("", "running", "created", "live", "new", "Connected", "Reconfigured")
 class DeviceState(NamedTuple):
     """The kind and the state of a block device.
 
-    words: its kind, "" for a plain disk. dead: why it can neither read nor write, "" if it can.
-    warnings: for the administrator.
+    words: a description of its kind; "" for a plain disk.
+    dead: why it can be neither read nor written; "" if it is working.
+    warnings: messages for the administrator.
     """
 
     words: str
@@ -295,15 +305,16 @@ class DeviceState(NamedTuple):
 def state_of(machine: Machine, base: str, link: str, name: str, partition: bool) -> DeviceState:
     """Return the kind and the state of a block device.
 
-    base: its directory in NUMBERS. link: the target of that link in /sys/devices. partition: True
-    if it is a partition, whose disk is checked next.
+    base: its directory in NUMBERS, which is a symbolic link.
+    link: the target of that link in /sys/devices.
+    partition: True if the device is a partition; its disk is then checked next.
     """
     if partition:
         return DeviceState("")
     words = _kind(machine, base, link, name)
     dead = ""
     warnings = []
-    # Only virtual devices: the directory of removed hardware disappears.
+    # Check only virtual devices, because the directory of removed hardware disappears.
     if VIRTUAL in link and text(machine, f"{base}/size") == "0":
         dead = "has size 0: nothing is attached to it"
     if words == NBD:
@@ -313,7 +324,7 @@ def state_of(machine: Machine, base: str, link: str, name: str, partition: bool)
     if state in _DEAD:
         dead = f"is {state}"
     elif state not in _ALIVE:
-        warnings.append(f"{name} does not answer at the moment: it is {state}")
+        warnings.append(f"{name} is not responding at the moment: it is {state}")
     if name.startswith("dm-") and text(machine, f"{base}/dm/suspended") == "1":
         warnings.append(f"{name} is suspended: writes to it wait until it is resumed "
                         "('dmsetup info')")
@@ -343,7 +354,7 @@ def _kind(machine: Machine, base: str, link: str, name: str) -> str:
 
 
 def name_of(machine: Machine, number: str) -> str:
-    """Return the kernel's name of a device ("sdb1"); "" if no device has this number."""
+    """Return the kernel's name for a device ("sdb1"); "" if no device has this number."""
     return machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
 
 
@@ -361,7 +372,7 @@ def damage(machine: Machine, name: str) -> str:
 
 
 def text(machine: Machine, path: str) -> str:
-    """Return a small file of /sys without its line end; "" if it is missing or unreadable."""
+    """Read a small file in /sys, without its final newline; "" if it is missing or unreadable."""
     try:
         return machine.files.read(path, 8192).decode("utf-8", "surrogateescape").rstrip("\n")
     except OSError:

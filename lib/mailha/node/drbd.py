@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 PROGRESS = "/proc/drbd"
 """The file in which DRBD 8.4 reports the sync progress."""
 RESOURCES = "/sys/kernel/debug/drbd/resources"
-"""DRBD 9 has a file of the same format below this directory for each volume and peer."""
+"""Below this directory, DRBD 9 provides a file in the same format for each volume and peer."""
 
 ESTIMATE_STEP = 300
 """The estimated end of a sync is rounded up to this many seconds, so that it stays stable."""
@@ -34,7 +34,7 @@ class Mirror(NamedTuple):
 
     own, peer: the disk states on this node and, if known, on the other nodes.
     done: the progress of the slowest sync in percent; "" if no sync is running.
-    out_of_sync: the KiB that are known to differ.
+    out_of_sync: the amount of data that is known to differ, in KiB.
     """
 
     own: list[str]
@@ -114,7 +114,7 @@ def _estimated_finish(machine: Machine) -> str:
         try:
             text = machine.files.read(file).decode("utf-8", "replace")
         except (OSError, errors.Failed):
-            continue        # a file of the other DRBD version
+            continue        # this file belongs to the other DRBD version
         remaining += [int(hours) * 3600 + int(minutes) * 60 + int(seconds)
                       for hours, minutes, seconds
                       in re.findall(r"\bfinish: (\d+):(\d+):(\d+)", text)]

@@ -105,7 +105,7 @@ class Files:
             raise failure("read the link", path, error) from None
 
     def block_device(self, path: str) -> str:
-        """Return the number ("8:17") of the block device at the path, "" if there is none."""
+        """Return the number ("8:17") of the block device at the path; "" if there is none."""
         try:
             info = os.stat(self._root + path)
         except OSError:
@@ -165,8 +165,10 @@ class Files:
         """Lock the file, creating it if needed. Return None if another process holds the lock.
 
         This is an fcntl lock. The kernel releases it when the process ends, so it is never stale.
-        Unlike with flock(2), a forked child, which may hang on a dead disk for hours, does not
-        inherit it. Raises errors.Failed.
+        Unlike a flock(2) lock, it is not inherited by a forked child, which could hang on a dead
+        disk for hours.
+
+        Raises errors.Failed.
         """
         try:
             descriptor = os.open(self._root + path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
@@ -238,8 +240,10 @@ def lock_holder(path: str) -> int | None:
     This queries the kernel without taking the lock. No pid file is needed, and a process that has
     ended never holds a lock.
 
-    The pid is 0 for a process in another pid namespace. The result is None for a lock of this
-    process, a missing file, and a file system without locks. Raises OSError.
+    The pid is 0 for a process in another pid namespace. The result is None if this process holds
+    the lock, if the file is missing, or if the file system does not support locks.
+
+    Raises OSError.
     """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
@@ -263,9 +267,9 @@ one."""
 
 
 def pack(lines: Iterable[str], *, end: bool = True) -> bytes:
-    """Return the content of a state file: the format line, the given lines, and the line "end".
+    """Return the content of a state file: the format line, the given lines, and an "end" line.
 
-    end: False for the few files in /run that have never had the line "end".
+    end: False for the few files in /run that have never had an "end" line.
     """
     return "\n".join([FORMAT, *lines, *(["end"] if end else []), ""]).encode(
         "utf-8", "surrogateescape")

@@ -42,7 +42,7 @@ class Clock:
     """The machine's clocks. Deadlines use monotonic(), because the wall clock can jump."""
 
     def monotonic(self) -> float:
-        """Return seconds that never run backwards. Only differences are meaningful."""
+        """Return a time in seconds that never runs backwards. Only differences are meaningful."""
         return time.monotonic()
 
     def wall(self) -> float:

@@ -33,7 +33,9 @@ class MountTableDamaged(errors.Failed):
 def mounts(machine: Machine, process: str = "self") -> MountTable:
     """Return the mount table of this process, or of another process.
 
-    process: its pid. Raises MountTableDamaged.
+    process: the pid of the other process.
+
+    Raises MountTableDamaged.
     """
     path = TABLE if process == "self" else f"/proc/{process}/mountinfo"
     try:
@@ -89,7 +91,9 @@ def unreadable(path: str, error: OSError) -> MountTableDamaged:
 class MountTable:
     """A snapshot of the mounts in one mount namespace.
 
-    text: the content of a mountinfo file. Keep the table to look up several paths consistently.
+    text: the content of a mountinfo file.
+
+    Use the same table for several lookups to get consistent results.
 
     A longest-prefix search would be wrong: a mount on /srv hides an older mount on /srv/mail, which
     stays in the table and which findmnt -T still reports. So a lookup starts at the root and
@@ -134,8 +138,9 @@ class MountTable:
     def chain(self, path: str) -> list[Mount]:
         """Return the mounts that the kernel traverses to reach a path, starting at /.
 
-        This includes all mounts that are stacked on one directory. Raises the same errors as
-        :meth:`find`.
+        This includes all mounts that are stacked on one directory.
+
+        Raises the same errors as :meth:`find`.
         """
         path = normalize_path(path)
         root_mounts = self.at("/")
@@ -154,7 +159,7 @@ class MountTable:
         return chain
 
     def along(self, path: str) -> list[Mount]:
-        """Return the visible mounts along a path. An access to the path touches all of them.
+        """Return the visible mounts along a path. Accessing the path touches all of them.
 
         Raises the same errors as :meth:`find`.
         """
@@ -163,7 +168,7 @@ class MountTable:
                 if mount.mount_point != covering.mount_point] + chain[-1:]
 
     def below(self, path: str) -> list[Mount]:
-        """Return the visible mounts below a path, without the mount at the path itself.
+        """Return the visible mounts below a path, excluding the mount at the path itself.
 
         Raises the same errors as :meth:`find`.
         """

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Query and compare the versions of installed packages.
 
-The comparison protects the data, so it differs from a package manager's order in two ways. The
-epoch ("1:10.0.6") is ignored, because it makes a lower version count as newer and would hide
-exactly the downgrade that must be detected. The package revision ("-0+deb12u1") is ignored, because
-it only marks a rebuild of the same software.
+The comparison exists to protect the data, so it differs from a package manager's ordering in two
+ways. The epoch ("1:10.0.6") is ignored, because it makes a lower version count as newer and would
+hide exactly the downgrade that must be detected. The package revision ("-0+deb12u1") is ignored,
+because it only marks a rebuild of the same software.
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ _INSTALLED_STATES = frozenset(("installed", "unpacked", "half-configured", "trig
 
 
 class VersionUnreadable(errors.Failed):
-    """A text is not a valid version."""
+    """A string is not a valid version."""
 
 
 class PackageQueryFailed(errors.Failed):
-    """A package database does not respond, so the state of the package is unknown."""
+    """A package database is not responding, so the state of the package is unknown."""
 
 
 def version(machine: Machine, package: str, timeout: float) -> Version | None:
     """Return the installed version of a package, or None if neither dpkg nor rpm has it.
 
-    timeout: seconds for both databases together.
+    timeout: the total time allowed for querying both databases, in seconds.
 
     Raises errors.NotInstalled if the installation was interrupted. Raises PackageQueryFailed if a
-    database does not respond. That happens on an overloaded node, and must not ban the node.
+    database does not respond. That happens on an overloaded node, and must not get the resource
+    banned from it.
     """
     deadline = machine.clock.monotonic() + timeout
     last_error = None

@@ -29,13 +29,15 @@ MAX_PATH = 4095
 
 
 class DiskTimedOut(errors.Failed):
-    """An access to a path timed out, because its disk or server is dead or badly overloaded."""
+    """Accessing a path timed out, because its disk or server is dead or badly overloaded."""
 
 
 class MountRejected(errors.Failed):
     """The path leads to a mount that must not be accessed.
 
-    path: the part that was resolved. rest: the remaining part. mount: the rejected mount.
+    path: the part of the path that was resolved.
+    rest: the remaining part.
+    mount: the rejected mount.
     """
 
     def __init__(self, path: str, mount: Mount, rest: str = "") -> None:
@@ -57,7 +59,9 @@ class PathUnresolvable(errors.Failed):
 
 def access_in_child(machine: Machine, path: str, work: Callable[[], bytes],
                     timeout: float) -> bytes:
-    """Run work() in a child and return its result. path: the accessed path, for the message.
+    """Run work() in a child and return its result.
+
+    path: the path that work() accesses, for the error message.
 
     Raises DiskTimedOut after timeout seconds, and commands.ChildFailed if work() raises.
     """
@@ -66,14 +70,15 @@ def access_in_child(machine: Machine, path: str, work: Callable[[], bytes],
     except ChildTimedOut:
         raise DiskTimedOut(f"'{path}' did not respond within {timeout:g} s",
                            remedy="check its disk or server: 'ps -eo pid,stat,wchan,args' shows "
-                                  "the processes that hang in state D") from None
+                                  "the processes that are stuck in state D") from None
 
 
 def resolve(machine: Machine, path: str, *, timeout: float,
             accept: Callable[[Mount], bool] = mounts.is_local) -> str:
     """Resolve the symbolic links in a path. Components that do not exist are left unchanged.
 
-    accept: returns True if a mount may be accessed. timeout: in seconds.
+    accept: returns True if a mount may be accessed.
+    timeout: the time limit in seconds.
 
     Raises MountRejected for the first mount that is not accepted, PathUnresolvable for a loop,
     errors.Failed for an unreadable component or an invalid path, and DiskTimedOut if the disk does
@@ -126,7 +131,7 @@ def follow(table: MountTable, path: str, accept: Callable[[Mount], bool],
 
     start: the resolved directory that a relative path starts from; "" for an absolute path.
 
-    Raises MountRejected, PathUnresolvable and errors.Failed, as :func:`resolve` does.
+    Raises MountRejected, PathUnresolvable or errors.Failed, as :func:`resolve` does.
     """
     if len(os.fsencode(path)) > MAX_PATH:
         raise _too_long(path)

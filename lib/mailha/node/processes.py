@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Read processes from /proc.
 
-A process is identified by its pid together with its start time. Pids are reused, after a reboot
-even within seconds, so a stale pid file can name another process (Pacemaker pull request 1147). If
-a process disappears between two reads, the result is None, never an exception.
+A process is identified by its pid together with its start time. Pids are reused, and after a reboot
+that can happen within seconds, so a stale pid file can point to a different process (Pacemaker pull
+request 1147). If a process disappears between two reads, the result is None, never an exception.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _GONE = (errno.ENOENT, errno.ESRCH)
 class Processes:
     """The processes in our pid namespace.
 
-    Processes of containers also appear in /proc, but are ignored. A mail server in a container is
+    Processes in containers also appear in /proc, but are ignored. A mail server in a container is
     not managed by this node and must never be killed.
     """
 
@@ -47,7 +47,7 @@ class Processes:
         return Process(pid, start_time, state, parent, command, self._executable(pid), self)
 
     def all(self) -> Iterator[Process]:
-        """Yield every process of our pid namespace, zombies and kernel threads included."""
+        """Yield every process in our pid namespace, including zombies and kernel threads."""
         for pid in self._pids():
             if self._is_in_namespace(pid):
                 process = self.read(pid)
@@ -55,14 +55,14 @@ class Processes:
                     yield process
 
     def find(self, executable: str) -> list[Process]:
-        """Return the processes that run this program, except zombies."""
+        """Return the processes that are running this program, except zombies."""
         return self.find_each([executable])[executable]
 
     def find_each(self, executables: Iterable[str]) -> dict[str, list[Process]]:
         """Return the result of find() for each of several programs.
 
         A process also matches if an upgrade has removed its file ("(deleted)"), or if it is a
-        Python interpreter that runs the program as a script.
+        Python interpreter that is running the program as a script.
         """
         matches: dict[str, list[Process]] = {executable: [] for executable in executables}
         for pid in self._pids():
@@ -79,7 +79,7 @@ class Processes:
         return matches
 
     def find_java(self, mains: Iterable[str]) -> dict[str, list[Process]]:
-        """Return, for each word, the running Java processes that have it on the command line.
+        """Return, for each name in mains, the running Java processes with it in their arguments.
 
         All Java services run the same executable and differ only in their class or application.
         """
@@ -97,7 +97,7 @@ class Processes:
         return [process for process in processes if process is not None and process.alive]
 
     def is_same(self, process: Process) -> bool:
-        """Return True if this process still runs: same pid, same start time, not a zombie."""
+        """Return True if this process is still running: same pid and start time, not a zombie."""
         current = self.read(process.pid)
         return current is not None and current.start_time == process.start_time and current.alive
 
@@ -105,8 +105,10 @@ class Processes:
         """Send a signal to the process. Return False if the process has already exited.
 
         The signal cannot hit another process that reuses the pid, because the pidfd is opened
-        before the start time is compared. Kernels before 5.3 have no pidfd, so kill() directly
-        follows the check. Raises errors.Failed if the kernel refuses.
+        before the start time is compared. Kernels before 5.3 have no pidfd; on those, kill() is
+        called immediately after the check.
+
+        Raises errors.Failed if the kernel refuses.
         """
         try:
             descriptor = os.pidfd_open(process.pid)
@@ -133,7 +135,7 @@ class Processes:
         return True
 
     def age(self, process: Process) -> float:
-        """Return for how many seconds the process has been running (resolution 10 ms)."""
+        """Return how long the process has been running, in seconds (with a resolution of 10 ms)."""
         ticks = os.sysconf("SC_CLK_TCK")
         return max(0.0, time.clock_gettime(time.CLOCK_BOOTTIME) - process.start_time / ticks)
 
@@ -149,7 +151,7 @@ class Processes:
         return parse_cgroup(self._read_file(pid, "cgroup"))
 
     def directory_of(self, pid: int) -> str:
-        """Return the working directory of a pid; "" if the process has exited or denies access."""
+        """Return a process's working directory; "" if it has exited or access is denied."""
         try:
             return os.readlink(f"{self._proc}/{pid}/cwd")
         except OSError:
@@ -163,7 +165,7 @@ class Processes:
                                 remedy="mount /proc") from None
 
     def _read_file(self, pid: int, name: str) -> bytes:
-        """Read a file in /proc/PID; return b"" if the process has exited or denies access."""
+        """Read a file in /proc/PID; return b"" if the process has exited or access is denied."""
         path = f"{self._proc}/{pid}/{name}"
         try:
             with open(path, "rb") as file:
@@ -241,14 +243,14 @@ class Process:
         return self._source.cgroup_of(self.pid)
 
     def directory(self) -> str:
-        """Return its working directory; "" if it has exited or denies access."""
+        """Return its working directory; "" if it has exited or access is denied."""
         return self._source.directory_of(self.pid)
 
     def runs(self, executable: str) -> bool:
-        """Return True if the process runs this program, directly or as an interpreter's script.
+        """Return True if the process is running this program, directly or through an interpreter.
 
         executable: the path with all links resolved, as the kernel reports it. The script path on
-        the command line may contain links.
+            the command line may contain links.
         """
         if self.executable == executable or not is_interpreter(self.executable):
             return self.executable == executable
@@ -283,7 +285,7 @@ def script_of(arguments: list[str]) -> str:
 def parse_stat(data: bytes) -> tuple[str, str, int, int, bool] | None:
     """Parse /proc/PID/stat into (command, state, parent, start time, is a thread).
 
-    Returns None if the data are malformed. The command is in parentheses and may contain spaces and
+    Returns None if the data is malformed. The command is in parentheses and may contain spaces and
     parentheses, so it ends at the last ")" (proc(5)). /proc does not list thread ids, but they can
     be opened. A thread is recognized by its missing exit signal (CLONE_THREAD in the kernel's
     fork.c).

@@ -24,7 +24,7 @@ Endpoint = Union[tuple[str, int], str]
 """A numeric address and a port, or the path of a unix socket."""
 
 ANY_ADDRESS = "any"
-"""Matches any address, for services that have only a fixed port."""
+"""Matches any address, for services where only the port is known."""
 
 # The flags of a listening socket: __SO_ACCEPTCON in linux/net.h, the only flag that /proc shows.
 _ACCEPTS = b"00010000"
@@ -138,9 +138,9 @@ def canonical(address: str) -> str:
 def listens(listener: TcpListener, host: str, port: int) -> bool:
     """Return True if the listener accepts connections to host and port.
 
-    host: a numeric address, "localhost" (IPv4 or IPv6, because a machine may lack IPv6),
-    ANY_ADDRESS, or a wildcard from a configuration file: "*", "" or "0.0.0.0" (all IPv4), "::" (all
-    IPv6).
+    host: a numeric address, "localhost", ANY_ADDRESS, or a wildcard from a configuration file.
+        "localhost" matches IPv4 or IPv6, because a machine may lack IPv6. The wildcards are "*", ""
+        and "0.0.0.0" for all IPv4 addresses, and "::" for all IPv6 addresses.
 
     A listener on "::" also accepts IPv4, unless it is IPv6-only. A listener on "::ffff:192.0.2.1"
     accepts only IPv4.
@@ -204,9 +204,9 @@ _CAUSES = {errno.ECONNREFUSED: "refused", errno.ECONNRESET: "reset", errno.EPIPE
 class ConnectionFailed(errors.Failed):
     """A connection to a service failed.
 
-    cause: "refused" (nothing listens), "missing" (the unix socket does not exist), "timeout",
-    "reset", "closed" (before the reply was complete), "unreachable", "flood" (a line exceeds the
-    limit), or "other".
+    cause: "refused" (nothing is listening), "missing" (the unix socket does not exist), "timeout",
+        "reset", "closed" (before the reply was complete), "unreachable", "flood" (a line exceeds
+        the limit), or "other".
     """
 
     def __init__(self, reason: str, cause: str) -> None:
@@ -300,7 +300,7 @@ class ClientSocket:
         while b"\n" not in self._buffer:
             if len(self._buffer) > limit:
                 raise ConnectionFailed(f"{self._name} sent {len(self._buffer)} bytes without a "
-                                       "line end", "flood")
+                                       "line ending", "flood")
             try:
                 self._socket.settimeout(_time_left(deadline))
                 chunk = self._socket.recv(16384)
@@ -341,7 +341,10 @@ def _time_left(deadline: float) -> float:
 
 
 def _failure(subject: str, error: Exception) -> ConnectionFailed:
-    """Convert a socket error to ConnectionFailed. subject: the start of the message."""
+    """Convert a socket error to ConnectionFailed.
+
+    subject: the start of the message.
+    """
     if isinstance(error, SocketTimeout):
         return ConnectionFailed(f"{subject}: timed out", "timeout")
     number = getattr(error, "errno", None)
@@ -362,7 +365,7 @@ def bind(listener: socket, path: str) -> None:
 
 
 def _call_with_short_path(path: str, call: Callable[[str], None]) -> None:
-    """Call connect(2) or bind(2) with a short path of the same socket."""
+    """Call connect(2) or bind(2) with a short path to the same socket."""
     short, directory = short_path(path)
     try:
         call(short)
@@ -400,7 +403,7 @@ _NETLINK_TIMEOUT = 2.0
 
 
 class TcpListener(NamedTuple):
-    """A TCP socket in the state LISTEN.
+    """A TCP socket in the LISTEN state.
 
     family: 4 or 6.
     only6: True for an IPv6 socket that does not accept IPv4 connections (IPV6_V6ONLY).

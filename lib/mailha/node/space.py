@@ -15,10 +15,11 @@ from mailha.node.machine import Machine
 
 @dataclass
 class Space:
-    """The usage of a file system, in bytes and inodes. free: without the space reserved for root.
+    """The usage of a file system, in bytes and inodes.
 
-    percent: as in df(1), for bytes or inodes, whichever is higher. inodes: 0 if the file system has
-    no fixed number of inodes.
+    free: the free bytes, excluding the space reserved for root.
+    inodes: the total number of inodes; 0 if the file system has no fixed number.
+    percent: the percentage used, as in df(1), of either bytes or inodes, whichever is higher.
     """
 
     path: str
@@ -30,15 +31,16 @@ class Space:
 
     @property
     def lacks_inodes(self) -> bool:
-        """True if a higher share of the inodes than of the blocks is used."""
+        """True if the percentage of inodes used is higher than the percentage of blocks used."""
         return self.percent > _percent(self.used, self.free)
 
 
 def measure(machine: Machine, directories: Sequence[str], timeout: float) -> list[Space]:
-    """Return the usage of the file systems of some directories.
+    """Return the usage of the file systems that hold the given directories.
 
-    Each file system appears once, under its first directory. Raises mailha.node.paths.DiskTimedOut
-    and ChildFailed.
+    Each file system appears once, under the first of its directories.
+
+    Raises mailha.node.paths.DiskTimedOut or ChildFailed.
     """
     def measure_all() -> bytes:
         spaces: dict[int, Space] = {}

@@ -53,8 +53,8 @@ class Unit(NamedTuple):
     commands: the argument lists of ExecStart=, each beginning with the path of the program.
     files: the unit file and its drop-ins, in the order in which they apply.
     outdated: True if one of these files has changed since systemd read it.
-    enabled: UnitFileState: "enabled", "disabled", "static"...
-    restart, stop_timeout: Restart= and TimeoutStopSec=, which can be "infinity".
+    enabled: the UnitFileState property: "enabled", "disabled", "static"...
+    restart, stop_timeout: the values of Restart= and TimeoutStopSec=; the latter can be "infinity".
     condition, assertion: True if the conditions and assertions held at the last start.
     result: the result of the last run; "success" unless it failed.
     kind, pid_file: Type= and PIDFile= of a service.
@@ -135,8 +135,7 @@ class Systemd:
         properties of each unit. Aliases are not resolved.
         """
         output = self._systemctl(self._deadline(timeout), "list-units", "--full", "--plain",
-                                 "--no-legend",
-                                 "--", *filter(_is_loadable, names))
+                                 "--no-legend", "--", *filter(_is_loadable, names))
         rows = [line.split() for line in output.splitlines()]
         return {row[0]: Unit(row[0], row[1], row[2], row[3]) for row in rows
                 if row[1:3] == ["loaded", "active"]}
@@ -242,7 +241,7 @@ class Systemd:
                 pause = _RETRY_PAUSE * (1 + attempt % 3)
                 if error.exit_code is None or time.monotonic() + pause >= deadline:
                     raise SystemdUnavailable(
-                        f"systemd does not respond: {error.reason}",
+                        f"systemd is not responding: {error.reason}",
                         remedy="check PID 1 with 'systemctl status'") from None
             time.sleep(pause)
 
@@ -314,7 +313,7 @@ def notify(*assignments: str) -> bool:
 
 
 def watchdog_interval() -> float | None:
-    """Return the maximum seconds between two "WATCHDOG=1" messages; None without a watchdog."""
+    """Return how often to send "WATCHDOG=1", in seconds; None if there is no watchdog."""
     text = os.environ.get("WATCHDOG_USEC", "")
     if not text.isdigit() or os.environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()):
         return None
