@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""config-sync: replicates the configuration from the active node, by rsync over SSH.
+"""config-sync: replicates the configuration from the active node, using rsync over SSH.
 
 Only the active node sends. Its SSH connection starts the receiver on the other node, and the
 receiver exits when the connection ends. Every file is installed atomically, and a copy of each
@@ -11,15 +11,15 @@ selection, profile, profiles  which paths are replicated
 node_identity, withheld       which files are node-specific
 inotify, scanning, digests    find and read the changed files
 sending, source, replica      the sender, its files, and its thread for each peer
-link, ssh, protocol           the connection to a peer, also between different releases
-pairing, peers                the exchange of keys, and the list of peers
+link, ssh, protocol           the connection to a peer, which may run a different release
+pairing, peers                the key exchange and the list of peers
 generation                    which node may send
-receiving, installing         the receiver; safe_paths has its file operations
-comparing, manifest           how the nodes differ, and what they had agreed on
+receiving, installing         the receiver; safe_paths contains its file operations
+comparing, manifest           how the nodes differ, and the state they last agreed on
 kept, restoring               the copies of overwritten and deleted files
 hooks                         the commands that run after a change
 accounts, hosts, ssh_keys     profile=site: users, passwords, /etc/hosts and SSH keys
-exporting, ownership          profile=site: the export of accounts; the files of the system
+exporting, ownership          profile=site: the account export; files owned by system packages
 pause                         pauses by the administrator and during package updates
 control, reporting            the sender's control socket, and its replies
 status, diff                  the data for `mailha sync status` and `mailha sync diff`

@@ -1,17 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Replicate users, passwords, lines of /etc/hosts and SSH keys from the active node.
+"""Replicate users, passwords, /etc/hosts entries and SSH keys from the active node.
 
-The account files cannot be copied whole, because each node has its own system accounts. The active
+The account files cannot simply be copied, because each node has its own system accounts. The active
 node exports the shared entries to one file, config-sync copies that file, and the standby merges
 it.
 
 The merge has three inputs: the export, this node's files, and the base, which is the state that
-this node last merged or exported. Only a difference between the export and the base changes
-anything.
+this node last merged or exported. Only differences between the export and the base are applied.
 
-An entry that conflicts with this node's files, such as a user whose uid is in use, is pending. Each
-merge tries it again, and each export passes it on unchanged: otherwise the other node would delete
-the user after a failover.
+An entry that conflicts with this node's files, such as a user whose uid is already in use, is
+marked as pending. Every merge retries it, and every export passes it on unchanged; otherwise the
+other node would delete the user after a failover.
 """
 
 from __future__ import annotations
@@ -48,8 +47,10 @@ HUMAN_IDS = range(1000, 60000)
 ADMIN_GROUPS = ("sudo", "wheel", "admin")
 
 FIELDS = {"group": 4, "gshadow": 4, "shadow": 9, "passwd": 7}
-"""The account files and their number of fields, in the order in which they are written. After a
-power cut no new user exists without a group and a password."""
+"""The account files, each with its number of fields, in the order in which they are written.
+
+This order ensures that a power cut never leaves a new user without a group or a password.
+"""
 
 SOURCES = (*(f"/etc/{name}" for name in FIELDS), hosts.FILE)
 """The files that an export reads."""
@@ -58,19 +59,21 @@ TABLES = (*FIELDS, "members", "passwords", "hosts", "keys", "passed_on")
 Tables = Dict[str, Dict[str, str]]
 """The replicated entries, by table and key.
 
-passwd, shadow, group, gshadow: the line of each human account; groups are without their members.
-members: "GROUP:USER" as keys. passwords: the hash of each system account that has one. hosts: lines
-as keys. keys: the text of each user's authorized_keys. passed_on: "TABLE:NAME" as keys, for the
-users and groups that are pending on the exporter.
+passwd, shadow, group, gshadow: the line for each human account; group lines omit the members.
+members: the keys are "GROUP:USER".
+passwords: the password hash of each system account that has one.
+hosts: the keys are lines from /etc/hosts.
+keys: the contents of each user's authorized_keys.
+passed_on: the keys are "TABLE:NAME", for the users and groups that are pending on the exporter.
 """
 
 
 class _Base(NamedTuple):
-    """The state of the last merge or export on this node.
+    """The state after the last merge or export on this node.
 
-    administrators: the node's administrators before its first merge or export. digest: the digest
-    of the last merged export. known_keys: for each user, the SSH keys that came from an active
-    node.
+    administrators: the node's administrators before its first merge or export.
+    digest: the digest of the last merged export.
+    known_keys: for each user, the SSH keys that came from an active node.
     """
 
     administrators: list[str]
@@ -81,7 +84,10 @@ class _Base(NamedTuple):
 
 
 class _AccountFile:
-    """One account file. rows: the fields of each entry, by name. Other lines are preserved."""
+    """One account file. Lines that are not entries are preserved.
+
+    rows: the fields of each entry, by name.
+    """
 
     def __init__(self, machine: Machine, name: str) -> None:
         self.path = f"/etc/{name}"
@@ -103,7 +109,7 @@ class _AccountFile:
         new = [":".join(row) for name, row in self.rows.items() if name not in old]
         lines = []
         for index, line in enumerate(self._lines):
-            if line.startswith(("+", "-")):         # local entries must precede those of NIS
+            if line.startswith(("+", "-")):         # local entries must precede NIS entries
                 lines += new
                 new = []
             if index not in self._names:
@@ -115,7 +121,7 @@ class _AccountFile:
 
 
 def administrators(machine: Machine) -> list[str]:
-    """Return the human members of ADMIN_GROUPS, and the human users that sudoers names."""
+    """Return the human users who are members of ADMIN_GROUPS or are listed in sudoers."""
     sudoers: set[str] = set()
     for path in ("/etc/sudoers", *(f"/etc/sudoers.d/{name}"
                                    for name in machine.files.names("/etc/sudoers.d"))):
@@ -143,14 +149,15 @@ def snapshot(machine: Machine, contents: Contents) -> str:
 
 
 def current_keys(machine: Machine, contents: Contents) -> dict[str, str]:
-    """Return the SSH keys on the mail disk, for export(). This waits for the mail disk."""
+    """Return the SSH keys on the mail disk, for export(). Blocks if the mail disk hangs."""
     return ssh_keys.read(machine, _homes(machine), ssh_keys.mounted(machine, contents))
 
 
 def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None = None) -> None:
-    """Write FILE if its content has changed. Never touches the mail disk. Raises errors.Failed.
+    """Write FILE if its content has changed. Never touches the mail disk.
 
-    keys: from current_keys(). A user who is not in it keeps the keys of the last export.
+    keys: the result of current_keys(). Users missing from it keep their keys from the last export.
+    Raises errors.Failed.
     """
     with _state_locked(machine):
         base, stored = _read_base(machine), _read(machine, FILE)
@@ -204,7 +211,7 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
                                                 base.known_keys)
         _write_base(machine, _Base(base.administrators, _digest(text), tables, merger.pending,
                                    known_keys))
-    # Any user can cause such a failure, and only administrators need to log in on the standby.
+    # Any user can cause a key failure, and only administrators need to log in to the standby.
     admins = administrators(machine) if failures else []
     return merger.warnings + [reason for user, reason in failures.items() if user in admins]
 
@@ -245,7 +252,7 @@ class _Merger:
         for row in (*groups.values(), *self._rows["gshadow"].values()):
             if not deleted.isdisjoint(_members(row)):
                 row[3] = ",".join(name for name in _members(row) if name not in deleted)
-        # A renamed group has the gid of the old one, which the users may keep.
+        # A renamed group keeps its gid, so users can keep that gid as their primary group.
         renamed = {line.split(":")[2] for line in self._incoming["group"].values()}
         primary = {row[3] for name, row in users.items() if name not in self._incoming["passwd"]}
         for name in self._removed("group"):
@@ -283,7 +290,7 @@ class _Merger:
                     self._rows[part][name] = new
 
     def _conflict(self, table: str, row: list[str], owners: Iterable[str]) -> str:
-        """Return why an account cannot have its id on this node, "" if it can."""
+        """Return why an account cannot use its uid or gid on this node, or "" if it can."""
         name, number = row[0], row[2]
         kind, command = ("uid", "usermod -u") if table == "passwd" else ("gid", "groupmod -g")
         local = self._rows[table].get(name)
@@ -294,8 +301,8 @@ class _Merger:
             if _id_in(self._incoming[table], owner) != number or any(
                     f"{table}:{account}" in self._incoming["passed_on"]
                     for account in (name, owner)):
-                return (f"{kind} {number} belongs to {owner} on this node; give {owner} another "
-                        f"{kind} with '{command}'")
+                return (f"{kind} {number} belongs to {owner} on this node; give {owner} a "
+                        f"different {kind} with '{command}'")
         if local is not None and local[2] != _id_in(self._base[table], name):
             return f"it has {kind} {local[2]} on this node; run '{command} {number} {name}'"
         return ""
@@ -414,7 +421,7 @@ def _parse(text: str) -> tuple[str, Tables]:
     try:
         members = json.loads(text)
         if members["format"] != FORMAT:
-            raise errors.Failed(f"{FILE} has format {members['format']}, and this release of "
+            raise errors.Failed(f"{FILE} has format {members['format']}, but this release of "
                                 f"mailha reads format {FORMAT}",
                                 remedy="install the same release on both nodes")
         tables: Tables = {table: dict(members[table]) for table in TABLES}
@@ -429,7 +436,7 @@ def _parse(text: str) -> tuple[str, Tables]:
         return str(members["node"]), tables
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise errors.Failed(f"{FILE} is damaged: {error}",
-                            remedy="remove it; the active node writes it again") from None
+                            remedy="remove it; the active node will write it again") from None
 
 
 def _digest(text: str) -> str:
@@ -461,7 +468,7 @@ def _write_base(machine: Machine, base: _Base) -> None:
 
 
 def _read(machine: Machine, path: str) -> str | None:
-    """Return the text of a file, None if it does not exist. Raises errors.Failed."""
+    """Return the contents of a file, or None if it does not exist. Raises errors.Failed."""
     try:
         return os.fsdecode(machine.files.read(path, LARGEST))
     except FileNotFoundError:
@@ -529,7 +536,7 @@ def _state_locked(machine: Machine) -> Iterator[None]:
 
 @contextmanager
 def _locked(machine: Machine, path: str) -> Iterator[None]:
-    """Hold a lock of the kind that lckpwdf(3) takes. Raises errors.Failed."""
+    """Hold a lock that is compatible with lckpwdf(3). Raises errors.Failed."""
     with suppress(OSError):
         # Any user who can read the file could block us with a read lock.
         os.close(os.open(machine.root + path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
@@ -537,7 +544,7 @@ def _locked(machine: Machine, path: str) -> Iterator[None]:
     while (lock := machine.files.lock(path)) is None:
         if machine.clock.monotonic() > deadline:
             raise errors.Failed(f"another process has held {path} for {LOCK_TIMEOUT:g} s",
-                                remedy="find it with lslocks; it may be an open vipw")
+                                remedy="find it with lslocks; someone may have left vipw open")
         machine.clock.sleep(0.05)
     try:
         yield

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ocf:mailha:config-sync: the configuration follows the active node.
 
-start increments the generation and starts the sender. It does not contact a peer: mail must not
-wait for the other node, which may have just failed.
+start increments the generation and starts the sender. It does not contact any peer, because the
+mail service must not wait for the other node, which may have just failed.
 
-stop validates nothing. It succeeds when the sender's lock is free, and the lock ends with the
-process. An unsent change does not fail the stop: a failed stop would fence the node, and the change
-would still be unsent.
+stop validates nothing. It succeeds once the sender's lock is free; the lock is released when the
+process exits. An unsent change does not make the stop fail: a failed stop would fence the node, and
+the change would still be unsent.
 
-monitor reports the result of the sender's last comparison. A problem with a peer is at most
-"degraded", because mail must never fail over when the other node is down.
+monitor reports the result of the sender's last comparison. A problem with a peer is at worst
+"degraded", because the mail service must never fail over just because the other node is down.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ PARAMETERS = (
               reloadable=True,
               short="the product whose configuration is replicated",
               long="".join(f"{name}: {profile.summary}.\n" for name, profile in PROFILES.items())
-              + f"{SITE}: /etc, /usr/local, the accounts, and what {contents.FILE} lists; "
+              + f"{SITE}: /etc, /usr/local, the accounts, and the paths listed in {contents.FILE}; "
               "'mailha setup' writes that file.\n"
               + f"{NONE}: only the paths in include."),
     Parameter("include", Paths(slash=True), reloadable=True,
@@ -47,19 +47,19 @@ PARAMETERS = (
               long="""\
 Absolute paths, separated by spaces or commas. A directory, or a path that ends with a slash, is
 replicated recursively, except for the files that are never replicated. A file that is listed here
-is replicated even if it would otherwise be withheld or never replicated. Only the state and keys of
-mailha cannot be included."""),
+is replicated even if it would otherwise be withheld or never replicated. The only exceptions are
+mailha's own state and keys, which cannot be included."""),
     Parameter("exclude", Words(unique=False), reloadable=True,
               short="patterns of paths that are not replicated",
               long="""\
-Shell patterns (*, ?, [...]) for whole paths, separated by spaces or commas, such as
+Shell patterns (*, ?, [...]) that match whole paths, separated by spaces or commas, such as
 /etc/apache2/sites-enabled/* or *.local. A pattern that matches a directory excludes everything
 below it. The standby keeps its own files at these paths."""),
     Parameter("peers", Words(), reloadable=True,
               short="the nodes that receive the configuration",
               long="""\
-The names of the nodes to send to. The default is all other nodes of the cluster. The monitor
-reports a node that is not paired ('mailha sync pair NODE')."""),
+The names of the nodes to send to. The default is all other nodes in the cluster. The monitor
+reports any node that has not been paired with 'mailha sync pair NODE'."""),
     Parameter("generation_dir", Path(), unique_group="generation",
               short="directory on the shared disk for the generation counter",
               long="""\
@@ -70,27 +70,29 @@ parameter if there is a mail disk, because only the active node can write to it.
     Parameter("apply_sysctl", Boolean(), default="false", reloadable=True,
               short="load changed kernel settings on the standby",
               long="""\
-If true, the standby applies a change of /etc/sysctl.conf or /etc/sysctl.d immediately
-(sysctl --system). Otherwise the change takes effect at its next boot."""),
+If true, the standby applies changes to /etc/sysctl.conf or /etc/sysctl.d immediately
+(sysctl --system). Otherwise they take effect at its next boot."""),
 )
 
 MAX_CIB_TIMEOUT = 20.0
 TIME_SHARE = 0.4
-"""The share of the remaining time for one step of a start: a query of the cluster, a write to the
-shared disk, or the pending hooks. A table that cannot be built must not fail the start.
+"""The fraction of the remaining time that one step of the start action may use.
+
+The steps are querying the cluster, writing to the shared disk, and running the pending hooks. A
+lookup table that cannot be built must not make the start fail.
 """
 
 SHORT_CIB_TIMEOUT = 2.0
-"""Seconds for a query of the cluster whose result is optional."""
+"""Timeout for a cluster query whose result is optional, in seconds."""
 
 MIN_TIME_LEFT = 3.0
-"""Seconds that must remain for the sender after all other steps."""
+"""Time that must be left for the sender after all other steps, in seconds."""
 
 KILL_AFTER = 8.0
-"""Seconds until the sender gets SIGKILL. It normally exits within 5 (sending.FLUSH)."""
+"""Seconds before the sender gets SIGKILL. It normally exits within 5 seconds (sending.FLUSH)."""
 
 MAX_REPLY_TIMEOUT = 30.0
-"""Seconds that a monitor waits for the sender, but at most 70% of the remaining time."""
+"""How long a monitor waits for the sender, in seconds; capped at 70% of the remaining time."""
 
 POLL_INTERVAL = 0.05
 
@@ -103,10 +105,10 @@ def contradictions(values: Mapping[str, Any]) -> Iterable[str]:
 
 
 def start(call: Call, machine: Machine) -> None:
-    """Start the sender on this node, unless it is running.
+    """Start the sender on this node, unless it is already running.
 
     Raises errors.NotInstalled if the unit is missing, errors.WrongParameter for a path that no node
-    can replicate, and errors.Failed if the generation cannot be incremented or the sender does not
+    can replicate, or errors.Failed if the generation cannot be incremented or the sender fails to
     start.
     """
     _require_unit(call, machine)
@@ -140,7 +142,8 @@ def start(call: Call, machine: Machine) -> None:
 def reload(call: Call, machine: Machine) -> None:
     """Pass changed parameters to the sender.
 
-    Raises errors.Failed if no sender runs, or if it rejects them and keeps its old settings.
+    Raises errors.Failed if no sender is running, or if the sender rejects the parameters. In that
+    case it keeps its old settings.
     """
     old_settings = settings.read(machine, call.resource)
     new_settings = settings_of(call, _configuration(call, machine),
@@ -169,7 +172,7 @@ def stop(call: Call, machine: Machine) -> None:
         if sender is None:
             break
         if call.time_left() < MIN_TIME_LEFT:
-            raise errors.Failed(f"the sender (process {sender.pid}) survives SIGKILL",
+            raise errors.Failed(f"the sender (process {sender.pid}) has survived SIGKILL",
                                 remedy=f"see where it hangs: cat /proc/{sender.pid}/stack")
         signal_number = signal.SIGTERM if machine.clock.monotonic() < kill_at else signal.SIGKILL
         if (sender.pid, signal_number) != sent:
@@ -183,12 +186,12 @@ def stop(call: Call, machine: Machine) -> None:
 def monitor(call: Call, machine: Machine) -> None:
     """Return normally if the nodes are in sync.
 
-    Raises errors.Degraded if they are not, errors.NotRunning if the resource is stopped, and
+    Raises errors.Degraded if they are not, errors.NotRunning if the resource is stopped, or
     errors.Failed if the sender has died.
     """
     if call.is_probe:
         if not control.sender_pid(machine, call.resource):
-            raise errors.NotRunning("no sender of this resource runs on this node")
+            raise errors.NotRunning("no sender is running for this resource on this node")
         return
     journal = f"see journalctl -u '{SyncPlaces(call.resource).unit}'"
     try:
@@ -263,7 +266,7 @@ def _require_unit(call: Call, machine: Machine) -> None:
             remedy="rename the resource")
     unit = _unit(call, machine)
     if unit is None:
-        raise errors.NotInstalled("systemd is not running, and the sender needs it",
+        raise errors.NotInstalled("systemd is not running, but the sender needs it",
                                   remedy="boot this node with systemd")
     if unit.load == "masked":
         raise errors.NotInstalled(f"the unit {unit.name} is masked",
@@ -291,12 +294,12 @@ def _follow_cluster(call: Call, machine: Machine) -> None:
             _apply_settings(call, machine, old_settings, new_settings)
             call.log.info(f"now sending to {', '.join(new_settings.peers)}")
     except errors.MailhaError as error:
-        call.log.debug(f"cannot update the list of peers, the next monitor tries again: {error}")
+        call.log.debug(f"cannot update the list of peers; the next monitor will retry: {error}")
 
 
 def _apply_settings(call: Call, machine: Machine, old_settings: SyncSettings,
                     new_settings: SyncSettings) -> None:
-    """Make the sender load new settings. Raises like reload()."""
+    """Make the sender load new settings. Raises the same errors as reload()."""
     new_settings.write(machine)
     try:
         control.query(machine, call.resource, {"do": "reload"}, call.time_left() / 2)
@@ -306,7 +309,7 @@ def _apply_settings(call: Call, machine: Machine, old_settings: SyncSettings,
 
 
 def _merge_accounts(call: Call, machine: Machine, new_settings: SyncSettings) -> None:
-    """Merge the other node's last export. The sender exports nothing before that is done."""
+    """Merge the other node's last export. The sender cannot export until this has been done."""
     if new_settings.profile != SITE:
         return
     try:
@@ -316,8 +319,8 @@ def _merge_accounts(call: Call, machine: Machine, new_settings: SyncSettings) ->
         call.log.warning(str(error))
 
 
-def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings, selected: Selection
-                       ) -> None:
+def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings,
+                       selected: Selection) -> None:
     """Run the hooks that are still pending for the last changes that this node received."""
     profile = selection.profile(new_settings)
     try:
@@ -345,12 +348,12 @@ def _wait_for_sender(call: Call, machine: Machine) -> None:
         if (active in ("failed", "inactive") and unit and not unit.job) \
                 or call.time_left() < MIN_TIME_LEFT:
             try:
-                # systemd keeps exit codes only.
+                # systemd records only the exit code, not the reason.
                 reason = os.fsdecode(machine.files.read(SyncPlaces(call.resource).ended))
             except (OSError, errors.MailhaError):
                 reason = f"its unit is {active}"
-            raise errors.Failed(f"the sender does not start: {reason}", remedy="see journalctl -u "
-                                f"'{SyncPlaces(call.resource).unit}'")
+            raise errors.Failed(f"the sender failed to start: {reason}",
+                                remedy=f"see journalctl -u '{SyncPlaces(call.resource).unit}'")
         machine.clock.sleep(POLL_INTERVAL)
 
 
@@ -364,53 +367,53 @@ def _unit(call: Call, machine: Machine) -> Unit | None:
 
 AGENT = Agent(
     "config-sync",
-    short="Replicates the configuration from the active node to the standby",
+    short="Replicates the active node's configuration to the standby",
     long="""
 After a failover the mail server needs its configuration on the other node, so every change must
-arrive there before the active node fails. This resource replicates each change by rsync over SSH,
-in one direction only: from the node where it runs to the other nodes. Colocate it with the group of
-the mail service and order it after the group. It then runs on the active node, and its failures do
-not affect mail.
+arrive there before the active node fails. This resource replicates each change using rsync over
+SSH, in one direction only: from the node where it runs to the other nodes. Colocate it with the
+mail service's group and order it after that group. It then runs on the active node, and its
+failures do not affect the mail service.
 
-It replicates the paths of the product's profile, the paths in the parameter include, and the files
-in /etc that the product's configuration refers to: included files, certificates, keys, passwords.
-It never replicates node-specific files: host name, network, disks, cluster, boot loader, accounts,
-SSH host keys, and the list of services that start at boot. A file that contains this node's fully
-qualified name or one of its fixed addresses is withheld, unless it is listed in include. The
-standby never deletes or replaces a file that it would withhold; maintain such files by hand.
-'mailha sync diff' shows which files differ and why they are not sent.
+It replicates the paths in the product's profile, the paths in the 'include' parameter, and the
+files in /etc that the product's configuration refers to: included files, certificates, keys and
+passwords. It never replicates node-specific files: host name, network, disks, cluster, boot loader,
+accounts, SSH host keys, and the list of services that start at boot. A file that contains this
+node's fully qualified name or one of its fixed addresses is withheld, unless it is listed in
+'include'. The standby never deletes or replaces a file that it would itself withhold; maintain such
+files by hand. 'mailha sync diff' shows which files differ and why they are not sent.
 
-The profile site replicates all of /etc and /usr/local except the node-specific files, and withholds
-no file because of its content. It also merges users, passwords and lines of /etc/hosts into the
-standby's own files.
+The 'site' profile replicates all of /etc and /usr/local except the node-specific files, and never
+withholds a file because of its content. It also merges users, passwords and /etc/hosts entries into
+the standby's own files.
 
-Pair the nodes once. If root can log in to the other node, run 'mailha sync pair NODE'. Otherwise
-run 'mailha sync pair --offer' on each node, and pass the printed line to '--accept' on the other
-node. Each node gets a key that the other node accepts only for mailha. The key controls the other
-node's configuration, so protect /etc/mailha/sync/key like root's password.
+The nodes must be paired once. If root can log in to the other node, run 'mailha sync pair NODE'.
+Otherwise run 'mailha sync pair --offer' on each node, and pass the printed line to '--accept' on
+the other node. Each node gets a key that the other node accepts only for mailha. The key controls
+the other node's configuration, so protect /etc/mailha/sync/key as you would root's password.
 
 No daemon runs on the standby. rsync copies the files into a staging directory. A file is installed
 only if it is exactly the file that the active node announced; it is written to disk and replaces
-the old file atomically. The old file is kept, and 'mailha sync restore' restores it.
+the old file atomically. The old file is kept and can be recovered with 'mailha sync restore'.
 
-Each start increments a number, the generation. It prevents a formerly active node from overwriting
-files when it comes back. That node keeps copies of the changes that it had not sent, and the
-monitor reports them. The generation is a file on the shared disk (generation_dir) or a cluster
-property.
+Each start increments a counter, the generation, which prevents a formerly active node from
+overwriting files when it comes back. That node keeps copies of the changes that it had not sent,
+and the monitor reports them. The generation is stored in a file on the shared disk (generation_dir)
+or in a cluster property.
 
-start succeeds without a peer, because mail must not wait. The sender compares the content of all
-files at its start and every 30 seconds, and monitor reports the result. Any problem with a peer
-(a file that differs, an unacknowledged change, a refused connection) is "degraded" (190). Only a
-dead sender is a failure. stop waits up to 5 seconds for unacknowledged changes, and does not wait
-if no peer is reachable. 'crm_mon -A' shows the state of each peer, the age of the oldest
-unacknowledged change, and the number of differences and conflicts.
+start succeeds without a peer, because the mail service must not wait. The sender compares the
+content of all files at startup and every 30 seconds, and monitor reports the result. Any problem
+with a peer (a file that differs, an unacknowledged change, a refused connection) is reported as
+"degraded" (190). Only a dead sender is a failure. stop waits up to 5 seconds for changes to be
+acknowledged, and does not wait if no peer is reachable. 'crm_mon -A' shows the state of each peer,
+the age of the oldest unacknowledged change, and the number of differences and conflicts.
 
-Replication pauses automatically while a package manager runs, and while the product's package
+Replication pauses automatically while a package manager is running, and while the product's package
 versions differ between the nodes.
 
 Set the meta-attribute critical=false (Pacemaker 2.1 and later), so that this resource never causes
-a failover. With Pacemaker 2.0, leave it out of the group and colocate it with the group by a finite
-score, as the examples show.
+a failover. With Pacemaker 2.0, leave it out of the group and colocate it with the group using a
+finite score, as shown in the examples.
 """,
     parameters=PARAMETERS,
     actions=(

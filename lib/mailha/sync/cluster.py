@@ -26,14 +26,16 @@ ATTRIBUTES = ("state", "lag", "differing", "conflicts")
 """The node attributes mailha-sync-RESOURCE-NAME, which crm_mon -A shows for the sender's node."""
 
 UPDATE_TIMEOUT = 5.0
-"""Seconds for the update of one attribute. The sender ignores a timeout."""
+"""Timeout for updating one attribute, in seconds. The sender carries on after a timeout."""
 
 
 def settings_of(call: Call, cib: Cib | None, *, generation: int) -> SyncSettings:
-    """Return the settings of the sender. cib: None outside a cluster.
+    """Return the sender's settings.
 
-    In a cluster, the default peers are all other nodes, and the floating addresses come from the
+    In a cluster, the peers default to all other nodes, and the floating addresses come from the
     CIB.
+
+    cib: None outside a cluster.
     """
     values = call.parameters
     peers: tuple[str, ...] = values["peers"]
@@ -59,9 +61,11 @@ def addresses(cib: Cib) -> tuple[str, ...]:
 
 
 def set_attributes(machine: Machine, resource: str, attributes: Mapping[str, str],
-                   shown: dict[str, str]
-                   ) -> None:
-    """Set the attributes that have changed. shown: their current values, which this updates."""
+                   shown: dict[str, str]) -> None:
+    """Set the attributes that have changed.
+
+    shown: the current attribute values; updated in place.
+    """
     for name, value in attributes.items():
         # Each change makes Pacemaker run its scheduler.
         if shown.get(name) != value:

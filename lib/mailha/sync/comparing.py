@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Compare this node with the sender's list of files, and decide what to change.
 
-Deletions are dangerous: if /etc is not mounted on the sender, all files appear to be deleted. So
-the receiver deletes only files that were replicated. It also limits their number and never empties
-a directory, unless the administrator forces it.
+Deletions are dangerous: if /etc is not mounted on the sender, all files appear to have been
+deleted. The receiver therefore deletes only files that were replicated. It also limits the number
+of deletions and never empties a directory, unless the administrator forces it.
 
 A file that this node would not send is neither deleted nor replaced, unless it is the version that
 both nodes agreed on.
 
-profile=site copies all of /etc between nodes whose operating systems differ. Outside the site's own
-directories, these differences are normal and not reported: a path that only this node has, a file
-that this node's package manager has changed, and a file whose owner does not exist here.
+profile=site copies all of /etc, even though each node has its own operating system installation.
+Outside the site's own directories, the following differences are therefore normal and are not
+reported: a path that exists only on this node, a file that this node's package manager has changed,
+and a file whose owner does not exist here.
 """
 
 from __future__ import annotations
@@ -40,19 +41,19 @@ DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
 
 AGREED, FOREIGN = "agreed", "foreign"
 """The state of a local file: it is the agreed version, or it was never replicated. The other
-possible values are those of mailha.sync.kept.OPEN.
-"""
+possible values are listed in mailha.sync.kept.OPEN."""
 
 EMPTIED, TOO_MANY = "emptied", "too-many-deletions"
-"""The codes of deletions that the administrator must confirm."""
+"""The problem codes for deletions that the administrator must confirm."""
 
 WITHHELD = "withheld"
-"""The code of a file that stays because it identifies this node."""
+"""The problem code for a file that is left alone because it identifies this node."""
 
 MIN_DELETION_LIMIT = 10
 """This many paths may always be deleted within RECENT seconds."""
 MAX_DELETION_LIMIT = 100
-"""The upper limit for deletions. LARGEST_SHARE of all replicated paths is a second limit."""
+"""The maximum number of deletions. They are also limited to LARGEST_SHARE of all replicated
+paths."""
 LARGEST_SHARE = 0.2
 FORCE = "'mailha sync push --force'"
 
@@ -60,17 +61,21 @@ FORCE = "'mailha sync push --force'"
 class TreeComparison:
     """The differences between this node and a request.
 
-    present: the local entries, by path. changed: the entries to install. gone: the paths to delete,
-    deepest first. lost: the deleted paths that were not just renamed. local_state: for each changed
-    or deleted path, see AGREED. foreign: paths that exist only on this node and stay. equal: the
-    fingerprints of the paths that are in sync, None if a path exists on neither node. leftovers:
-    temporary files of a killed receiver. problems: (code, reason) by path. skipped: paths of the
-    sender's operating system that this node ignores. withheld: how each path with the problem code
-    WITHHELD differs.
+    present: the local entries, by path.
+    changed: the entries to install.
+    gone: the paths to delete, deepest first.
+    lost: the deleted paths, excluding those that were merely renamed.
+    local_state: the state of the local file for each changed or deleted path; see AGREED.
+    foreign: the paths that exist only on this node and are left alone.
+    equal: the fingerprints of the paths that are in sync; None if a path exists on neither node.
+    leftovers: temporary files left behind by a killed receiver.
+    problems: (code, reason) by path.
+    skipped: the paths that belong to the sender's operating system and that this node ignores.
+    withheld: for each path with the problem code WITHHELD, how it differs.
     """
 
-    def __init__(self, machine: Machine, request: SyncRequest, state: SyncState, manifest: Manifest
-                 ) -> None:
+    def __init__(self, machine: Machine, request: SyncRequest, state: SyncState,
+                 manifest: Manifest) -> None:
         self._machine = machine
         self._request = request
         self._state = state
@@ -86,10 +91,12 @@ class TreeComparison:
         selection = with_own_rules(machine, request.selection)
         scanner = Scanner(machine, selection)
         scan = scanner.scan(request.whole)
-        single = scanner.scan([path for path in request.entries if path not in scan.entries],
-                              deep=False)
-        self.present = {**scan.entries, **single.entries}
-        untouched = {**scan.left_out, **scan.unstable, **single.left_out, **single.unstable}
+        remaining_scan = scanner.scan([path
+                                       for path in request.entries if path not in scan.entries],
+                                      deep=False)
+        self.present = {**scan.entries, **remaining_scan.entries}
+        untouched = {**scan.left_out, **scan.unstable, **remaining_scan.left_out,
+                     **remaining_scan.unstable}
         self.leftovers = [path for path in scan.left_out
                           if fnmatch(os.path.basename(path), TEMPORARY)]
         local_senders = _local_senders(machine, request.resource)
@@ -118,7 +125,7 @@ class TreeComparison:
             self._limit_deletions()
 
     def differences(self) -> list[dict[str, str]]:
-        """Return how each path differs, for the sender. Only paths that stay are "foreign"."""
+        """Describe how each path differs, for the sender. Paths left alone are marked "foreign"."""
         differences = []
         for path in self.changed:
             why, state = DIFFERS if path in self.present else ONLY_HERE, self.local_state[path]
@@ -127,7 +134,7 @@ class TreeComparison:
         for path in (*self.gone, *self.foreign):
             differences.append({"path": path, "why": ONLY_THERE,
                                 "known": self.local_state.get(path, FOREIGN)})
-        if not self._request.generation:      # a sender gets these among the problems
+        if not self._request.generation:      # a running sender gets these as problems instead
             differences += [{"path": path, "why": why, "known": WITHHELD,
                              "reason": self.problems[path][1]}
                             for path, why in self.withheld.items()]
@@ -138,7 +145,7 @@ class TreeComparison:
         return path.startswith(CONFIGURATION) and not self._request.selection.is_strict(path)
 
     def _without_owner(self) -> set[str]:
-        """Return the paths of the sender's operating system whose owner does not exist here."""
+        """Return the sender's operating system files whose owner does not exist on this node."""
         users = set(account_names(self._machine, "/etc/passwd").values())
         groups = set(account_names(self._machine, "/etc/group").values())
         unowned = {path for path, entry in self._request.entries.items()
@@ -148,7 +155,7 @@ class TreeComparison:
                 if self._may_be_system(path) and within(unowned, path)}
 
     def _keep_directories_of(self, paths: Iterable[str]) -> None:
-        """Record that some paths stay, so the directories above them cannot be deleted."""
+        """Record that the given paths stay, so that their parent directories are not deleted."""
         self._occupied.update(ancestors(paths))
 
     @cached_property
@@ -228,8 +235,8 @@ class TreeComparison:
                 renamed[fingerprint] -= 1
             elif path in manifest:
                 self.lost.append(path)
-        before = manifest.recently_deleted()
-        recent, total = before + len(self.lost), before + len(manifest)
+        already_deleted = manifest.recently_deleted()
+        recent, total = already_deleted + len(self.lost), already_deleted + len(manifest)
         if self.lost and recent > MIN_DELETION_LIMIT and (recent > MAX_DELETION_LIMIT
                                                           or recent > LARGEST_SHARE * total):
             reason = (f"{recent} of {total} paths would be deleted within {RECENT:g} s; if that is "

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The control socket of a running sender. Only root can use it.
 
-A request is one line of JSON with the key "do". The reply is one line of JSON with "done", or with
-"error" and "remedy". Only "monitor" gets a code and a reason in plain text, as in release 0.1.0,
-because an update does not restart the sender. That release also sends progress lines before its
-reply.
+A request is one line of JSON with the key "do". The reply is one line of JSON that contains either
+"done", or "error" and "remedy". The exception is "monitor", whose reply is a code and a reason in
+plain text. This is the format of release 0.1.0, which must still work because an update does not
+restart the sender. A sender from that release also sends progress lines before its reply.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from mailha.sync.settings import SyncPlaces
 
 MAX_REQUEST = 1 << 20
 REQUEST_TIMEOUT = 10.0
-"""Seconds in which a client has to send its request."""
+"""Time allowed for a client to send its request, in seconds."""
 
 Handler = Callable[[Mapping[str, Any]], Union[Mapping[str, Any], str]]
 
 
 class NoSender(errors.Failed):
-    """No sender of this resource runs on this node."""
+    """No sender is running for this resource on this node."""
 
 
 class SenderUnresponsive(errors.Failed):
@@ -39,8 +39,9 @@ class SenderUnresponsive(errors.Failed):
 class ControlServer:
     """The sender's end of the socket. It serves each connection in a separate thread.
 
-    handlers: by request name; each gets the request and returns the reply, or raises
-    errors.MailhaError. Raises errors.Failed if the socket cannot be created.
+    handlers: the handler for each request name. A handler takes the request, and either returns the
+        reply or raises errors.MailhaError.
+    Raises errors.Failed if the socket cannot be created.
     """
 
     def __init__(self, path: str, handlers: Mapping[str, Handler]) -> None:
@@ -101,7 +102,7 @@ def query(machine: Machine, resource: str, request: Mapping[str, Any], timeout: 
           ) -> dict[str, Any]:
     """Send a request to the local sender of a resource, and return its reply.
 
-    Raises NoSender, SenderUnresponsive, and errors.Failed with the sender's error.
+    Raises NoSender, SenderUnresponsive, or errors.Failed with the sender's error.
     """
     for line in _lines(machine, resource, request, timeout):
         answer: dict[str, Any] = json.loads(line)
@@ -113,7 +114,7 @@ def query(machine: Machine, resource: str, request: Mapping[str, Any], timeout: 
 
 
 def query_monitor(machine: Machine, resource: str, timeout: float) -> tuple[int, str]:
-    """Return a monitor's exit code and its reason. Raises NoSender and SenderUnresponsive."""
+    """Return the monitor's exit code and reason. Raises NoSender or SenderUnresponsive."""
     for line in _lines(machine, resource, {"do": "monitor", "timeout": timeout * 0.8}, timeout):
         code, _, reason = os.fsdecode(line).strip().partition(" ")
         if not code.isdigit():
@@ -124,14 +125,14 @@ def query_monitor(machine: Machine, resource: str, timeout: float) -> tuple[int,
 
 def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
            ) -> Iterator[bytes]:
-    """Yield the lines of the sender's reply. Raises NoSender and SenderUnresponsive."""
+    """Yield the lines of the sender's reply. Raises NoSender or SenderUnresponsive."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
         connection.settimeout(timeout)
         try:
             sockets.connect_unix(connection, machine.root + SyncPlaces(resource).control)
             connection.sendall(_encode(request))
         except OSError as error:
-            raise NoSender(f"no sender of {resource} runs on this node: {error.strerror}",
+            raise NoSender(f"no sender is running for {resource} on this node: {error.strerror}",
                            remedy="run the command on the node where the resource is started"
                            ) from None
         try:
@@ -145,10 +146,10 @@ def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout:
 
 
 def sender_pid(machine: Machine, resource: str) -> int:
-    """Return the pid of the sender of a resource, or 0 if none runs.
+    """Return the pid of a resource's sender, or 0 if none is running.
 
-    The kernel reports which process holds the sender's lock. Raises errors.Failed if that query
-    fails.
+    The kernel reports which process holds the sender's lock.
+    Raises errors.Failed if that query fails.
     """
     path = SyncPlaces(resource).sender_lock
     try:

@@ -26,7 +26,7 @@ LARGEST_TEXT = 1 << 20
 """The largest file, in bytes, that is compared line by line."""
 
 CIB_TIMEOUT = 2.0
-"""Seconds for the query of the cluster's floating addresses."""
+"""Timeout for querying the cluster's floating addresses, in seconds."""
 
 
 class SyncDiff:
@@ -40,8 +40,8 @@ class SyncDiff:
         self._machine = machine
         self._settings = settings
         self._selection = selection = select(machine, settings)
-        identity = None if selection.site else node_identity.read_identity(machine,
-                                                                           settings.floating)
+        identity = (None if selection.site
+                    else node_identity.read_identity(machine, settings.floating))
         self.scan = Scanner(machine, selection, identity).scan([path])
 
     def peer_names(self) -> list[str]:
@@ -85,7 +85,10 @@ def floating_addresses(machine: Machine) -> tuple[str, ...]:
 
 def preview_settings(machine: Machine, resource: str, profile: str, include: str, exclude: str,
                      floating: tuple[str, ...]) -> SyncSettings:
-    """Return the settings of a resource with these parameters. Raises Invalid for a bad list."""
+    """Return the settings that a resource would have with these parameters.
+
+    Raises Invalid if `include` or `exclude` cannot be parsed.
+    """
     # A comparison stores nothing on the peer, so any resource name will do.
     return SyncSettings(
         resource or "preview", peers.node_name(machine), 0,
@@ -109,7 +112,7 @@ def planned_action(difference: Mapping[str, str]) -> str:
 
 def _diff_lines(local: SyncEntry, local_file: str, remote: SyncEntry, remote_file: str,
                 local_node: str, node: str) -> Iterator[str]:
-    """Yield how a path differs: first its metadata, then its text.
+    """Yield the differences between two versions of a path: first the metadata, then the text.
 
     local_file, remote_file: where the two versions can be read on this node.
     """

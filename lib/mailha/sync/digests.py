@@ -20,14 +20,17 @@ FILE = f"{RUN_DIRECTORY}/.digests"
 LARGEST = 64 << 20
 
 MIN_SIZE = 64 << 10
-"""Bytes. Smaller files are always read."""
+"""The minimum size of a cached file, in bytes. Smaller files are always read."""
 
 MIN_AGE = 5.0
-"""Seconds that a file must be unchanged, because two quick writes may leave the same ctime."""
+"""How long a file must be unchanged before its digest is cached, in seconds.
+
+Two writes in quick succession may leave the same ctime.
+"""
 
 
 class DigestCache:
-    """The digests for one scan. A cache that cannot be read or written only costs time."""
+    """The digests for one scan. If the cache cannot be read or written, the scan is just slower."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -37,7 +40,7 @@ class DigestCache:
             self._old = dict(json.loads(machine.files.read(FILE, LARGEST)))
 
     def get(self, status: os.stat_result) -> str:
-        """Return the digest of a file, "" if the file must be read."""
+        """Return the cached digest of a file, or "" if the file must be read."""
         return self._old.get(_key(status), "")
 
     def put(self, status: os.stat_result, digest: str) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keep the export of this node's accounts up to date, in the sender of profile=site."""
+"""Keep the export of this node's accounts up to date. Used by the sender with profile=site."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from mailha.services import contents
 from mailha.sync import accounts
 
 KEYS_TIMEOUT = 5.0
-"""Seconds for reading the SSH keys on the mail disk."""
+"""Timeout for reading the SSH keys from the mail disk, in seconds."""
 
 
 class AccountExporter:
-    """Exports the accounts. trouble: why the last export failed, "" if it did not."""
+    """Exports the accounts.
+
+    trouble: why the last export failed, or "" if it succeeded.
+    """
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The generation: a fencing token that increases with each start of a sender.
 
-It is stored where only the active node can write: on the shared disk or, without one, in a cluster
-property. The sender with the higher generation was started later. A receiver refuses any generation
-older than the newest that it has seen, so a formerly active node cannot overwrite files when it
-comes back. Within one generation, the newest connection wins.
+It is stored where only the active node can write: on the shared disk or, if there is none, in a
+cluster property. The sender with the higher generation was started later. A receiver refuses any
+generation older than the newest that it has seen, so a formerly active node cannot overwrite files
+when it comes back. Within one generation, the newest connection wins.
 
-A node also records whether it was the last sender. If it was, its local differences are changes
-that it had not sent.
+A node also records whether it was the last sender. If it was, any local differences are changes
+that it never sent.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _HIGHEST = 2 ** 62
 _PAUSE = 0.01
 
 LOCK_TIMEOUT = 15.0
-"""Seconds to wait until another process of the same resource has installed its files."""
+"""How long to wait while another process installs files for the same resource, in seconds."""
 
 
 def increment_in_file(machine: Machine, directory: str, resource: str, node: str, minimum: int,
@@ -54,7 +54,7 @@ def increment_in_file(machine: Machine, directory: str, resource: str, node: str
     full_path = machine.root + path
 
     def increment() -> bytes:
-        """Return the new generation, or nothing if the file is damaged."""
+        """Return the new generation, or b"" if the file is damaged."""
         number, size = 1, 0
         if os.path.lexists(full_path):
             with open(os.open(full_path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK),
@@ -72,8 +72,8 @@ def increment_in_file(machine: Machine, directory: str, resource: str, node: str
             free = size - len(before + after)
             if error.errno not in (errno.ENOSPC, errno.EDQUOT) or free < 0:
                 raise
-            # The disk is full, so overwrite the file in place. It fits into one sector, which a
-            # disk writes atomically. The node name is only informative, and is cut or padded.
+            # The disk is full, so overwrite the file in place. It fits within one sector, which a
+            # disk writes atomically. The node name is only informational, so truncate or pad it.
             with open(os.open(full_path, os.O_WRONLY | os.O_NOFOLLOW), "wb", buffering=0) as file:
                 file.write(before + os.fsencode(node)[:free].ljust(free) + after)
                 os.fsync(file.fileno())
@@ -95,7 +95,7 @@ def increment_in_file(machine: Machine, directory: str, resource: str, node: str
 def increment_in_cluster(machine: Machine, resource: str, minimum: int, timeout: float) -> int:
     """Increment the generation in a cluster property, which Pacemaker stores on all nodes.
 
-    timeout: seconds for each of the two calls.
+    timeout: the timeout for each of the two crm_attribute calls, in seconds.
     """
     name = f"{PROPERTY}-{resource}"
     call = ["crm_attribute", "--type", "crm_config", "--name", name]
@@ -103,8 +103,9 @@ def increment_in_cluster(machine: Machine, resource: str, minimum: int, timeout:
                                   timeout=timeout).stdout.strip()
     if not output.isdigit():
         raise errors.Failed(
-            f"the cluster property {name} is not a number", remedy="set it higher than any "
-            f"earlier generation: 'crm_attribute --name {name} --update NUMBER'")
+            f"the cluster property {name} is not a number",
+            remedy="set it higher than any earlier generation: "
+                   f"'crm_attribute --name {name} --update NUMBER'")
     number = max(int(output) + 1, minimum)
     machine.children.run([*call, "--update", str(number)], timeout=timeout)
     return number
@@ -131,7 +132,7 @@ def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
             raise errors.Failed(
                 f"process {files.lock_holder(machine.root + places.lock)} held {places.lock} for "
                 f"{LOCK_TIMEOUT:g} s",
-                remedy="check why the process hangs, or kill it, which is safe")
+                remedy="find out why the process is hanging, or kill it (this is safe)")
         machine.clock.sleep(_PAUSE)
     try:
         yield
@@ -142,13 +143,15 @@ def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
 class SyncState:
     """The state file of a resource on this node. A missing file means generation 0.
 
-    To change the state, take the lock before reading it. Raises StateDamaged, and errors.Failed if
-    the file cannot be read.
+    To change the state, take the lock before reading it.
 
-    generation: the newest generation seen. node: the sender of that generation. session: the number
-    of the newest connection. was_sender: True if this node was the last sender. complete: True if
-    this node, as the sender, has sent all files at least once; a file that is not in the manifest
-    is then an unsent change.
+    generation: the newest generation seen.
+    node: the node that sent with that generation.
+    session: the number of the newest connection.
+    was_sender: True if this node was the last sender.
+    complete: True if this node, as the sender, has sent all files at least once. In that case, a
+        file that is not in the manifest is an unsent change.
+    Raises StateDamaged if the file is damaged, or errors.Failed if it cannot be read.
     """
 
     def __init__(self, machine: Machine, places: SyncPlaces) -> None:
@@ -205,7 +208,7 @@ class SyncState:
     def become_sender(self, generation: int, node: str) -> None:
         """Record that this node is now the sender, which locks out the previous sender.
 
-        Raises Refused like admit().
+        Raises Refused in the same cases as admit().
         """
         # If this node was also the previous sender, its manifest is still complete.
         self.complete = self.complete and self.was_sender

@@ -3,7 +3,7 @@
 
 A hook has a short name, such as "daemon-reload" or "reload apache", so that the manifest can store
 the pending hooks. The receiver, not the sender, decides which program a name stands for. A hook
-never writes a replicated file, because the nodes would then differ.
+must never write a replicated file, because the nodes would then differ.
 
 A service that the cluster manages is never reloaded, because it does not run on the standby.
 """
@@ -25,10 +25,10 @@ from mailha.sync.selection import Selection
 from mailha.sync.settings import SyncPlaces
 
 TIMEOUT = 60.0
-"""Seconds for one command."""
+"""Timeout for one command, in seconds."""
 
 DAEMON_RELOAD, SYSCTL, ACCOUNTS, RELOAD = "daemon-reload", "sysctl", "accounts", "reload "
-"""The names of the hooks. The name of the service follows RELOAD."""
+"""The hook names. RELOAD is a prefix and is followed by the service name."""
 
 _UNITS = ("/etc/systemd/system/", "/usr/local/lib/systemd/system/", "/usr/lib/systemd/system/",
           "/lib/systemd/system/")
@@ -47,8 +47,9 @@ TABLE_BUILDERS = tuple(dict.fromkeys(
 class Hooks:
     """Decides which hooks a change needs, and runs them.
 
-    services: the names of the SERVICES that run on both nodes. sysctl: True to load changed kernel
-    settings. selection, manifest: used to decide which tables are replicated.
+    selection, manifest: used to decide which tables are replicated.
+    services: the names of the SERVICES that run on both nodes.
+    sysctl: True to load changed kernel settings.
     """
 
     def __init__(self, machine: Machine, selection: Selection, manifest: Manifest,
@@ -61,7 +62,7 @@ class Hooks:
         self._deadline: float | None = None
 
     def due(self, paths: Iterable[str]) -> set[str]:
-        """Return the names of the hooks that a change of these paths needs."""
+        """Return the names of the hooks that must run after these paths have changed."""
         names = set()
         for path in paths:
             if path.startswith(_UNITS):
@@ -79,9 +80,9 @@ class Hooks:
         return names
 
     def run(self, names: Iterable[str], timeout: float | None = None) -> dict[str, str]:
-        """Run hooks in the right order. Return the reason of each failure, by hook name.
+        """Run hooks in the right order. Return the reason for each failure, by hook name.
 
-        timeout: seconds for all hooks together; None allows TIMEOUT for each.
+        timeout: the total time for all hooks, in seconds. With None, each command may take TIMEOUT.
         """
         failures = {}
         self._deadline = None if timeout is None else self._machine.clock.monotonic() + timeout
@@ -115,7 +116,7 @@ class Hooks:
                     self._command(*argv)
 
     def _reload(self, service: ReloadedService) -> None:
-        """Reload a service if it runs on this node and the cluster does not manage it."""
+        """Reload a service if it is running on this node and the cluster does not manage it."""
         if not self._machine.systemd.running():
             return
         units = self._machine.systemd.units(service.units, timeout=max(0.1, self._time_left()))
@@ -136,9 +137,10 @@ class Hooks:
 
 def run_due(machine: Machine, resource: str, selection: Selection, services: Sequence[str], *,
             sysctl: bool, timeout: float | None = None) -> dict[str, str]:
-    """Run the pending hooks of a resource. Return the reason of each failure, by hook name.
+    """Run the pending hooks of a resource. Return the reason for each failure, by hook name.
 
-    timeout: seconds for all hooks; a hook that is skipped stays pending. Raises errors.Failed.
+    timeout: the total time for all hooks, in seconds. A hook that is skipped stays pending.
+    Raises errors.Failed.
     """
     places = SyncPlaces(resource)
     # The sender also needs this, because its unit can write only to existing directories.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Replicate the lines of /etc/hosts, except the lines that describe a node."""
+"""Replicate the entries in /etc/hosts, except those that describe a cluster node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def shared(machine: Machine, contents: Contents, text: str) -> list[str]:
 
 def merged(machine: Machine, contents: Contents, text: str, base: Collection[str],
            incoming: Collection[str]) -> str:
-    """Return the text of FILE after the changes that lead from `base` to `incoming`."""
+    """Return the contents of FILE after applying the changes between `base` and `incoming`."""
     added = [line for line in incoming if line not in base and _shared_fields(line, contents)]
     removed = {line for line in base if line not in incoming}
     if not added and not removed:
@@ -53,7 +53,7 @@ def merged(machine: Machine, contents: Contents, text: str, base: Collection[str
 
 
 def _shared_fields(line: str, contents: Contents) -> list[str]:
-    """Return the address and the names of a line; nothing for a comment or a node's own line."""
+    """Return the address and names on a line, or [] for a comment or a node-specific line."""
     fields = line.partition("#")[0].split()
     if len(fields) < 2 or fields[0].lower().startswith(_MULTICAST):
         return []

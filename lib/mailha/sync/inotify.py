@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Report changed files by inotify(7), called through ctypes.
+"""Report changed files using inotify(7), which is called through ctypes.
 
-Events only shorten the wait for the next full comparison. A changed file is reported by its path.
-Any other event (a directory was created, deleted or renamed, or the queue overflowed) is reported
-as EVERYTHING, which starts a full comparison. That comparison also finds changes without an event,
-such as a write through mmap or a hard link.
+Events are only a way to notice changes before the next full comparison. A changed file is reported
+by its path. Any other event (a directory was created, deleted or renamed, or the queue overflowed)
+is reported as EVERYTHING, which starts a full comparison. That comparison also finds changes that
+generate no event, such as a write through mmap or a hard link.
 """
 
 from __future__ import annotations
@@ -31,10 +31,11 @@ _BUFFER = 1 << 20
 
 
 class DirectoryWatcher:
-    """Watches directories. Raises errors.Failed if no inotify instance is available.
+    """Watches directories.
 
-    prefix: prepended to every path for the kernel. trouble: why some directories are not watched,
-    with the remedy; "" if all are.
+    prefix: prepended to every path that is passed to the kernel.
+    trouble: why some directories are not being watched, and the remedy; "" if all are watched.
+    Raises errors.Failed if no inotify instance is available.
     """
 
     def __init__(self, prefix: str = "") -> None:
@@ -47,7 +48,7 @@ class DirectoryWatcher:
         if self._descriptor < 0:
             code = ctypes.get_errno()
             raise errors.Failed(f"cannot watch for changes: {os.strerror(code)}",
-                                remedy="raise the sysctl fs.inotify.max_user_instances"
+                                remedy="increase the fs.inotify.max_user_instances sysctl"
                                 if code == errno.EMFILE else "")
 
     def fileno(self) -> int:
@@ -59,10 +60,12 @@ class DirectoryWatcher:
         os.close(self._descriptor)
 
     def watch(self, roots: Iterable[str], is_selected: Callable[[str], bool]) -> None:
-        """Watch the given paths recursively, and remove all other watches. Sets trouble.
+        """Watch the given paths recursively, remove all other watches, and update `trouble`.
 
-        For a single file, its directory is watched. is_selected: returns True for the relevant
-        paths. Call this before reading the files, so that no change is missed.
+        A single file is watched through its directory. Call this before reading the files, so that
+        no change is missed.
+
+        is_selected: returns True for the paths of interest.
         """
         self.trouble, self._is_selected = "", is_selected
         watches = {}
@@ -73,7 +76,7 @@ class DirectoryWatcher:
                 watches[watch] = directory.rstrip("/")
             elif ctypes.get_errno() in (errno.ENOSPC, errno.ENOMEM):
                 self.trouble = (f"cannot watch {directory} for changes: the inotify watch limit is "
-                                "reached; raise the sysctl fs.inotify.max_user_watches")
+                                "reached; increase the fs.inotify.max_user_watches sysctl")
         for watch in self._directories.keys() - watches.keys():
             self._libc.inotify_rm_watch(self._descriptor, watch)
         self._directories = watches
@@ -90,7 +93,7 @@ class DirectoryWatcher:
                 yield path
 
     def read(self) -> set[str]:
-        """Return the files that have changed since the last call. The set may hold EVERYTHING."""
+        """Return the files that have changed since the last call. May include EVERYTHING."""
         changes: set[str] = set()
         try:
             data = os.read(self._descriptor, _BUFFER)

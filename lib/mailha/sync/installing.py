@@ -2,9 +2,9 @@
 """Install the files that rsync has delivered, and remove the deleted files.
 
 rsync writes into a staging directory. A file is installed only if it is exactly the file that the
-sender announced, which excludes files that changed during the transfer. It is copied into its
-destination directory, synced to disk and then renamed. A reader sees the old file or the new file,
-and a kill never leaves a partial file. A copy of each replaced file is kept.
+sender announced, which rules out files that changed during the transfer. It is copied into its
+destination directory, synced to disk and then renamed. A reader sees either the old file or the new
+one, and killing the receiver never leaves a partial file. A copy of each replaced file is kept.
 """
 
 from __future__ import annotations
@@ -27,18 +27,19 @@ from mailha.sync.safe_paths import LABEL, clone, parent, sync_to_disk, temporary
 from mailha.sync.scanning import DIRECTORY, Scanner, SyncEntry
 
 UNSTABLE = "unstable"
-"""The code of a file that changed while it was sent."""
+"""The problem code for a file that changed while it was being sent."""
 
 
 class Installation:
-    """Applies one request. staging: the directory with the received files, "" for none.
+    """Applies one request.
 
-    wanted: the paths that the sender must still send. problems: (code, reason) by path.
+    staging: the directory that contains the received files, or "" if there are none.
+    wanted: the paths that the sender must still send.
+    problems: (code, reason) by path.
     """
 
     def __init__(self, machine: Machine, request: SyncRequest, comparison: TreeComparison,
-                 manifest: Manifest,
-                 kept: KeptCopies, staging: str) -> None:
+                 manifest: Manifest, kept: KeptCopies, staging: str) -> None:
         self._machine = machine
         self._root = machine.root
         self._request = request
@@ -83,7 +84,7 @@ class Installation:
                              deleted=sum(path in self._done for path in self._comparison.lost))
 
     def _verified_entries(self) -> dict[str, SyncEntry]:
-        """Return the entries that arrived as announced. The others go to wanted or problems."""
+        """Return the entries that arrived as announced. Add the rest to `wanted` or `problems`."""
         if not self._staging:
             self.wanted = sorted(self._comparison.changed)
             return {}
@@ -103,7 +104,7 @@ class Installation:
             return UNSTABLE, "it did not arrive"
         if (received.kind, received.digest, received.target, received.mode) != (
                 entry.kind, entry.digest, entry.target, entry.mode):
-            return UNSTABLE, "it changed while it was sent"
+            return UNSTABLE, "it changed while it was being sent"
         for kind, expected, actual in (("user", entry.owner, received.owner),
                                        ("group", entry.group, received.group)):
             if expected != actual:
@@ -183,7 +184,7 @@ class Installation:
 
     @contextmanager
     def _catch_errors(self, path: str) -> Iterator[None]:
-        """Record an error as a problem of one path, so that the other paths are installed."""
+        """Record an error as a problem with one path, so that the others still get installed."""
         try:
             yield
         except errors.Failed as error:
@@ -192,8 +193,9 @@ class Installation:
             if error.errno in (errno.ENOTEMPTY, errno.EEXIST):
                 names = sorted(os.listdir(self._root + path))
                 self.problems[path] = "not-empty", (
-                    f"the directory has files that were never replicated: {', '.join(names[:3])}"
-                    f"{', ...' if len(names) > 3 else ''}; remove them on the receiver")
+                    "the directory contains files that were never replicated: "
+                    f"{', '.join(names[:3])}{', ...' if len(names) > 3 else ''}; "
+                    "remove them on the receiver")
             elif error.errno == errno.ENOENT:
                 self.problems[path] = "no-parent", (
                     f"the directory {os.path.dirname(path)} does not exist; install the same "

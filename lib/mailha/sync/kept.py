@@ -2,14 +2,14 @@
 """Keep copies of all overwritten and deleted files.
 
 A copy of /etc/postfix/main.cf is named etc/postfix/main.cf~20261121T133501.123456Z~replaced. It is
-a hard link to the old file if the file system allows that. It has the old owner, mode and
-attributes, and only root can enter its directory. The last word of the name is the reason, see
-DESCRIPTIONS. If a deletion was not sent before a failover, the file comes back, and an empty copy
-records the deletion.
+a hard link to the old file if the file system allows that. It retains the old owner, mode and
+attributes, and only root can enter its directory. The last word of the name is the reason why it
+was kept; see DESCRIPTIONS. If a deletion was not sent before a failover, the file comes back, and
+an empty copy records the deletion.
 
-The ten newest copies of each replaced or deleted path are kept. All copies together also have a
-limit, because a script may create new file names every day. That limit never removes a copy that
-needs review or is younger than SAFE_DAYS.
+The ten newest copies of each replaced or deleted path are kept. There is also an overall limit,
+because a script may create files with new names every day. That limit never removes a copy that
+needs review or is less than SAFE_DAYS days old.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mailha.sync.settings import SyncPlaces
 REPLACED, DELETED = "replaced", "deleted"
 CONFLICT, UNSENT, UNDELETED = "conflict", "unsent", "undeleted"
 OPEN = (CONFLICT, UNSENT, UNDELETED)
-"""The reasons for which the administrator must review a copy."""
+"""The reasons that require the administrator to review a copy."""
 
 DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
                 CONFLICT: "changed on the standby",
@@ -42,7 +42,7 @@ DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
 
 MAX_PER_PATH = 10
 MAX_OPEN = 100
-"""The limit for the copies of one path that need review. The newest are kept."""
+"""The maximum number of copies per path that await review. The newest are kept."""
 
 MAX_BYTES = 1 << 30
 MAX_COPIES = 20000
@@ -62,8 +62,11 @@ _CANNOT_LINK = (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.ENOTSUP)
 class KeptCopy(NamedTuple):
     """A kept copy.
 
-    path: the original path. when: the time in UTC. why: the reason. place: the path of the copy.
-    size: in bytes.
+    path: the original path.
+    when: the time at which the copy was made, in UTC.
+    why: the reason why it was kept.
+    place: the path of the copy.
+    size: the size in bytes.
     """
 
     path: str
@@ -85,22 +88,22 @@ class KeptCopies:
     def keep(self, path: str, why: str) -> str:
         """Keep a copy of a file, and return the path of the copy.
 
-        For UNDELETED the file does not exist, and an empty copy records that. Raises errors.Failed;
-        the caller must then not overwrite the file.
+        For UNDELETED the file does not exist, and an empty copy records that fact.
+        Raises errors.Failed, in which case the caller must not overwrite the file.
         """
         folder, _, name = path.rpartition("/")
-        short = _shorten(name)
+        short_name = _shorten(name)
         self._machine.files.make_directory(self._directory + folder, 0o700)
-        # Copies expire in the order of their names, so the time must rise even if the clock jumps.
+        # Copies expire in name order, so the timestamp must increase even if the clock jumps back.
         latest = self._latest_in(folder)
-        last = latest.get(short, "")
+        last = latest.get(short_name, "")
         timestamp = self._machine.clock.wall()
         while _timestamp(timestamp) <= last:
             timestamp = max(timestamp, _parse_timestamp(last)) + 2e-6
-        latest[short] = _timestamp(timestamp)
-        place = f"{self._directory}{folder}/{short}~{latest[short]}~{why}"
+        latest[short_name] = _timestamp(timestamp)
+        place = f"{self._directory}{folder}/{short_name}~{latest[short_name]}~{why}"
         try:
-            # The directory of the copies may be a link to a larger disk. Only root writes in it.
+            # The top directory may be a link to a larger disk. Only root can write to it.
             with parent(self._root + self._directory, place[len(self._directory):]) as (
                     copies, copy_name):
                 if why == UNDELETED:
@@ -132,7 +135,7 @@ class KeptCopies:
                 pass        # an extra copy is harmless, and a directory that is not empty stays
 
     def listing(self, path: str = "") -> list[KeptCopy]:
-        """Return the copies of a path, or all copies for "", newest first."""
+        """Return the copies of a path, newest first. If the path is "", return all copies."""
         folder, _, name = path.rpartition("/")
         copies = (copy for copy in self._copies_in(folder)
                   if copy.path == f"{folder}/{_shorten(name)}") \
@@ -166,16 +169,17 @@ class KeptCopies:
             (expired if too_many else remaining).append(copy)
         number, size = len(remaining), sum(copy.size for copy in remaining)
         now = self._machine.clock.wall()
-        oldest, safe = _timestamp(now - MAX_DAYS * 86400), _timestamp(
-            now - SAFE_DAYS * 86400)
-        old = [copy for copy in reversed(remaining) if copy.when < safe and copy.why not in OPEN]
+        expiry_limit = _timestamp(now - MAX_DAYS * 86400)
+        safe_limit = _timestamp(now - SAFE_DAYS * 86400)
+        old = [copy for copy in reversed(remaining)
+               if copy.when < safe_limit and copy.why not in OPEN]
         for copy in old:
-            if copy.when < oldest or number > MAX_COPIES or size > MAX_BYTES:
+            if copy.when < expiry_limit or number > MAX_COPIES or size > MAX_BYTES:
                 expired.append(copy)
                 number, size = number - 1, size - copy.size
         self.remove(copy.place for copy in expired)
         if number > MAX_COPIES or size > MAX_BYTES:
-            return (f"{number} kept copies with {size >> 20} MiB exceed the limit of {MAX_COPIES} "
+            return (f"{number} kept copies ({size >> 20} MiB) exceed the limit of {MAX_COPIES} "
                     f"copies or {MAX_BYTES >> 20} MiB, but all are younger than {SAFE_DAYS} days "
                     "or need review; run 'mailha sync kept' on that node")
         return ""
@@ -222,7 +226,7 @@ def _parse_timestamp(when: str) -> float:
 
 
 def _shorten(name: str) -> str:
-    """Return the first part of a copy's name. A long file name is cut, and gets a digest."""
+    """Return the first part of a copy's name. A long name is truncated and a digest appended."""
     data = os.fsencode(name)
     if len(data) <= _LONGEST - 40:
         return name

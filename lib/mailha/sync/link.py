@@ -1,17 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The connection to a peer: rsync and single requests over ssh, with the replication key.
+"""The connection to a peer: rsync and single requests over SSH, using the replication key.
 
-ssh never prompts. The calls of a sender share one connection, because a new connection takes a
+ssh never prompts. All of a sender's calls share one connection, because opening a new one takes a
 quarter of a second.
 
-The key starts mailha.sync.receiving on the peer. The SSH command contains one of these verbs:
+Logging in with the key starts mailha.sync.receiving on the peer. The SSH command contains one of
+these verbs:
 
 =======  ==========================================================================================
-carry    receive files by rsync, together with a SyncRequest, and install them
+carry    receive files through rsync, together with a SyncRequest, and install them
 compare  report how the peer differs from a request
 hooks    run the pending hooks
 kept     list the kept copies
-fetch    send one file by rsync
+fetch    send one file through rsync
 =======  ==========================================================================================
 """
 
@@ -40,31 +41,39 @@ from mailha.sync.ssh import CONNECT_TIMEOUT, USER, command
 
 OPTIONS = ["--links", "--perms", "--times", "--owner", "--group", "--acls", "--xattrs",
            "--whole-file", "--timeout=20", "--no-protect-args"]
-"""The options of rsync, all known since 3.1. Owners are transferred by name. --no-protect-args is
-needed because the peer validates the arguments of its rsync, and some builds hide them by default.
+"""The rsync options, all supported since rsync 3.1. Owners are transferred by name.
+
+--no-protect-args is needed because the peer validates the arguments passed to its rsync server, and
+some builds hide them by default.
 """
 
 LISTED = ["--files-from=-", "--from0", "--dirs"]
-"""Options for a list of files. rsync also sends their parent directories, which may be missing."""
+"""Options for sending a list of files. rsync also sends their parent directories, which may be
+missing on the peer."""
 
 _LONGEST_QUOTE = 200
 
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "HOME": "/root"}
-"""The environment of ssh and rsync: no agent, no display, no user locale."""
+"""The environment for ssh and rsync: no agent, no display, no user locale."""
 
 HIGHEST_GENERATION = 2 ** 53
 
 
 @dataclass
 class SyncRequest:
-    """The required state of a peer: at and below each path in `whole`, exactly `entries` exist.
+    """The required state of a peer.
 
-    unknown: the paths whose state is unknown, including everything below them. generation: the
-    sender's generation, 0 for a read-only comparison. session: the number that the receiver has
-    assigned, 0 to get a new one. patterns, packages: the packages that must be equal, and their
-    versions. services: the services that run on both nodes. sysctl: True to load changed kernel
-    settings. needed: files that are not sent, but that the service may need to start. force: True
-    to delete without a limit.
+    At and below each path in `whole`, the peer must have the files in `entries` and no others.
+
+    unknown: the paths whose state is unknown, including everything below them.
+    generation: the sender's generation, or 0 for a read-only comparison.
+    session: the session number assigned by the receiver, or 0 to request a new one.
+    patterns: the patterns for the packages whose versions must match on both nodes.
+    packages: the sender's versions of those packages.
+    services: the services that run on both nodes.
+    sysctl: True to load changed kernel settings.
+    needed: files that are not sent, but that the service may need in order to start.
+    force: True to ignore the limits on deletions.
     """
 
     resource: str
@@ -116,7 +125,7 @@ class SyncRequest:
 
     @property
     def answer_members(self) -> Members:
-        """The members that the reply to this request must have."""
+        """The JSON members that the reply to this request must contain."""
         if not self.generation:
             return protocol.COMPARED
         return protocol.APPLIED_ALL if EVERYTHING in self.whole else protocol.APPLIED
@@ -142,14 +151,17 @@ def within(paths: Container[str], path: str) -> bool:
 
 
 def require_rsync() -> None:
-    """Raise errors.Failed if this node has no rsync, even if there is nothing to copy."""
+    """Raise errors.Failed if rsync is not installed, even if there is nothing to copy."""
     if shutil.which("rsync", path=ENVIRONMENT["PATH"]) is None:
         raise errors.Failed(f"rsync is not installed on {os.uname().nodename}",
-                            remedy="install the package rsync")
+                            remedy="install the rsync package")
 
 
 class PeerLink:
-    """The connection to one peer. shared: the resource whose calls share a connection, or ""."""
+    """The connection to one peer.
+
+    shared: the name of the resource whose calls share one connection, or "" for no sharing.
+    """
 
     def __init__(self, machine: Machine, peer: Peer, shared: str = "") -> None:
         self.peer = peer
@@ -159,15 +171,19 @@ class PeerLink:
         self._socket = f"{machine.root}{RUN_DIRECTORY}/.ssh-{name}" if shared else ""
 
     def compare(self, request: SyncRequest, timeout: float) -> dict[str, Any]:
-        """Let the peer compare itself with a request, and return its reply. Raises like query()."""
+        """Ask the peer to compare itself with a request, and return its reply.
+
+        Raises the same errors as query().
+        """
         return self.query("compare", request.resource, request.to_message(), request.answer_members,
                           timeout)
 
     def query(self, verb: str, resource: str, message: Mapping[str, Any], members: Members,
               timeout: float) -> dict[str, Any]:
-        """Send one request to the peer and return its reply, which must have `members`.
+        """Send one request to the peer and return its reply, which must contain `members`.
 
-        Raises Refused if the peer refuses this sender, PeerFailed and errors.Failed.
+        Raises Refused if the peer refuses this sender, PeerFailed if it replies with an error, or
+        errors.Failed for any other failure.
         """
         return self._parse_reply(self._machine.children.run(
             [*command(self.peer, self._socket), self.peer.node, " ".join([*CALL, verb, resource])],
@@ -176,7 +192,10 @@ class PeerLink:
 
     def send(self, places: SyncPlaces, request: SyncRequest, paths: Iterable[str], timeout: float
              ) -> dict[str, Any]:
-        """Send a request and some of its files, and return the reply. Raises like query()."""
+        """Send a request together with the given files, and return the reply.
+
+        Raises the same errors as query().
+        """
         file = request_file(places, self.peer.node)
         self._machine.files.write_atomic(file, json.dumps(request.to_message()).encode(), 0o600)
         # Prefix "./", because rsync treats a name that begins with "#" or ";" as a comment.
@@ -184,10 +203,13 @@ class PeerLink:
         return self._parse_reply(self._rsync(
             ["carry", places.resource, self.peer.node],
             [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], names, timeout),
-                 request.answer_members)
+            request.answer_members)
 
     def fetch(self, places: SyncPlaces, path: str, target: str, timeout: float) -> None:
-        """Copy one file from the peer to `target`, with all attributes. Raises like query()."""
+        """Copy one file from the peer to `target`, with all its attributes.
+
+        Raises the same errors as query().
+        """
         name = base64.urlsafe_b64encode(os.fsencode(path)).decode()
         result = self._rsync(["fetch", places.resource, name],
                              [f"{self.peer.node}:file", target], b"", timeout)
@@ -211,7 +233,7 @@ class PeerLink:
             stdin=names, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
 
     def _parse_reply(self, result: ChildResult, members: Members) -> dict[str, Any]:
-        """Return the peer's reply, or raise the error of the peer, of ssh or of rsync."""
+        """Return the peer's reply, or raise the error reported by the peer, ssh or rsync."""
         node, stderr = self.peer.node, result.stderr.decode("utf-8", "replace")
         for line in stderr.splitlines():
             if line.startswith(ANSWER):
@@ -228,14 +250,14 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
     """Return the error, with a remedy, for an ssh call that ended before mailha replied.
 
     ssh exits with 255 for every error, so only its messages show the cause. The messages matched
-    here are the same from OpenSSH 7 to 10.
+    here are the same in OpenSSH 7 through 10.
     """
     where = peer.node if (peer.address, peer.port) == (peer.node, SSH_PORT) else \
         f"{peer.node} ({peer.address}, port {peer.port})"
     pair_again = f"run 'mailha sync pair {shlex.quote(peer.node)}' on this node"
     if "HOST IDENTIFICATION HAS CHANGED" in stderr:
-        return errors.Failed(f"the host key of {where} has changed since the pairing: the node was "
-                             "replaced, or another host has its address",
+        return errors.Failed(f"the host key of {where} has changed since pairing: the node was "
+                             "replaced, or another host is using its address",
                              remedy=f"find the cause; 'mailha replace {shlex.quote(peer.node)}' "
                                     "adds a new machine to a mail pair; if only the key is new, "
                                     + pair_again)
@@ -256,18 +278,19 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
     if re.search(r"no such identity|not accessible|Load key", stderr):
         return errors.Failed(f"cannot load the key {KEY}", remedy=pair_again)
     if re.search(r"Permission denied|Too many authentication failures", stderr):
-        return errors.Failed(f"{where} refuses the login of {USER} with the key {KEY}",
+        return errors.Failed(f"{where} refuses the login as {USER} with the key {KEY}",
                              remedy=f"{pair_again}; the peer's SSH server must allow the login "
                                     "(PermitRootLogin forced-commands-only or prohibit-password)")
     if re.search(r"command not found|: not found|No such file or directory", stderr):
         return errors.Failed(f"cannot run mailha on {where}: {_last_line(stderr)}",
                              remedy=f"install the same release of mailha on {peer.node}")
     last = _last_line(stderr)
-    return errors.Failed(f"the connection to {where} was closed" + (f": {last}" if last else
-                         " without an error message"), remedy="see the log of its SSH server")
+    return errors.Failed(f"the connection to {where} was closed"
+                         + (f": {last}" if last else " without an error message"),
+                         remedy="see the log of its SSH server")
 
 
 def _last_line(stderr: str) -> str:
-    """Return the last non-empty line, cut to _LONGEST_QUOTE characters."""
+    """Return the last non-empty line, truncated to _LONGEST_QUOTE characters."""
     line = next((line.strip() for line in reversed(stderr.splitlines()) if line.strip()), "")
     return line[:_LONGEST_QUOTE]

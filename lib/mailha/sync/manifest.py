@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The manifest: the fingerprint of each replicated path, as agreed by both nodes.
 
-The receiver uses it for three decisions. It deletes a path only if the path was replicated. It
-detects a local change, which matches neither the agreed nor the pending fingerprint. And on a
-formerly active node, it finds the changes that were not sent.
+The receiver uses it in three ways. It deletes a path only if the path was replicated. It detects
+local changes, which match neither the agreed nor the pending fingerprint. And on a formerly active
+node, it finds the changes that were not sent.
 
-The file is written before each change, with the old and the new state, and again after the change.
-After a kill or a power cut, the actual state is therefore always in the file. Release 0.1.0
-appended a line in the same format for each change, and its files can still be read.
+The file is written before each change, with both the old and the new state, and again after the
+change. It therefore always includes the actual state, even after a kill or a power cut. Release
+0.1.0 appended a line in the same format for each change, and its files can still be read.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from mailha.sync.settings import SyncPlaces
 FORMAT = 1
 LARGEST = 1 << 30
 RECENT = 10.0
-"""Seconds for which deletions are remembered, so that single deletions are counted together."""
+"""How long deletions are remembered, in seconds, so that separate deletions are counted
+together."""
 
 _NOTHING = "-"
 """A fingerprint that matches no file."""
@@ -62,7 +63,7 @@ class Manifest:
         return path in self._fingerprints
 
     def fingerprints(self, path: str) -> tuple[str, ...]:
-        """Return the valid fingerprints of a path; none if it was not replicated."""
+        """Return the valid fingerprints of a path, or () if it was not replicated."""
         return self._fingerprints.get(path, ())
 
     def paths(self) -> list[str]:
@@ -72,9 +73,9 @@ class Manifest:
     def recently_deleted(self) -> int:
         """Return how many paths were deleted within the last RECENT seconds."""
         now = self._machine.clock.wall()
+        # A timestamp may be in the future if the clock has been set back.
         self._deleted = [timestamp for timestamp in self._deleted
-                         if now - RECENT < timestamp < now
-                         + RECENT]      # the clock may be set back
+                         if now - RECENT < timestamp < now + RECENT]
         return len(self._deleted)
 
     def expect(self, incoming: Mapping[str, str], present: Mapping[str, str], hooks: Iterable[str]
@@ -82,18 +83,22 @@ class Manifest:
         """Record the files that are about to be installed, and the hooks that they need.
 
         present: the files that were never replicated and are about to be replaced. After an
-        interruption they must not look like local changes. Raises errors.Failed.
+            interruption they must not look like local changes.
+        Raises errors.Failed.
         """
         self._apply_record({"before": present, "pending": incoming, "hooks": list(hooks)})
         self._write()
 
     def agree(self, agreed: Mapping[str, str | None], *, deleted: int = 0, confirmed: bool = False,
               done: Iterable[str] = ()) -> None:
-        """Record the paths that are now equal on both nodes; None means deleted on both.
+        """Record the paths that are now identical on both nodes; None means deleted on both.
 
-        deleted: the number of deletions to remember. confirmed: True if the administrator has
-        confirmed all deletions. done: the hooks that have run. The file is written only if it
-        changes. Raises errors.Failed.
+        The file is written only if its content changes.
+
+        deleted: the number of deletions to remember.
+        confirmed: True if the administrator has confirmed all deletions.
+        done: the hooks that have run.
+        Raises errors.Failed.
         """
         new = {path: fingerprint for path, fingerprint in agreed.items()
                if self._fingerprints.get(path, ()) != (() if fingerprint is None
@@ -121,7 +126,7 @@ class Manifest:
         """Apply one line of the file."""
         version = record.get("format", FORMAT)
         if version != FORMAT:
-            raise errors.Failed(f"{self._path} has format {version}, and this release reads format "
+            raise errors.Failed(f"{self._path} has format {version}, but this release reads format "
                                 f"{FORMAT}", remedy="upgrade mailha on this node")
         for path, fingerprint in (*record.get("before", {}).items(),
                                   *record.get("pending", {}).items()):

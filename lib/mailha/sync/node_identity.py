@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Recognise node-specific files, which are never copied to another node.
 
-By path: the list NEVER. Each pattern is an fnmatch(3) pattern for the whole path, in which "*" also
-matches "/". A pattern that ends in "/" matches a directory and everything below it. The
-administrator can override a rule by listing the file in the parameter ``include``. Absolute rules
-cannot be overridden. They protect the keys and state of mailha, and the guards, which are valid
-only on the node for which they were written.
+Some files are recognised by their path, using the NEVER list. Each entry is an fnmatch(3) pattern
+for the whole path, in which "*" also matches "/". A pattern that ends in "/" matches a directory
+and everything below it. The administrator can override a rule by listing the file in the
+``include`` parameter. Absolute rules cannot be overridden. They protect mailha's keys and state,
+and the guards, which are valid only on the node for which they were written.
 
-By content: the class Identity, because any file may contain the name of a node. A file that
-contains the node's fully qualified name or one of its fixed addresses is withheld and reported.
-Only whole words match: 192.0.2.1 does not match 192.0.2.10. The short name is ignored, because a
-node named "mail" would withhold every file that mentions mail. The floating address is ignored,
-because it belongs in the configuration of both nodes.
+Other files are recognised by their content, using the Identity class, because any file may contain
+a node name. A file that contains the node's fully qualified name or one of its fixed addresses is
+withheld and reported. Only whole words match: 192.0.2.1 does not match 192.0.2.10. The short name
+is ignored, because a node named "mail" would withhold every file that mentions mail. The floating
+address is ignored, because it belongs in the configuration of both nodes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ from mailha.node.sockets import canonical
 
 
 class NeverRule(NamedTuple):
-    """A pattern of paths that are not copied, and why. absolute: ``include`` cannot override it."""
+    """A pattern for paths that are not copied, and the reason.
+
+    absolute: True if ``include`` cannot override the rule.
+    """
 
     pattern: str
     reason: str
@@ -41,23 +44,23 @@ def _rules(reason: str, *patterns: str, absolute: bool = False) -> tuple[NeverRu
 
 
 ABSOLUTE: tuple[NeverRule, ...] = (
-    *_rules("it contains state or keys of mailha", "/etc/mailha/", "/var/lib/mailha/",
+    *_rules("it contains mailha's state or keys", "/etc/mailha/", "/var/lib/mailha/",
             "/usr/lib/ocf/", absolute=True),
-    *_rules("it controls the logins as root, including the login of config-sync",
+    *_rules("it controls root logins, including config-sync's own login",
             "/root/.ssh/", absolute=True),
-    *_rules("it is a guard of mailha, and each node has its own", "*/zz-mailha.conf",
+    *_rules("it is a mailha guard, and each node has its own", "*/zz-mailha.conf",
             absolute=True),
     *_rules("it is part of the running system, not configuration", "/proc/", "/sys/",
             "/dev/", "/run/", "/tmp/", "/var/tmp/", "/boot/", "/lost+found/", absolute=True),
-    *_rules("it is a temporary file of mailha", f"*/{TEMPORARY}", absolute=True),
+    *_rules("it is one of mailha's temporary files", f"*/{TEMPORARY}", absolute=True),
 )
 
 NODE: tuple[NeverRule, ...] = (
     *_rules("it names this node", "/etc/hostname", "/etc/HOSTNAME", "/etc/machine-id",
             "/etc/machine-info", "/etc/hostid", "/etc/mailname"),
     *_rules("it contains node-specific lines (127.0.1.1 on Debian)", "/etc/hosts"),
-    *_rules("it describes the clock of this node", "/etc/adjtime"),
-    *_rules("it describes the disks of this node", "/etc/fstab", "/etc/mtab", "/etc/crypttab",
+    *_rules("it describes this node's clock", "/etc/adjtime"),
+    *_rules("it describes this node's disks", "/etc/fstab", "/etc/mtab", "/etc/crypttab",
             "/etc/mdadm/", "/etc/mdadm.conf", "/etc/blkid.tab*", "/etc/blkid.conf", "/etc/lvm/",
             "/etc/multipath/", "/etc/multipath.conf", "/etc/iscsi/initiatorname.iscsi",
             "/etc/iscsi/nodes/", "/etc/iscsi/send_targets/", "/etc/iscsi/ifaces/",
@@ -69,10 +72,10 @@ NODE: tuple[NeverRule, ...] = (
             "/etc/exports.d/"),
     # With the other node's cache file, this node would import the shared pool at its next boot.
     *_rules("it lists the ZFS pools that this node imports at boot", "/etc/zfs/"),
-    *_rules("it names devices of this node", "/etc/udev/rules.d/70-persistent-*",
+    *_rules("it names this node's devices", "/etc/udev/rules.d/70-persistent-*",
             "/etc/udev/rules.d/75-persistent-*", "/etc/udev/rules.d/60-net.rules",
             "/etc/udev/hwdb.bin"),
-    *_rules("it is a key or an identifier of this node", "/etc/ssh/ssh_host_*",
+    *_rules("it is one of this node's keys or identifiers", "/etc/ssh/ssh_host_*",
             "/etc/krb5.keytab", "/etc/ssl/private/ssl-cert-snakeoil.key",
             "/etc/ssl/certs/ssl-cert-snakeoil.pem", "/etc/pki/tls/private/localhost.key",
             "/etc/pki/tls/certs/localhost.crt", "/etc/pki/entitlement/", "/etc/pki/consumer/",
@@ -80,9 +83,9 @@ NODE: tuple[NeverRule, ...] = (
             "/etc/dropbear-initramfs/", "/etc/insights-client/machine-id", "/etc/salt/minion_id",
             "/etc/salt/pki/", "/etc/puppet/ssl/", "/etc/puppetlabs/puppet/ssl/",
             "/etc/chef/client.pem", "/etc/cloud/"),
-    *_rules("it may contain an address of this node (ListenAddress)", "/etc/ssh/sshd_config",
+    *_rules("it may contain this node's address (ListenAddress)", "/etc/ssh/sshd_config",
             "/etc/ssh/sshd_config.d/"),
-    *_rules("it describes the hardware of this node", "/etc/ipmi*", "/etc/freeipmi/",
+    *_rules("it describes this node's hardware", "/etc/ipmi*", "/etc/freeipmi/",
             "/etc/default/ipmi*", "/etc/default/openipmi", "/etc/sysconfig/ipmi",
             "/etc/sensors3.conf", "/etc/sensors.d/", "/etc/watchdog.conf",
             "/etc/default/watchdog", "/etc/sysconfig/watchdog", "/etc/X11/"),
@@ -97,7 +100,7 @@ BOOT: tuple[NeverRule, ...] = _rules(
     "/etc/zipl.conf")
 
 NETWORK: tuple[NeverRule, ...] = _rules(
-    "it describes the network of this node", "/etc/network/", "/etc/netplan/", "/etc/dhcp/",
+    "it describes this node's network", "/etc/network/", "/etc/netplan/", "/etc/dhcp/",
     "/etc/dhcpcd.conf", "/etc/NetworkManager/", "/etc/sysconfig/network",
     "/etc/sysconfig/network/", "/etc/sysconfig/network-scripts/", "/etc/nmstate/",
     "/etc/systemd/network/", "/etc/wicked/", "/etc/resolv.conf", "/etc/systemd/resolved.conf",
@@ -111,7 +114,7 @@ CLUSTER: tuple[NeverRule, ...] = (
             "/var/lib/pcsd/", "/var/lib/pacemaker/",
             "/var/lib/corosync/", "/etc/default/corosync", "/etc/default/pacemaker",
             "/etc/sysconfig/corosync", "/etc/sysconfig/pacemaker"),
-    *_rules("it configures the watchdog or the fencing of this node", "/etc/sysconfig/sbd",
+    *_rules("it configures this node's watchdog or fencing", "/etc/sysconfig/sbd",
             "/etc/default/sbd"),
     *_rules("it belongs to another replication tool", "/etc/csync2*", "/etc/lsyncd*",
             "/etc/default/lsyncd", "/etc/incron*", "/var/spool/incron/", "/etc/cron.d/csync2"),
@@ -136,8 +139,8 @@ PACKAGES: tuple[NeverRule, ...] = (
 )
 
 EDITORS: tuple[NeverRule, ...] = _rules(
-    # A leading dot is not enough: .pgpass and .my.cnf are configuration.
-    "it is a leftover of an editor or a package", "*/.*.sw[a-z]", "*/.*.sw[a-z]x", "*/4913",
+    # Not every dotfile is a leftover: .pgpass and .my.cnf are configuration.
+    "it was left behind by an editor or a package", "*/.*.sw[a-z]", "*/.*.sw[a-z]x", "*/4913",
     "*/.#*", "*/#*#", "*~", "*.dpkg-new", "*.dpkg-tmp", "*.dpkg-old", "*.dpkg-dist",
     "*.dpkg-bak", "*.ucf-new", "*.ucf-old", "*.ucf-dist", "*.rpmnew", "*.rpmsave", "*.rpmorig",
     "*/.ocfs*", "*/.nfs????????*")
@@ -148,7 +151,7 @@ USED_BY_SITE = frozenset((
     "/etc/mailname", "/etc/ssl/private/ssl-cert-snakeoil.key",
     "/etc/ssl/certs/ssl-cert-snakeoil.pem", "/etc/pki/tls/private/localhost.key",
     "/etc/pki/tls/certs/localhost.crt"))
-"""Patterns of NEVER that profile=site copies, because the mail server uses these files."""
+"""The patterns in NEVER that profile=site does copy, because the mail server uses these files."""
 
 NEVER_IN_SITE: tuple[NeverRule, ...] = (
     *(rule for rule in NEVER if rule.pattern not in USED_BY_SITE),
@@ -159,18 +162,17 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
         for pattern in (f"/etc/{name}+", f"/etc/{name}.lock", f"/etc/{name}.edit",
                         f"/etc/{name}.[0-9]*", f"/etc/n{name}"))),
     *_rules("it controls the administrators' access to this node", "/etc/sudoers*",
-            "/etc/sudo*.conf",
-            "/etc/ssh/"),
+            "/etc/sudo*.conf", "/etc/ssh/"),
     # The site's list contains only the packages that were installed when setup ran.
-    *_rules("it belongs to the web console of this node", "/etc/cockpit/", "/etc/pam.d/cockpit",
+    *_rules("it belongs to this node's web console", "/etc/cockpit/", "/etc/pam.d/cockpit",
             "/etc/motd.d/cockpit", "/etc/systemd/system/cockpit[.-]*"),
-    *_rules("it belongs to the exporter of this node's metrics", *(
+    *_rules("it belongs to this node's metrics exporter", *(
         f"/etc/{directory}/*node[-_]exporter*"
         for directory in ("default", "sysconfig", "init.d", "logrotate.d", "systemd/system"))),
-    *_rules("it is the firewall of this node", "/etc/nftables*", "/etc/iptables/", "/etc/ufw/",
+    *_rules("it configures this node's firewall", "/etc/nftables*", "/etc/iptables/", "/etc/ufw/",
             "/etc/default/ufw", "/etc/firewalld/", "/etc/sysconfig/ip*tables*",
             "/etc/sysconfig/nftables.conf"),
-    *_rules("it describes the operating system of this node", "/etc/issue*", "/etc/motd",
+    *_rules("it describes this node's operating system", "/etc/issue*", "/etc/motd",
             "/etc/debian_version", "/etc/os-release", "/etc/lsb-release", "/etc/redhat-release",
             "/etc/system-release*"),
     *_rules("mailha or Pacemaker writes it on each node", "/etc/systemd/system/mailha-*",
@@ -183,10 +185,10 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
 
 UNIT_DIRECTORY = "/etc/systemd/system/"
 LINK_REASON = "it is a link that enables, renames or masks a systemd unit on this node only"
-"""A copied mask would also mask the unit on the active node."""
+"""Copying a link that masks a unit would also mask that unit on the active node."""
 
 
-# The word boundaries of a host name. A dot on the right continues the name only if more follows:
+# The word boundaries of a host name. A dot after the name extends it only if another label follows:
 # a final dot ("mail.example.com.") just makes the name absolute.
 _LEFT, _RIGHT = rb"(?<![A-Za-z0-9_.-])", rb"(?![A-Za-z0-9_-]|\.[A-Za-z0-9_])"
 _IPV6 = re.compile(rb"(?<![A-Za-z0-9:.])[0-9A-Fa-f]{0,4}:[0-9A-Fa-f:]*:[0-9A-Fa-f.:]*")
@@ -224,11 +226,11 @@ class Identity:
 
 
 def read_identity(machine: Machine, floating: Collection[str]) -> Identity:
-    """Return this node's identity.
+    """Return this node's identity. DNS is not used, because it may be down.
 
     floating: the floating addresses. All other local addresses are fixed, except loopback and
-    link-local addresses. DNS is not used, because it may be down. Raises errors.Failed if the
-    addresses cannot be listed.
+        link-local addresses.
+    Raises errors.Failed if the addresses cannot be listed.
     """
     floating_set = {canonical(address) for address in floating}
     fixed = {address for address in machine.sockets.local_addresses()
@@ -241,7 +243,8 @@ def read_identity(machine: Machine, floating: Collection[str]) -> Identity:
 def full_name(machine: Machine) -> str:
     """Return the fully qualified name of this node without using DNS, or "".
 
-    The host name is used if it has a domain, otherwise a name from the node's line in /etc/hosts.
+    The host name is used if it includes a domain; otherwise the name is taken from the node's line
+    in /etc/hosts.
     """
     name = os.uname().nodename.lower()
     if not machine.root:

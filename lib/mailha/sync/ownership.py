@@ -15,7 +15,7 @@ UCF_REGISTRY = "/var/lib/ucf/registry"
 
 
 def system_paths(machine: Machine, site_packages: Collection[str]) -> set[str]:
-    """Return the paths of all installed packages except the site's. Raises errors.Failed."""
+    """Return the paths owned by installed packages other than the site's. Raises errors.Failed."""
     excepted = frozenset(site_packages)
     return {path for package, path in _package_paths(machine) if package not in excepted}
 

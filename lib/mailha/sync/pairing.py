@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Pair two nodes, so that each can send to the other.
 
-One call can exchange both offers over the administrator's SSH login. Without a login, the
+A single command can exchange both offers over the administrator's SSH login. Without a login, the
 administrator copies each node's offer to the other node, and must make sure that it is not altered
 on the way. mailha.sync.peers stores the result.
 """
@@ -22,20 +22,21 @@ from mailha.sync.peers import PairingOffer
 from mailha.sync.settings import RUN_DIRECTORY
 
 INSTALLED = "/usr/sbin/mailha"
-"""The path of the tool, unless it was started from another path."""
+"""The default path of the tool, used unless it was started from a different path."""
 
 NO_COMMAND, NO_LOGIN = 127, 255
-"""The exit codes of a shell that cannot find a program, and of ssh when the login fails."""
+"""The shell's exit code for a missing program, and ssh's exit code for a failed login."""
 
 FROM = "mailha-from"
-"""The prefix of the line that contains the client address of the login."""
+"""The prefix of the output line that shows which client address the SSH login came from."""
 
 
 class PairingResult(NamedTuple):
     """The result of pair_by_login().
 
-    offer: the other node's offer. was_paired: True if the nodes were paired before. failures: the
-    errors of the connection test, by direction ("alice to bob").
+    offer: the other node's offer.
+    was_paired: True if the nodes were already paired.
+    failures: the errors from the connection test, by direction ("alice to bob").
     """
 
     offer: PairingOffer
@@ -45,9 +46,11 @@ class PairingResult(NamedTuple):
 
 def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, port: int, *,
                   own_address: str = "", ssh_options: Sequence[str] = ()) -> PairingResult:
-    """Exchange the offers over an SSH login, and test both directions. Raises errors.Failed.
+    """Exchange the offers over an SSH login, and test both directions.
 
-    own: this node's offer. own_address: where the other node reaches this node, "" to detect it.
+    own: this node's offer.
+    own_address: the address at which the other node reaches this node, or "" to detect it.
+    Raises errors.Failed.
     """
     program = _program()
     machine.files.make_directory(RUN_DIRECTORY)
@@ -61,7 +64,7 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
         # The shell's startup files on the other node may print other lines.
         offer = PairingOffer.from_line("".join(line for line in output
                                                if line.startswith('{"mailha-pair"')))
-        if offer.node != own.node:      # accept() has a better message for this node itself
+        if offer.node != own.node:      # accept() gives a better message if it is this node
             _require_same_node(node, offer.node)
         was_paired = peers.accept(machine, own.node, offer, address, port, program)
         own_address = own_address or _return_address(own.node, output)
@@ -82,7 +85,7 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
 
 
 def accept_offer(machine: Machine, line: str, node: str, address: str, port: int) -> PairingOffer:
-    """Accept the offer of `node` that the administrator has copied. Raises errors.Failed."""
+    """Accept an offer that the administrator has copied from `node`. Raises errors.Failed."""
     offer = PairingOffer.from_line(line)
     if offer.node != node:
         raise errors.Failed(f"the offer is from {offer.node}, not from {node}",
@@ -106,7 +109,7 @@ def own_offer(machine: Machine) -> PairingOffer:
 
 
 def _program() -> str:
-    """Return the path of this tool. The other node must have it at the same path."""
+    """Return the path of this tool. It must be installed at the same path on the other node."""
     path = os.path.realpath(sys.argv[0])
     return path if os.path.basename(path) == "mailha" and os.access(path, os.X_OK) else INSTALLED
 
@@ -128,7 +131,7 @@ def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
         raise errors.Failed(f"{_program()} does not exist on {address}",
                             remedy=f"install the same release of mailha on {address}")
     if result.returncode == NO_LOGIN:
-        raise errors.Failed(f"cannot log in to {address} as root (see the error of ssh above)",
+        raise errors.Failed(f"cannot log in to {address} as root (see the ssh error above)",
                             remedy=f"make 'ssh root@{address}' work, or copy the offers by hand: "
                                    "'mailha sync pair --offer' on each node and 'mailha sync pair "
                                    "NODE --accept FILE' on the other")
@@ -140,8 +143,10 @@ def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
 def _return_address(node: str, output: Iterable[str]) -> str:
     """Return the address at which the other node reaches this node.
 
-    The node name is preferred because it survives a change of address. It is used only if the other
-    node resolves it to the client address of the login. output: the lines that the login printed.
+    The node name is preferred because it stays valid when the address changes. It is used only if
+    the other node resolves it to the address that the SSH login came from.
+
+    output: the lines printed during the login.
     """
     words = [line.split() for line in output]
     client_address = next((line[1].partition("%")[0] for line in words if line[:1] == [FROM]

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Pause replication: at the administrator's request, or while packages change or differ.
 
-While dpkg or rpm runs, files exist that the other node must not get. While the package versions
-differ, a configuration that is valid on one node may be invalid on the other. Both conditions are
-read from the package manager's files and locks, if possible without running it. The administrator's
-pause survives restarts and reboots, and only the administrator ends it.
+While dpkg or rpm is running, there are files that must not reach the other node. While the package
+versions differ, a configuration that is valid on one node may be invalid on the other. Both
+conditions are detected from the package manager's files and locks, if possible without running it.
+A pause requested by the administrator survives restarts and reboots, and only the administrator can
+end it.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ RPM_TIMEOUT = 20.0
 
 
 class Pause:
-    """The pause of one resource on this node."""
+    """The pause state of one resource on this node."""
 
     def __init__(self, machine: Machine, places: SyncPlaces) -> None:
         self._machine = machine
@@ -70,9 +71,9 @@ class Pause:
 
 
 def running_package_manager(machine: Machine) -> str:
-    """Return which package manager is running ("dpkg is running on this node"), or "".
+    """Return a message such as "dpkg is running on this node", or "" if no package manager is.
 
-    Raises nothing: a lock that cannot be queried counts as free.
+    Never raises an error: a lock that cannot be queried counts as free.
     """
     for path in LOCKS:
         try:
@@ -86,9 +87,9 @@ def running_package_manager(machine: Machine) -> str:
 def versions(machine: Machine, patterns: Sequence[str]) -> dict[str, str]:
     """Return the version of each installed package that matches an fnmatch(3) pattern.
 
-    The result is empty on a node without dpkg and rpm. The list is cached until the package
-    database changes, because rpm needs up to a second. Raises errors.Failed if the packages cannot
-    be listed.
+    The result is empty on a node that has neither dpkg nor rpm. The list is cached until the
+    package database changes, because rpm takes up to a second. Raises errors.Failed if the packages
+    cannot be listed.
     """
     signature = _signature(machine)
     try:
@@ -102,7 +103,7 @@ def versions(machine: Machine, patterns: Sequence[str]) -> dict[str, str]:
             machine.files.write_atomic(LIST, json.dumps(cache).encode(), 0o600)
         except errors.MailhaError:
             pass                # the next call reads the database again
-    # profile=site has hundreds of exact names.
+    # profile=site passes hundreds of exact names, which are faster to look up in a set.
     wildcards = [pattern for pattern in patterns if not set(pattern).isdisjoint("*?[")]
     exact = set(patterns).difference(wildcards)
     return {name: version for name, version in cache["versions"].items()

@@ -6,7 +6,7 @@ known_hosts are never replicated.
 
 A node describes itself in an offer: its name, its public replication key, and the host keys of its
 SSH server. Accepting an offer does three things. It adds the key to root's authorized_keys,
-restricted to `mailha sync receive`. It adds the host keys to the known_hosts of config-sync. And it
+restricted to `mailha sync receive`. It adds the host keys to config-sync's known_hosts file. And it
 writes the peer's file. A new offer from a paired node replaces the old data.
 
 An offer is not signed, so it needs a trusted channel: `mailha sync pair` fetches it over the
@@ -51,7 +51,7 @@ ALLOWED_TYPES = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "e
 MAX_HOST_KEYS = 16
 LARGEST_FILE = 1 << 20
 KEYGEN_TIMEOUT = 30.0
-"""Seconds for ssh-keygen. A node that has just booted may lack entropy."""
+"""Timeout for ssh-keygen, in seconds. A node that has just booted may lack entropy."""
 
 NODE_NAME_TIMEOUT = 5.0
 
@@ -59,8 +59,9 @@ NODE_NAME_TIMEOUT = 5.0
 class Peer(NamedTuple):
     """A node that receives the configuration from this node.
 
-    node: its name in the cluster. address: the name or address of its SSH server, never a floating
-    address. port: the port of the SSH server.
+    node: its name in the cluster.
+    address: the name or address of its SSH server, never a floating address.
+    port: the port of its SSH server.
     """
 
     node: str
@@ -76,8 +77,8 @@ class Peer(NamedTuple):
         try:
             return self._replace(address=str(Host().parse(self.address)))
         except Invalid as error:
-            raise errors.Failed(str(error), remedy="give the name or the address of its SSH server"
-                                ) from None
+            raise errors.Failed(str(error),
+                                remedy="specify the name or address of its SSH server") from None
 
 
 def peers(machine: Machine) -> list[Peer]:
@@ -99,16 +100,16 @@ def find(machine: Machine, node: str) -> Peer:
     try:
         record = json.loads(data)
         if record["format"] != FORMAT:
-            raise errors.Failed(f"{path} has format {record['format']!r}, and this release of "
+            raise errors.Failed(f"{path} has format {record['format']!r}, but this release of "
                                 f"mailha reads format {FORMAT}", remedy=remedy)
         return Peer(record["node"], record["address"], int(record["port"])).checked()
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise errors.Failed(f"{path} does not contain a valid address of {node}",
+        raise errors.Failed(f"{path} does not contain a valid address for {node}",
                             remedy=remedy) from None
 
 
 def write(machine: Machine, peer: Peer) -> None:
-    """Write the file of a peer. Raises errors.Failed."""
+    """Write a peer's file. Raises errors.Failed."""
     machine.files.make_directory(PEERS, 0o700)
     machine.files.write_atomic(_path(peer.node), json.dumps(
         {"format": FORMAT, **peer._asdict()}).encode() + b"\n", 0o600)
@@ -117,7 +118,7 @@ def write(machine: Machine, peer: Peer) -> None:
 def check_node(name: str) -> str:
     """Validate a node name and return it. Raises errors.Failed.
 
-    The name becomes a file name, and a word in authorized_keys and known_hosts.
+    The name is used as a file name, and as a word in authorized_keys and known_hosts.
     """
     if not 0 < len(name) < 254 or not _NAME_CHARACTERS.issuperset(name) or name[0] in ".-":
         raise errors.Failed(f"{name!r} is not a valid node name",
@@ -130,10 +131,14 @@ def _path(node: str) -> str:
 
 
 class PairingOffer(NamedTuple):
-    """The data that a node passes to its peer for the pairing.
+    """The data that a node passes to its peer during pairing.
 
-    node: its name. key: its public replication key. host_keys: the keys of its SSH server. Each key
-    has the form "type base64". release: its release of mailha.
+    Each key has the form "type base64".
+
+    node: the node's name.
+    key: its public replication key.
+    host_keys: the keys of its SSH server.
+    release: the mailha release that it runs.
     """
 
     node: str
@@ -149,12 +154,12 @@ class PairingOffer(NamedTuple):
     def from_line(cls, line: str) -> PairingOffer:
         """Parse an offer. Raises errors.Failed.
 
-        Every field is validated, because it is written to files that control the login as root.
+        Every field is validated, because it is written to files that control root logins.
         """
         try:
             record = json.loads(line.strip())
         except ValueError:
-            raise errors.Failed("the input is not an offer of 'mailha sync pair'",
+            raise errors.Failed("the input is not an offer from 'mailha sync pair'",
                                 remedy="copy the whole line that '--offer' printed") from None
         if not isinstance(record, dict) or record.get("mailha-pair") != FORMAT:
             raise errors.Failed("the input is not an offer from this release of mailha",
@@ -185,16 +190,17 @@ def offer(machine: Machine, node: str, release: str) -> PairingOffer:
 
 
 def accept(machine: Machine, node: str, peer_offer: PairingOffer, address: str, port: int,
-           program: str,
-           ) -> bool:
-    """Accept the offer of another node. Return True if that node was already paired.
+           program: str) -> bool:
+    """Accept another node's offer. Return True if that node was already paired.
 
-    node: this node's name. address, port: the SSH server of the other node. program: the path of
-    `mailha` on this node. Raises errors.Failed.
+    node: this node's name.
+    address, port: the other node's SSH server.
+    program: the path of `mailha` on this node.
+    Raises errors.Failed.
     """
     if peer_offer.node == node or peer_offer.key == _public_key(machine):
         raise errors.Failed(f"{address} is this node itself, {node}",
-                            remedy="give the other node's name or fixed address, not a floating "
+                            remedy="specify the other node's name or fixed address, not a floating "
                                    "address")
     peer = Peer(peer_offer.node, address, port).checked()
     was_paired = peer_offer.node in [paired.node for paired in peers(machine)]
@@ -281,7 +287,7 @@ def _authorize_peer(machine: Machine, node: str, key: str, program: str) -> bool
 
 
 def authorize(machine: Machine, is_ours: Callable[[str], bool], lines: list[str]) -> bool:
-    """Replace some lines of root's authorized_keys. Return True if any line matched."""
+    """Replace the matching lines in root's authorized_keys. Return True if any line matched."""
     # The file may be a symbolic link, which must not be replaced by a regular file.
     path = os.path.join(os.path.dirname(AUTHORIZED_KEYS), machine.files.link(AUTHORIZED_KEYS)
                         or AUTHORIZED_KEYS)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The types with which a product describes its configuration to config-sync."""
+"""The types that a product uses to describe its configuration to config-sync."""
 
 from __future__ import annotations
 
@@ -12,14 +12,21 @@ CERTBOT = "/etc/letsencrypt"
 
 
 class ReloadedService(NamedTuple):
-    """A service that runs on both nodes. units: its unit names. paths: its configuration."""
+    """A service that runs on both nodes.
+
+    units: its unit names.
+    paths: the paths of its configuration.
+    """
 
     units: tuple[str, ...]
     paths: tuple[str, ...]
 
 
 class TableBuilder:
-    """A program that builds lookup tables from text files. suffixes: of the table files."""
+    """A program that builds lookup tables from text files.
+
+    suffixes: the file name suffixes of the tables.
+    """
 
     suffixes: tuple[str, ...] = ()
 
@@ -32,23 +39,27 @@ class TableBuilder:
 
     def command(self, machine: Machine, hook: str, why_not: Callable[[str], str],
                 replicated: Container[str]) -> tuple[str, ...]:
-        """Return the command line for a hook; () for an unknown hook, or if it needs no command.
+        """Return the command line for a hook, or () if the hook is unknown or needs no command.
 
-        why_not: returns why a path is not selected. replicated: the paths in the manifest. A
-        replicated table must not be built again, or the nodes would differ.
+        why_not: returns why a path is not selected.
+        replicated: the paths in the manifest. A replicated table must not be rebuilt, or the nodes
+            would differ.
         """
         raise NotImplementedError
 
 
 class ConfigurationProfile(NamedTuple):
-    """The configuration of a product, which must be equal on all nodes.
+    """The configuration of a product, which must be identical on all nodes.
 
-    summary: a description for the manual. directories: replicated recursively. files: single files,
-    which need not exist. never: patterns of node-specific files, each with the reason. packages:
-    fnmatch(3) patterns of the packages whose versions must be equal. services: the services to
-    reload on the standby, by the name that the sender passes to the receiver. tables: the builders
-    of lookup tables. referrers: glob(7) patterns of the files that refer to other files, see
-    mailha.sync.selection.
+    summary: a description for the manual.
+    directories: the directories to replicate recursively.
+    files: individual files to replicate; they need not exist.
+    never: patterns for node-specific files, each with the reason.
+    packages: fnmatch(3) patterns for the packages whose versions must match on all nodes.
+    services: the services to reload on the standby, keyed by the name that the sender passes to the
+        receiver.
+    tables: the programs that build lookup tables.
+    referrers: glob(7) patterns for the files that refer to other files; see mailha.sync.selection.
     """
 
     summary: str

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The profiles of config-sync by name. Each product with a module `config_sync` has one.
+"""The config-sync profiles, by name. Every product that has a `config_sync` module provides one.
 
-The config-sync agent loads them at every call. They are therefore separate from
+The config-sync agent loads them on every call. They are therefore kept separate from
 mailha.products.catalog, which takes longer to load.
 """
 

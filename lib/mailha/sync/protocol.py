@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The replies of a receiver, and the rules for nodes with different releases.
+"""The receiver's replies, and the compatibility rules for nodes that run different releases.
 
-During an update the nodes have different releases. So within one PROTOCOL:
+During an update the nodes run different releases. These rules therefore apply within one PROTOCOL:
 
-* No member of a reply is removed or changes its meaning. A new member is listed in ADDED.
-* Unknown members are ignored, in requests and in replies.
-* A request gets no new member, because release 0.2.0 refuses it. Its selection may get one.
+* No member of a reply may be removed or change its meaning. New members are listed in ADDED.
+* Unknown members are ignored, both in requests and in replies.
+* No member may be added to a request, because release 0.2.0 would refuse it. Members may be added
+  to the selection inside the request.
 
 Any other change needs a new PROTOCOL.
 """
@@ -24,7 +25,7 @@ import mailha
 from mailha.common import errors
 
 PROTOCOL = 2
-"""The protocol version. Nothing is sent to a node with another version."""
+"""The protocol version. Nothing is sent to a node that uses a different version."""
 
 CALL = ["mailha", "sync", str(PROTOCOL)]
 ANSWER = f"mailha-sync-{PROTOCOL} "
@@ -32,7 +33,8 @@ ANSWER = f"mailha-sync-{PROTOCOL} "
 
 OLD_REQUEST = "mailha sync receive"
 PREAMBLE = b"\0mailha-sync\0"
-"""The request of release 0.1.0, and the prefix of every release's reply to an unknown request."""
+"""The request that release 0.1.0 sends, and the prefix with which every release replies to an
+unknown request."""
 
 UNNAMED_RELEASE = "0.2.0"
 """The only release with this protocol whose replies do not contain the release number."""
@@ -54,14 +56,14 @@ _REFUSED: Members = {"refused": str, "reason": str, "remedy": str}
 _ERROR: Members = {"error": str, "remedy": str}
 
 ADDED = ("skipped", "waiting")
-"""Lists that an earlier release does not send. They count as empty."""
+"""List members that earlier releases do not send. A missing list is treated as empty."""
 
 
 class Refused(errors.Failed):
     """The receiver refuses this sender.
 
     code: "generation", "superseded", "active", "replaced" (the receiver is active and was started
-    later), "packages", "busy" or "version".
+        later), "packages", "busy" or "version".
     """
 
     def __init__(self, reason: str, *, code: str, remedy: str = "") -> None:
@@ -80,7 +82,7 @@ def pack(answer: Mapping[str, Any]) -> str:
 
 
 def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
-    """Decode a reply and validate its members. Raises Refused and PeerFailed."""
+    """Decode a reply and validate its members. Raises Refused or PeerFailed."""
     try:
         answer = dict(json.loads(zlib.decompress(base64.b64decode(line[len(ANSWER):]))))
     except (ValueError, TypeError, zlib.error):
@@ -101,7 +103,7 @@ def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
 
 
 def known_members(names: Iterable[str], message: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the members of a message that this release knows; a later one may send more."""
+    """Return the members of a message that this release knows. A later release may send more."""
     return {name: message[name] for name in names if name in message}
 
 
@@ -113,7 +115,7 @@ def banner() -> bytes:
 
 
 def unknown_request(node: str, output: bytes) -> Refused | None:
-    """Return the error for a node that has replied with its banner, None for other output."""
+    """Return the error for a node that replied with its banner, or None for any other output."""
     if PREAMBLE not in output:
         return None
     match = re.search(rb'"release": ?"([\w.+~-]{1,40})"', output)
@@ -122,7 +124,8 @@ def unknown_request(node: str, output: bytes) -> Refused | None:
 
 
 def _not_understood(node: str, release: str, problem: str) -> Refused:
-    return Refused(f"{_releases(node, release)}, and the reply of {node} {problem}", code="version",
+    return Refused(f"{_releases(node, release)}, and the reply from {node} {problem}",
+                   code="version",
                    remedy=f"reinstall mailha on {node}" if release == mailha.__version__
                    else UPGRADE)
 

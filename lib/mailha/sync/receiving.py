@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The receiver: the forced command of the sender's SSH key.
+"""The receiver: the forced command for the sender's SSH key.
 
 Each call serves one request and exits. The receiver validates every request, because the sender may
-be faulty, may have been cut off for an hour, may have another release, or may no longer be the
-active node. rsync writes into a staging directory, and the receiver installs files from it under
-the lock. It is safe to kill the receiver at any time.
+be faulty, may have been cut off for an hour, may run a different release, or may no longer be the
+active node. rsync writes into a staging directory, and the receiver installs files from there while
+holding the lock. It is safe to kill the receiver at any time.
 
 The reply is one line on stderr, because rsync uses stdout.
 """
@@ -42,21 +42,22 @@ from mailha.sync.selection import Selection, is_valid_path
 from mailha.sync.settings import SyncPlaces
 
 MAX_LISTED_COPIES = 3000
-"""The limit for the kept copies in one reply. The newest are listed."""
+"""The maximum number of kept copies in one reply. The newest are listed."""
 
 MAX_LISTED_PATHS = 10
-"""The limit for the paths in one reply whose copies need review."""
+"""The maximum number of paths that one reply lists as having copies to review."""
 
 MAX_REQUEST_SIZE = 256 << 20
 
 OPTIONS = re.compile(r"-[ldWogtpAXR]+(e[0-9]*\.[0-9]*[a-zA-Z]*)?|--timeout=\d+|--sender")
-"""The options that any rsync client passes to its server for mailha.sync.link.OPTIONS. Other
-options could make the server read its arguments from stdin (-s) or follow links (-L, -k, -K).
+"""The options that an rsync client may pass to its server when run with mailha.sync.link.OPTIONS.
+
+Other options could make the server read its arguments from stdin (-s) or follow links (-L, -k, -K).
 """
 
 
 def main(machine: Machine) -> None:
-    """Serve the SSH command of a peer: a replication request, or another allowed command."""
+    """Serve a peer's SSH command: a replication request, or another allowed command."""
     command = os.environ.get("SSH_ORIGINAL_COMMAND", "")
     if command in ssh.ALLOWED_COMMANDS:
         program = sys.argv[0]
@@ -65,7 +66,10 @@ def main(machine: Machine) -> None:
 
 
 def serve(machine: Machine, command: str) -> None:
-    """Serve one request and reply. command: SSH_ORIGINAL_COMMAND. Raises nothing."""
+    """Serve one request and send the reply. Never raises an error.
+
+    command: the value of SSH_ORIGINAL_COMMAND.
+    """
     words = shlex.split(command)
     if words[:len(CALL)] != CALL:
         os.write(1, protocol.banner())
@@ -95,8 +99,8 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
         raise invalid
     verb, resource, *arguments = words
     if verb in ("carry", "fetch") and len(arguments) > 1:
-        return (_receive_files if verb == "carry" else _fetch)(machine, SyncPlaces(resource),
-                                                               *arguments)
+        return (_receive_files if verb == "carry" else _fetch)(
+            machine, SyncPlaces(resource), *arguments)
     if verb not in ("kept", "hooks", "compare"):
         raise invalid
     try:
@@ -114,7 +118,7 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
 
 
 def _receive_files(machine: Machine, places: SyncPlaces, node: str, *words: str) -> dict[str, Any]:
-    """Receive files by rsync, and apply the request that comes with them."""
+    """Receive files through rsync, and apply the request that comes with them."""
     places.make(machine)
     remove_abandoned(machine, places)
     with _staging(machine, places) as staging:
@@ -124,12 +128,12 @@ def _receive_files(machine: Machine, places: SyncPlaces, node: str, *words: str)
                 staging + request_file(places, node), MAX_REQUEST_SIZE)))
         except (OSError, ValueError):
             raise errors.Failed(f"the transfer is incomplete: rsync exited with {code}",
-                                remedy="free space in /var/lib/mailha") from None
+                                remedy="free up space in /var/lib/mailha") from None
         return apply(machine, request, machine.root + staging)
 
 
 def _fetch(machine: Machine, places: SyncPlaces, name: str, *words: str) -> dict[str, Any]:
-    """Send one file by rsync: a kept copy, or a file that may be replicated."""
+    """Send one file through rsync: a kept copy, or a file that is eligible for replication."""
     path = os.fsdecode(base64.urlsafe_b64decode(name))
     if not is_valid_path(path) or not path.startswith(places.kept + "/") \
             and Selection([os.path.dirname(path)]).why_not(path):
@@ -208,17 +212,17 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
 
 
 def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
-    """Check that a sender may change files on this node. Raises Refused and errors.Failed."""
+    """Check that a sender may change files on this node. Raises Refused or errors.Failed."""
     require_rsync()
     node = os.uname().nodename
     try:
         active = files.lock_holder(machine.root + places.sender_lock) is not None
     except OSError as error:
-        raise errors.Failed(f"cannot check whether a sender runs on {node}: {error.strerror}"
-                            ) from None
+        raise errors.Failed(
+            f"cannot check whether a sender is running on {node}: {error.strerror}") from None
     if active:
         replaced = request.generation < SyncState(machine, places).generation
-        raise Refused(f"{node} also runs a sender of '{places.resource}'",
+        raise Refused(f"{node} is also running a sender for '{places.resource}'",
                       code="replaced" if replaced else "active",
                       remedy="only one node may send: check where the cluster runs the resource")
     busy = pause.running_package_manager(machine)
@@ -228,12 +232,13 @@ def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
     if differences:
         shown = ", ".join(differences[:3]) + (", ..." if len(differences) > 3 else "")
         raise Refused(f"packages differ between {request.node} and {node}: {shown}",
-                      code="packages", remedy="install the same versions on both nodes; in a mail "
-                                              "pair: 'mailha update'")
+                      code="packages",
+                      remedy="install the same versions on both nodes; in a mail pair: "
+                             "'mailha update'")
 
 
 def remove_abandoned(machine: Machine, places: SyncPlaces) -> None:
-    """Remove the staging directories of killed receivers."""
+    """Remove the staging directories left behind by killed receivers."""
     for name in machine.files.names(places.state_directory):
         if name.startswith("incoming-") and not os.path.exists(f"/proc/{name[9:]}"):
             shutil.rmtree(f"{machine.root}{places.state_directory}/{name}", ignore_errors=True)

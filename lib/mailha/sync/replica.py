@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The sender's view of one peer: send changes to it, compare it, and track its state.
 
-Each peer has a thread, so that a slow or dead peer does not delay the others. A changed file is
-sent immediately. A full comparison of the content runs at the start, every 30 seconds and after
+Each peer has its own thread, so that a slow or dead peer does not delay the others. A changed file
+is sent immediately. A full comparison of the content runs at startup, every 30 seconds and after
 each failure. Only that comparison finds every difference, and it also reverts changes made on the
 peer.
 """
@@ -32,10 +32,10 @@ RETRY = 1.0
 """Seconds to wait after the first failed attempt. The delay doubles after each further failure."""
 
 BATCH_DELAY = 0.05
-"""Seconds to wait for more changes, because a call costs more than an additional file."""
+"""Seconds to wait for more changes, because an extra call costs more than an extra file."""
 
 HOOK_DELAY = 1.0
-"""Seconds without a change after which the peer runs its hooks, such as a reload."""
+"""How long no change must occur before the peer runs its hooks, such as a reload, in seconds."""
 
 ANSWER_TIMEOUT = 180.0
 """Seconds to wait for a reply. The peer's disk may be busy."""
@@ -51,14 +51,20 @@ class Paused(errors.Failed):
 class Replica(threading.Thread):
     """The thread that serves one peer.
 
-    state: one of the constants above. trouble: why nothing can be sent to the peer. replaced: True
-    if the peer runs a sender that was started later. problems: the paths that the peer cannot
-    install, each with (code, reason). differing: the paths that only the peer has, see
-    mailha.sync.comparing. conflicts, set_aside: the numbers of its copies that need review.
-    waiting: some paths of these copies. failed_hooks: the reason for each failed hook. crowded: a
-    warning about too many kept copies, or "". missing: files that the configuration refers to, that
-    are not sent, and that the peer lacks. verified: the Unix time when the nodes were last found
-    equal. acknowledged: the monotonic time of the last acknowledgement.
+    state: one of the constants above.
+    trouble: why nothing can be sent to the peer.
+    replaced: True if the peer is running a sender that was started after this one.
+    problems: the paths that the peer cannot install, each with (code, reason).
+    differing: the paths that exist only on the peer; see mailha.sync.comparing.
+    conflicts, set_aside: how many of the peer's kept copies need review, because of a conflict and
+        because of an unsent change, respectively.
+    waiting: the original paths of some of those copies.
+    failed_hooks: the reason for each failed hook.
+    crowded: a warning about too many kept copies, or "".
+    missing: files that the configuration refers to, but that are not sent and do not exist on the
+        peer.
+    verified: the Unix time when the nodes were last found to be identical.
+    acknowledged: the monotonic time of the last acknowledgement.
     """
 
     def __init__(self, peer: Peer, source: SyncSource) -> None:
@@ -86,7 +92,7 @@ class Replica(threading.Thread):
         self._compare_at = self._failed_at = 0.0
         self._stopping = self._retry_now = self._force = False
 
-    # For other threads
+    # Methods called from other threads
 
     def add(self, paths: Collection[str]) -> None:
         """Queue changed paths for the peer. EVERYTHING requests a full comparison."""
@@ -99,7 +105,8 @@ class Replica(threading.Thread):
     def compare(self, timeout: float, *, force: bool = False) -> None:
         """Run a full comparison now, send the differences, and wait for success or failure.
 
-        force: delete without a limit. Raises errors.Failed after `timeout` seconds.
+        force: ignore the limits on deletions.
+        Raises errors.Failed after `timeout` seconds.
         """
         with self._changed:
             self._force = self._force or force
@@ -161,7 +168,7 @@ class Replica(threading.Thread):
         with self._changed:
             return {*self._waiting.items(), *self._in_flight.items()}
 
-    # The thread
+    # Methods that run in this thread
 
     def run(self) -> None:
         """Send changes until the thread is stopped."""
@@ -174,8 +181,8 @@ class Replica(threading.Thread):
             except Exception as error:
                 self._fail(error if isinstance(error, errors.MailhaError) else errors.Failed(
                     f"internal error: {type(error).__name__} at "
-                    f"{internal_error.location_of(error)}: {error}", remedy="report it to the "
-                                                                            "authors of mailha"))
+                    f"{internal_error.location_of(error)}: {error}",
+                    remedy="report it to the authors of mailha"))
                 with self._changed:
                     self._changed.wait_for(lambda: self._retry_now or self._stopping, pause)
                 pause = min(COMPARE_INTERVAL, 2 * pause)
@@ -205,7 +212,10 @@ class Replica(threading.Thread):
                 files or [EVERYTHING], self._session), compare=not files)
 
     def _send(self, request: SyncRequest, *, compare: bool) -> None:
-        """Apply a request to the peer. compare: first query which files the peer needs."""
+        """Apply a request to the peer.
+
+        compare: True to ask the peer first which files it needs.
+        """
         places, paths = self._source.places, list(request.entries)
         if compare:
             require_rsync()
@@ -241,14 +251,14 @@ class Replica(threading.Thread):
             self._set_state(BEHIND if self.problems or self.differing else IN_STEP)
 
     def _run_hooks(self) -> None:
-        """Let the peer run its pending hooks. A hook that fails stays pending."""
+        """Ask the peer to run its pending hooks. A hook that fails stays pending."""
         self._due = []
         request = self._source.make_request([], self._session)
         self.failed_hooks = self._link.query("hooks", request.resource, request.to_message(), HOOKS,
                                              ANSWER_TIMEOUT)["hooks"]
 
     def _fail(self, error: errors.MailhaError) -> None:
-        """Record why the peer accepts no changes, and request a full comparison."""
+        """Record why the peer is not accepting changes, and request a full comparison."""
         refusal = error.refusal if isinstance(error, Refused) else ""
         self.replaced = refusal == "replaced"
         self._session = 0

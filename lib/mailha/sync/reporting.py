@@ -24,11 +24,13 @@ LAG = 5.0
 """Seconds after which an unacknowledged change is reported."""
 
 CONNECT_WAIT = 5.0
-"""Seconds that a monitor waits for the first connection to a peer."""
+"""How long a monitor waits for the first connection to a peer, in seconds."""
 
 RETRY_WAIT = 2.0
-"""Seconds that a monitor waits for a new attempt to reach an unreachable peer. It is short,
-because a stop must wait for the monitor, and a dead peer uses up the whole time.
+"""How long a monitor waits while an unreachable peer is tried again, in seconds.
+
+The wait is short, because a stop must wait for the monitor, and a dead peer always uses up the full
+time.
 """
 
 SHOWN = 3
@@ -36,7 +38,10 @@ MAX_LISTED = 1000
 
 
 class SyncReport:
-    """The status of a sender. unpaired: why nothing is sent to a node, by node name."""
+    """The status of a sender.
+
+    unpaired: for each node that is not paired, the reason why nothing is sent to it.
+    """
 
     def __init__(self, source: SyncSource) -> None:
         self.replicas: list[Replica] = []
@@ -66,7 +71,7 @@ class SyncReport:
                 for name, error in self.unpaired.items())]}
 
     def verdict(self) -> tuple[int, str]:
-        """Return the exit code of a monitor, and its reason."""
+        """Return the monitor's exit code and reason."""
         source = self._source
         messages: list[str] = []
         if not self.replicas and not self.unpaired:
@@ -91,7 +96,7 @@ class SyncReport:
         states = [f"{replica.node} {replica.state}" for replica in self.replicas]
         states += [f"{name} not paired" for name in self.unpaired]
         lag = int(max([replica.age() for replica in self.replicas] or [0.0]))
-        # Round the lag down to a power of two, because each new value is work for the cluster.
+        # Round the lag down to a power of two, because each new value makes work for the cluster.
         return {"state": ", ".join(states) or "no peer",
                 "lag": str(1 << lag.bit_length() >> 1),
                 "differing": str(sum(len(replica.differing) + len(replica.problems)
@@ -100,7 +105,7 @@ class SyncReport:
                                      for replica in self.replicas))}
 
     def _peer_messages(self, replica: Replica) -> list[str]:
-        """Return the messages about the problems of one peer."""
+        """Return the messages that describe the problems with one peer."""
         node, messages = replica.node, []
         paths, age = replica.unsent(), replica.age()
         trouble = replica.trouble
@@ -128,16 +133,16 @@ class SyncReport:
         if replica.crowded:
             messages.append(f"{node}: {replica.crowded}")
         if replica.conflicts or replica.set_aside:
-            # An earlier release sends only the number of copies.
+            # Earlier releases send only the number of copies.
             path_list = f": {_format_paths(replica.waiting)}" if replica.waiting else ""
             messages.append(f"{node} keeps copies of locally changed files{path_list}; run "
                             f"'mailha sync kept' on {node}")
         return messages
 
     def _monitor(self, request: Mapping[str, Any]) -> str:
-        """Report the result of the last comparison, in plain text like release 0.1.0.
+        """Report the result of the last comparison, in the plain text format of release 0.1.0.
 
-        An unreachable peer is tried again first, because it may be back.
+        An unreachable peer is retried first, because it may be up again.
         """
         deadline = time.monotonic() + min(CONNECT_WAIT, float(request.get("timeout", CONNECT_WAIT)))
         for replica in self.replicas:
@@ -209,6 +214,6 @@ def _status(replica: Replica) -> dict[str, Any]:
 
 
 def _format_paths(paths: Iterable[str], limit: int = SHOWN) -> str:
-    """Format the first paths and the number of further paths."""
+    """List the first `limit` paths, and say how many more there are."""
     first, more = list(paths)[:limit], len(list(paths)) - limit
     return ", ".join(first) + (f" and {more} more" if more > 0 else "")

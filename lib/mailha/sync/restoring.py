@@ -19,14 +19,15 @@ from mailha.sync.safe_paths import clone, parent, sync_to_disk, temporary_name
 from mailha.sync.settings import SyncPlaces
 
 REPLY_TIMEOUT = 180.0
-"""Seconds to wait for the reply of a peer."""
+"""Timeout for a peer's reply, in seconds."""
 
 
 def list_copies(machine: Machine, places: SyncPlaces, path: str,
                 node: str | None) -> list[KeptCopy]:
-    """Return the copies of a path, or all copies for "", newest first.
+    """Return the copies of a path, newest first. If the path is "", return all copies.
 
-    node: the peer that keeps them, None for this node. Raises errors.Failed.
+    node: the peer that keeps them, or None for this node.
+    Raises errors.Failed.
     """
     if node is None:
         return KeptCopies(machine, places).listing(path)
@@ -53,13 +54,14 @@ def choose_copy(copies: list[KeptCopy], selector: str | None, path: str,
         copy.place, copy.when, format_time(copy.when), format_time(copy.when)[:-4])]
     if len(matches) != 1:
         raise errors.Failed(f"{len(matches)} copies of {path} {where} match '{selector}'",
-                            remedy="give the location that 'mailha sync kept PATH' shows")
+                            remedy="specify the location that 'mailha sync kept PATH' shows")
     return matches[0]
 
 
 def mark_seen(machine: Machine, places: SyncPlaces, path: str) -> int:
-    """Mark the copies of a path, or all copies for "", as reviewed, and return their number.
+    """Mark the copies of a path as reviewed, and return how many were marked.
 
+    If the path is "", all copies are marked.
     Raises errors.Failed if no copy needs review.
     """
     copies = KeptCopies(machine, places)
@@ -81,21 +83,21 @@ def refuse_on_standby(machine: Machine, places: SyncPlaces) -> None:
         raise errors.Failed(
             f"this node receives from {state.node}, which would overwrite the restored file",
             remedy=f"run 'mailha sync restore PATH --on {peers.node_name(machine)}' on "
-                   f"{state.node}; or use '--to FILE' to only read the copy")
+                   f"{state.node}; to just read the copy, use '--to FILE'")
 
 
 @contextmanager
 def fetched(machine: Machine, places: SyncPlaces, path: str, node: str | None) -> Iterator[str]:
-    """Fetch a peer's file with its attributes, and yield the directory that has it as DIR/path.
+    """Fetch a peer's file with its attributes, and yield a directory DIR that holds it as DIR/path.
 
-    node: None for a local file, which is not copied; the machine's root is yielded. Raises
-    errors.Failed.
+    node: None for a local file. In that case nothing is copied, and the machine's root is yielded.
+    Raises errors.Failed.
     """
     if node is None:
         yield machine.root
         return
     places.make(machine)
-    # The receiver uses the same name, and removes the directories that killed processes leave.
+    # The receiver uses the same naming scheme, and removes directories left by killed processes.
     top = f"{machine.root}{places.state_directory}/incoming-{os.getpid()}"
     try:
         os.makedirs(top + os.path.dirname(path), 0o700)
@@ -106,10 +108,11 @@ def fetched(machine: Machine, places: SyncPlaces, path: str, node: str | None) -
 
 
 def restore(machine: Machine, places: SyncPlaces, source: str, path: str) -> str:
-    """Restore a file or link from a copy, sync it to disk, and keep the current file.
+    """Restore a file or link from a copy, sync it to disk, and keep a copy of the current file.
 
-    source: the path of the copy on this machine. Returns the location where the current file is
-    kept, "" if there was none. Raises errors.Failed.
+    source: the path of the copy on this machine.
+    Returns the location where the current file is kept, or "" if there was none.
+    Raises errors.Failed.
     """
     previous = ""
     with locked(machine, places):

@@ -25,8 +25,9 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 def parent(root: str, path: str) -> Iterator[tuple[int, str]]:
     """Open the parent directory of a path, and yield its descriptor and the file name.
 
-    Symbolic links are not followed. The owner of a link could choose what root overwrites. And if a
-    directory was replaced by a link, the files behind the link would be deleted. Raises OSError.
+    Symbolic links are not followed, for two reasons. The owner of a link could choose what root
+    overwrites. And if a directory had been replaced by a link, the files in the link's target would
+    be deleted. Raises OSError.
     """
     *parents, name = path.strip("/").split("/")
     descriptor = os.open(root or "/", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -48,9 +49,13 @@ def temporary_name() -> str:
 def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> None:
     """Copy a file, a link or a directory (without its content), with all attributes.
 
-    source: the path of the original. directory, name: the destination; a directory may already
-    exist. labelled: True to copy the SELinux label. A new file has mode 0600 until it is complete,
-    and is removed after an error. Raises OSError.
+    A new file has mode 0600 until it is complete, and is removed if an error occurs.
+
+    source: the path of the original.
+    directory, name: the destination. If the source is a directory, the destination may already
+        exist.
+    labelled: True to copy the SELinux label.
+    Raises OSError.
     """
     status = os.lstat(source)
     if stat.S_ISLNK(status.st_mode):

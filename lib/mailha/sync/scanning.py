@@ -2,9 +2,9 @@
 """Scan the selected files, directories and links, and compute a fingerprint for each.
 
 The content is always read, because two writes of the same length within one second leave the same
-time and size. (profile=site has one exception, see mailha.sync.digests.) A file that changes during
-the scan counts as unknown. Sockets, FIFOs and devices are skipped. So are file systems mounted
-below a directory: they are not this node's configuration, and their server may be down.
+timestamp and size. (profile=site makes one exception; see mailha.sync.digests.) A file that changes
+during the scan counts as unknown. Sockets, FIFOs and devices are skipped. So are file systems
+mounted below a directory: they are not this node's configuration, and their server may be down.
 
 Owners are compared by name, because uids and gids differ between the nodes. The names come only
 from /etc/passwd and /etc/group, because NSS would also query LDAP and wait for a server that may be
@@ -40,8 +40,9 @@ LARGEST_FILE = 64 << 20
 """The size limit in bytes. A larger file is not configuration."""
 
 WRITE_GRACE = 10.0
-"""Seconds after its last change for which a file that is open for writing is skipped. The time is
-limited because some files stay open for months.
+"""How long a file that is open for writing is skipped after its last change, in seconds.
+
+The time is limited because some files stay open for months.
 """
 
 _ACLS = {"system.posix_acl_access", "system.posix_acl_default"}
@@ -54,9 +55,11 @@ _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
 class SyncEntry(NamedTuple):
     """A file, directory or symbolic link.
 
-    mode: the permission bits; 0o777 for a link. owner, group: the name, or "#" and the uid or gid.
-    digest: the SHA-256 of a file's content. target: the target of a link. attributes: the extended
-    attributes, in hexadecimal.
+    mode: the permission bits; 0o777 for a link.
+    owner, group: the name, or "#" followed by the uid or gid.
+    digest: the SHA-256 of a file's content.
+    target: the target of a link.
+    attributes: the extended attributes, in hexadecimal.
     """
 
     path: str
@@ -97,10 +100,11 @@ class SyncEntry(NamedTuple):
 class Scan:
     """The result of a scan.
 
-    entries: the paths to replicate. left_out, unstable: the paths that are not sent or could not be
-    read, each with the reason. parent_missing: listed files whose directory does not exist, perhaps
-    because it is not mounted. identifying: the withheld paths, each with the name or address that
-    it contains.
+    entries: the paths to replicate.
+    left_out: the paths that are not sent, each with the reason.
+    unstable: the paths that could not be read, each with the reason.
+    parent_missing: listed files whose directory does not exist, perhaps because it is not mounted.
+    identifying: the withheld paths, each with the name or address that the file contains.
     """
 
     def __init__(self) -> None:
@@ -125,8 +129,10 @@ class Scan:
 class Scanner:
     """Reads the selected paths.
 
-    identity: files that contain it are withheld; None for a mere comparison. sending: skip files
-    that a process is writing. below: scan this directory in place of the machine's root.
+    identity: files that contain this name or one of these addresses are withheld. None if the scan
+        is only for a comparison.
+    sending: True to skip files that a process is writing to.
+    below: the directory to scan instead of the machine's root.
     """
 
     def __init__(self, machine: Machine, selection: Selection, identity: Identity | None = None, *,
@@ -142,7 +148,7 @@ class Scanner:
         self._mounted: frozenset[str] = frozenset()
 
     def scan(self, paths: Iterable[str] = (EVERYTHING,), *, deep: bool = True) -> Scan:
-        """Scan some paths, recursively if `deep` is True. Raises errors.Failed."""
+        """Scan the given paths, recursively if `deep` is True. Raises errors.Failed."""
         result, paths = Scan(), list(paths)
         digests = self._digests = DigestCache(self._machine) if (
             self._selection.site and self._identity is None and EVERYTHING in paths
@@ -167,13 +173,14 @@ class Scanner:
 
     def _record_unreachable(self, result: Scan, path: str, error: OSError) -> None:
         """Record why a path cannot be reached. A path behind a replicated link counts as absent."""
-        above = path
-        while above.count("/") > 1:
-            above = os.path.dirname(above)
-            if os.path.islink(self._root + above):
-                if self._selection.why_not(above, link=True):
-                    result.unstable[path] = (f"{above} is a symbolic link, which config-sync does "
-                                             "not follow; list the target directory instead")
+        ancestor = path
+        while ancestor.count("/") > 1:
+            ancestor = os.path.dirname(ancestor)
+            if os.path.islink(self._root + ancestor):
+                if self._selection.why_not(ancestor, link=True):
+                    result.unstable[path] = (
+                        f"{ancestor} is a symbolic link, which config-sync does not follow; "
+                        "list the target directory instead")
                 return
         if error.errno != errno.ENOTDIR:
             result.unstable[path] = error.strerror or "it cannot be read"
@@ -215,11 +222,11 @@ class Scanner:
             result.left_out[path] = f"it is larger than {LARGEST_FILE >> 20} MiB"
         elif self._sending and kind == FILE and abs(time.time() - status.st_mtime) < WRITE_GRACE \
                 and is_open_for_writing(self._root + path):
-            result.unstable[path] = "a process is writing it"
+            result.unstable[path] = "a process is writing to it"
         else:
             entry, content = self._read(directory, name, path, kind)
             if entry is None:
-                result.unstable[path] = "it changed while it was read"
+                result.unstable[path] = "it changed while it was being read"
                 return
             identifier = ""
             if self._identity is not None and not self._selection.is_listed(path):
@@ -231,7 +238,7 @@ class Scanner:
 
     def _read(self, directory: int, name: str, path: str, kind: str
               ) -> tuple[SyncEntry | None, bytes]:
-        """Return the entry and the content or link target; no entry if the file is changing."""
+        """Return the entry (None if the file is changing) and the content or link target."""
         if kind == SYMLINK:
             status, target = os.lstat(name, dir_fd=directory), os.readlink(name, dir_fd=directory)
             return self._entry(path, kind, status, target=target), os.fsencode(target)
@@ -242,7 +249,7 @@ class Scanner:
             digest = digests.get(status) if digests and kind == FILE else ""
             size = status.st_size if digest else 0
             if kind == FILE and not digest:
-                # Read one byte more, to detect that the file has grown.
+                # Read one extra byte, to detect whether the file has grown.
                 content = os.read(descriptor, status.st_size + 1)
                 digest, size = hashlib.sha256(content).hexdigest(), len(content)
             entry = self._entry(path, kind, status, size=size, digest=digest,
@@ -285,8 +292,8 @@ class Scanner:
             lines.append((tag, name, permissions))
         # The kernel sorts by uid and gid, which differ between the nodes.
         return "\n".join(f"{tag}:{permissions}:{name}"
-                         for tag, name, permissions in sorted(lines)).encode(
-            "utf-8", "surrogateescape")
+                         for tag, name, permissions in sorted(lines)
+                         ).encode("utf-8", "surrogateescape")
 
 
 def is_open_for_writing(path: str) -> bool:

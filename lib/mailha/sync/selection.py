@@ -3,18 +3,18 @@
 
 The first matching rule applies:
 
-1. Files of mailha and of the running system are never replicated.
+1. mailha's own files and the files of the running system are never replicated.
 2. A file that the administrator or the profile lists is always replicated.
 3. A path that matches ``exclude`` or the built-in list is not replicated.
 4. A path in one of the selected directories is replicated.
 
-Both the sender and the receiver apply the rules. A faulty sender, or one with another release,
-therefore cannot overwrite the receiver's node-specific files.
+Both the sender and the receiver apply the rules. A sender that is faulty or runs a different
+release therefore cannot overwrite the receiver's node-specific files.
 
 A file in /etc that the configuration refers to (an included file, a certificate, a key, a map) is
-also replicated, if the rules allow it. No profile can know these files, and without them the
-service does not start on the other node. A referenced file outside /etc may be a program, so it is
-only reported if the other node lacks it.
+also replicated, if the rules allow it. No profile can list these files in advance, and without them
+the service will not start on the other node. A referenced file outside /etc may be a program, so it
+is not copied; it is merely reported if it is missing on the other node.
 """
 
 from __future__ import annotations
@@ -51,15 +51,14 @@ SITE_DIRECTORIES = ("/etc", "/usr/local", accounts.DIRECTORY)
 CONFIGURATION = "/etc/"
 LARGEST = 1 << 20
 MAX_REFERENCES = 1000
-"""The limit for followed references. A site with more included files generates them by a
-program."""
+"""The maximum number of references to follow. A site that includes more files than this must be
+generating them with a program."""
 
 _NAMED = re.compile(rb"(?<![A-Za-z0-9_./-])/[A-Za-z0-9_./+@-]*[A-Za-z0-9_]")
 _COMMENT = re.compile(rb"^\s*[#;].*$", re.MULTILINE)
 
 _RUNTIME_DIRECTORIES = ("/proc/", "/sys/", "/dev/", "/run/", "/tmp/", "/var/run/", "/var/log/",
-                        "/var/tmp/",
-                        "/var/spool/", "/var/cache/")
+                        "/var/tmp/", "/var/spool/", "/var/cache/")
 """Directories in which services create their own files."""
 
 _SYSTEM_MOUNTS = ("/", "/usr", "/usr/local", "/opt", "/var")
@@ -69,14 +68,16 @@ _SYSTEM_MOUNTS = ("/", "/usr", "/usr/local", "/opt", "/var")
 class Selection:
     """The set of replicated paths.
 
-    directories: replicated recursively. files: listed files, which override the built-in list and
-    the test for the node's name. exclude: patterns of paths. never: the rules of the product.
-    references: the files that the configuration refers to, each with the referring file. roots: the
-    directories and files at which a scan begins.
-
-    site: True for profile=site. owned: for that profile, the directories that only the site's
-    packages own. packages: patterns of the packages whose versions must be equal; only the sender
-    has them.
+    directories: the directories that are replicated recursively.
+    files: explicitly listed files, which are exempt from the built-in list and from the check for
+        the node's name.
+    exclude: patterns for paths that are not replicated.
+    never: the product's exclusion rules.
+    references: the files that the configuration refers to, each with the referring file.
+    roots: the directories and files at which a scan begins.
+    site: True for profile=site.
+    owned: for profile=site, the directories that belong only to the site's packages.
+    packages: patterns for the packages whose versions must match; set only on the sender.
     """
 
     def __init__(self, directories: Iterable[str], files: Iterable[str] = (),
@@ -85,7 +86,7 @@ class Selection:
                  owned: Iterable[str] = (), packages: Iterable[str] = ()) -> None:
         self.site = site
         self.owned = tuple(sorted({path.rstrip("/") for path in owned}))
-        self._below_owned = tuple(directory + "/" for directory in self.owned)
+        self._owned_prefixes = tuple(directory + "/" for directory in self.owned)
         self.packages = tuple(packages)
         self.references = dict(references or {})
         self.directories = tuple(sorted(set(directories)))
@@ -93,14 +94,14 @@ class Selection:
         self.exclude = tuple(exclude)
         self.never = tuple(never)
         self._files = frozenset(self.files)
-        self._below = tuple(directory + "/" for directory in self.directories)
+        self._directory_prefixes = tuple(directory + "/" for directory in self.directories)
         self._ancestors = frozenset(ancestors(self.files + self.directories))
         rules = [*(NEVER_IN_SITE if site else NEVER), *self.never,
                  *(NeverRule(pattern, f"'exclude' contains {pattern}") for pattern in self.exclude)]
         self._absolute = _Rules(rule for rule in rules if rule.absolute)
         self._overridable = _Rules(rule for rule in rules if not rule.absolute)
         self.roots = tuple(sorted(
-            set(self.directories) | {path for path in self.files if self._outside(path)}))
+            set(self.directories) | {path for path in self.files if self._is_outside(path)}))
 
     def why_not(self, path: str, *, link: bool = False) -> str:
         """Return why a path is not replicated, or "" if it is.
@@ -115,15 +116,15 @@ class Selection:
             return reason
         if link and path.startswith(UNIT_DIRECTORY) and path.count("/") == 4:
             return LINK_REASON
-        return NOT_SELECTED if self._outside(path) else ""
+        return NOT_SELECTED if self._is_outside(path) else ""
 
     def is_listed(self, path: str) -> bool:
         """Return True if a file is listed explicitly."""
         return path in self._files
 
     def is_strict(self, path: str) -> bool:
-        """Return False where the standby may have files of its own, from its operating system."""
-        return not self.site or (path + "/").startswith(self._below_owned)
+        """Return False for a path where the standby's operating system may have its own files."""
+        return not self.site or (path + "/").startswith(self._owned_prefixes)
 
     def is_ancestor(self, directory: str) -> bool:
         """Return True if a directory is a parent of a selected path."""
@@ -151,8 +152,8 @@ class Selection:
                 raise errors.Failed(f"{path} cannot be replicated as a whole")
         return cls(directories, files, exclude, never, site=site, owned=owned)
 
-    def _outside(self, path: str) -> bool:
-        return path not in self.directories and not path.startswith(self._below)
+    def _is_outside(self, path: str) -> bool:
+        return path not in self.directories and not path.startswith(self._directory_prefixes)
 
 
 def profile(settings: SyncSettings) -> ConfigurationProfile | None:
@@ -167,11 +168,11 @@ def profile(settings: SyncSettings) -> ConfigurationProfile | None:
 
 
 def select(machine: Machine, settings: SyncSettings) -> Selection:
-    """Return the selection: the paths of the profile and of ``include``, and referenced files.
+    """Return the selection: the paths in the profile and in ``include``, and referenced files.
 
-    A path in ``include`` is a directory if it exists as one or ends in "/", otherwise a file.
-    Raises errors.WrongParameter for a path that is invalid on every node. For profile=site it also
-    raises the errors of mailha.services.contents.read() and select_site().
+    A path in ``include`` is treated as a directory if it is one or if it ends in "/", and otherwise
+    as a file. Raises errors.WrongParameter for a path that is invalid on every node. For
+    profile=site, also raises the same errors as mailha.services.contents.read() and select_site().
     """
     product = profile(settings)
     directories, files = (list(product.directories), list(product.files)) if product else ([], [])
@@ -196,16 +197,16 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     base = Selection(directories, files, settings.exclude, never)
     references = find_references(machine, product.referrers) if product else {}
     # Referenced files are added as directories, so that the built-in list still applies to them.
-    referenced = [path
-                  for path in references if follows_reference(machine, path) and base.why_not(path)]
+    referenced = [path for path in references
+                  if follows_reference(machine, path) and base.why_not(path)]
     return Selection([*directories, *referenced], files, settings.exclude, never, references,
                      packages=product.packages if product else ())
 
 
 def select_site(machine: Machine, contents: Contents) -> Selection:
-    """Return the selection of profile=site. Raises errors.Failed for an invalid path."""
+    """Return the selection for profile=site. Raises errors.Failed for an invalid path."""
     never = _site_rules(machine, contents)
-    # Unlike the parameter "include", the list does not override a rule.
+    # Unlike the "include" parameter, the site's list does not override any rule.
     rules = _Rules([*NEVER_IN_SITE, *never])
     directories: list[str] = []
     files: list[str] = []
@@ -300,7 +301,7 @@ class _Rules:
 
 
 def ancestors(paths: Iterable[str]) -> Iterator[str]:
-    """Yield the parent directories of some paths, at all levels."""
+    """Yield the parent directories of the given paths, at all levels."""
     for path in paths:
         while path:
             path = path.rpartition("/")[0]
@@ -315,11 +316,13 @@ def _is_directory(machine: Machine, path: str) -> bool:
 
 
 def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
-    """Return the referenced files, and directories in /etc, each with the file that refers to it.
+    """Return the referenced files and /etc directories, each with the file that refers to it.
 
-    patterns: glob(7) patterns of the configuration files to start with; these files are returned
-    with "". A reference to a link includes its target, and a reference to a map includes its .db
-    file. Raises nothing.
+    A reference to a link includes its target, and a reference to a map includes its .db file. Never
+    raises an error.
+
+    patterns: glob(7) patterns for the configuration files to start from. These files are returned
+        with "" as the referring file.
     """
     root = machine.root
     initial = [path[len(root):] for pattern in patterns for path in glob.glob(root + pattern)]
@@ -344,7 +347,7 @@ def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]
 
 
 def follows_reference(machine: Machine, path: str) -> bool:
-    """Return True if a reference is enough to replicate a path: it is a file in /etc."""
+    """Return True if a referenced path is replicated automatically, i.e. it is a file in /etc."""
     return path.startswith(CONFIGURATION) and os.path.isfile(machine.root + path)
 
 

@@ -25,14 +25,14 @@ from mailha.sync.settings import SyncPlaces
 from mailha.sync.source import SyncSource
 
 FLUSH = 5.0
-"""Seconds that a stop waits for unacknowledged changes. A switchover is delayed by this time."""
+"""How long a stop waits for changes to be acknowledged, in seconds. This delays a switchover."""
 
 POLL_INTERVAL = 1.0
-"""Seconds between two checks for a changed pairing."""
+"""The interval between checks for changes to the pairing, in seconds."""
 
 
 def main(machine: Machine, resource: str) -> None:
-    """Send until SIGTERM. An errors.MailhaError is also written to a file for the agent."""
+    """Send until SIGTERM. Any errors.MailhaError is also written to a file for the agent."""
     try:
         send(machine, resource, StopSignal())
     except errors.MailhaError as error:
@@ -42,7 +42,7 @@ def main(machine: Machine, resource: str) -> None:
 
 
 class StopSignal:
-    """True after SIGTERM or SIGINT. Its descriptor then becomes readable."""
+    """A flag that becomes true, and whose descriptor becomes readable, on SIGTERM or SIGINT."""
 
     def __init__(self) -> None:
         self.reader, self._writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -72,7 +72,7 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         notify("READY=1")
         next_keepalive = 0.0
         while not stopping:
-            # Do not notify at each change, because that wakes systemd.
+            # Do not notify on every change, because each notification wakes systemd.
             if time.monotonic() >= next_keepalive:
                 notify("WATCHDOG=1")
                 next_keepalive = time.monotonic() + (watchdog_interval() or 60.0) / 2
@@ -83,7 +83,8 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
             source.drain()
             for replica in report.replicas:
                 if replica.replaced:
-                    # A killed stop action left this sender running. Both would refuse each other.
+                    # A killed stop action left this sender running. The two senders would
+                    # refuse each other.
                     print(f"WARNING: exiting, because {replica.node} is the sender now",
                           file=sys.stderr)
                     stopping.stop()
@@ -104,8 +105,8 @@ def _pairing(source: SyncSource) -> object:
 def _follow_pairing(source: SyncSource, report: SyncReport) -> object:
     """Start a thread for each configured peer, or for each paired node, and stop the old threads.
 
-    All peers are compared again, because a node that was paired again may be a new machine. Returns
-    the value of _pairing() that was applied.
+    All peers are compared again, because a node that was paired again may be a new machine.
+    Returns the value of _pairing() that was applied.
     """
     paired, machine = _pairing(source), source.machine
     replicas, unpaired = [], {}
@@ -115,10 +116,10 @@ def _follow_pairing(source: SyncSource, report: SyncReport) -> object:
                 replicas.append(Replica(peers.find(machine, name), source))
         except errors.MailhaError as error:
             unpaired[name] = error
-    former = report.replicas
+    old_replicas = report.replicas
     source.listeners = {replica.node: replica.add for replica in replicas}
     report.replicas, report.unpaired = replicas, unpaired
-    for replica in former:
+    for replica in old_replicas:
         replica.stop()
     for replica in replicas:
         replica.start()
@@ -140,10 +141,10 @@ def _flush(source: SyncSource, report: SyncReport) -> None:
 
 
 def _lock(machine: Machine, places: SyncPlaces) -> FileLock:
-    """Take the lock that shows a receiver on this node that a sender runs."""
+    """Take the lock that tells a receiver on this node that a sender is running."""
     machine.files.make_directory(places.run_directory, 0o700)
     lock = machine.files.lock(places.sender_lock)
     if lock is None:
-        raise errors.Failed(f"another sender of {places.resource} runs on this node",
+        raise errors.Failed(f"another sender is running for {places.resource} on this node",
                             remedy="stop it")
     return lock

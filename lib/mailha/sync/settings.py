@@ -2,8 +2,8 @@
 """The paths of a config-sync resource, and the settings that the agent passes to its sender.
 
 The sender is a systemd unit, which systemd restarts after a crash. The agent therefore passes the
-settings in a file in /run. The unit does not start without that file, so only a start of the
-resource makes a node send.
+settings in a file in /run. The unit does not start without that file, so a node sends only after
+the resource has been started on it.
 """
 
 from __future__ import annotations
@@ -29,12 +29,18 @@ _LONGEST_UNIT = 255
 
 
 class SyncPlaces:
-    """The paths of one resource. Raises errors.Failed for an invalid resource name.
+    """The paths used by one resource.
 
-    state: the newest generation seen. manifest: the files that both nodes have agreed on. kept: the
-    kept copies. lock: held to change any of these three. addresses: this node's fixed addresses
-    when it last sent. settings: see SyncSettings. sender_lock: held while a sender runs. ended: why
-    the last sender could not start. unit: the name of the sender's unit.
+    state: records the newest generation seen.
+    manifest: lists the files that both nodes have agreed on.
+    kept: the directory for the kept copies.
+    lock: must be held to change the state, the manifest or the kept copies.
+    addresses: records the fixed addresses that this node had when it was last the sender.
+    settings: see SyncSettings.
+    sender_lock: held while a sender is running.
+    ended: records why the last sender could not start.
+    unit: the name of the sender's unit.
+    Raises errors.Failed for an invalid resource name.
     """
 
     def __init__(self, resource: str) -> None:
@@ -66,12 +72,15 @@ class SyncPlaces:
 class SyncSettings:
     """The settings of one sender.
 
-    resource: OCF_RESOURCE_INSTANCE. node: this node's name in the cluster. generation: the number
-    of this start; a receiver that has seen a newer one refuses the sender. profile: a key of
-    mailha.sync.profiles.PROFILES, or "". include, exclude: the parameters of the resource.
-    floating: the floating addresses. peers: the nodes to send to; empty means all paired nodes.
-    apply_sysctl: True if the peers load changed kernel settings. in_cluster: True if Pacemaker runs
-    and can show node attributes.
+    resource: the value of OCF_RESOURCE_INSTANCE.
+    node: this node's name in the cluster.
+    generation: the number of this start. A receiver that has seen a newer one refuses the sender.
+    profile: a key in mailha.sync.profiles.PROFILES, "site", or "".
+    include, exclude: the resource parameters of the same names.
+    floating: the floating addresses.
+    peers: the nodes to send to; empty means all paired nodes.
+    apply_sysctl: True if the peers should load changed kernel settings.
+    in_cluster: True if Pacemaker is running and can show node attributes.
     """
 
     resource: str

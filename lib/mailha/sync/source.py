@@ -23,13 +23,16 @@ Listener = Callable[[Collection[str]], None]
 
 
 class SyncSource:
-    """The files of one sender. Raises errors.MailhaError if they cannot be watched.
+    """The files of one sender.
 
-    settings: from the start of the resource, or from its last reload. listeners: a function for
-    each peer, called with the changed paths. selection: the replicated paths. withheld: the paths
-    that identify this node, each with the reason. not_sent: the referenced files that are not sent,
-    each with the reason. files: the number of replicated paths. due: the hooks that are still
-    pending for changes that this node received as the standby.
+    settings: the settings from the resource's start or its last reload.
+    listeners: a function for each peer, called with the changed paths.
+    selection: the replicated paths.
+    withheld: the paths that identify this node, each with the reason.
+    not_sent: the referenced files that are not sent, each with the reason.
+    files: the number of replicated paths.
+    due: the hooks that are still pending for changes that this node received as the standby.
+    Raises errors.MailhaError if the files cannot be watched.
     """
 
     def __init__(self, machine: Machine, resource: str) -> None:
@@ -77,10 +80,10 @@ class SyncSource:
         self._notify({EVERYTHING})
 
     def _select(self, current: SyncSettings) -> None:
-        """Compute the selection again, because the configuration may refer to other files now."""
+        """Recompute the selection, because the configuration may now refer to different files."""
         selected = selection.select(self.machine, current)
-        identity = None if selected.site else node_identity.read_identity(self.machine,
-                                                                          current.floating)
+        identity = (None if selected.site
+                    else node_identity.read_identity(self.machine, current.floating))
         scanner = Scanner(self.machine, selected, identity, sending=True)
         with self._changing:
             if identity is not None:
@@ -96,7 +99,7 @@ class SyncSource:
         with self._changing:
             changes = self._watcher.read()
             if not self.selection.references.keys().isdisjoint(changes):
-                changes.add(EVERYTHING)         # the file may refer to other files now
+                changes.add(EVERYTHING)         # the file may now refer to different files
         if changes:
             self._notify(changes)
 
@@ -105,7 +108,7 @@ class SyncSource:
             listener(changes)
 
     def make_request(self, paths: Iterable[str], session: int) -> SyncRequest:
-        """Scan some paths and return the request for a peer. Raises errors.Failed."""
+        """Scan the given paths and return the request for a peer. Raises errors.Failed."""
         whole = frozenset(paths)
         if EVERYTHING in whole:
             whole = frozenset([EVERYTHING])
@@ -134,11 +137,11 @@ class SyncSource:
               ) -> None:
         """Record the files that all peers have, so that unsent changes can be found later.
 
-        failed: the paths of the request that are not in sync on the peer. skipped: those failed
-        paths that the peer does not need. A failure to write the manifest does not stop the sender.
-
         A withheld file is removed from the manifest, because the peer may be a new machine that
-        never had it.
+        never had it. A failure to write the manifest does not stop the sender.
+
+        failed: the paths in the request that are not in sync on the peer.
+        skipped: those failed paths that the peer does not need.
         """
         with self._recording:
             try:

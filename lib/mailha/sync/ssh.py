@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run commands on another node by SSH, with the key of config-sync or with a key of root.
+"""Run commands on another node over SSH, using the config-sync key or root's own key.
 
-With the key of config-sync, ssh uses no configuration file and no agent, so that an unrelated entry
-in ~/.ssh/config cannot redirect the configuration. The host key is stored under the peer's name in
-the cluster. A peer therefore stays known after a change of address, and a replaced node is unknown
-until it is paired again.
+With the config-sync key, ssh uses no configuration file and no agent, so that an unrelated entry in
+~/.ssh/config cannot send the configuration to the wrong host. The host key is stored under the
+peer's cluster node name. A peer is therefore still recognised after its address changes, and a
+replaced node is unknown until it is paired again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from mailha.sync import peers, protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
 
 FACTS = "mailha check --facts"
-"""Reports the facts of this node to `mailha check` on a peer."""
+"""Reports facts about this node to `mailha check` on a peer."""
 
 VISIT = "mailha drill --visit"
 """Logs in and sends a message, for `mailha drill` on a peer."""
@@ -28,7 +28,10 @@ RECORD = "mailha why --record"
 """Reports Pacemaker's history to `mailha why` on a peer."""
 
 STATUS, PROBE = "mailha status --json --here", "mailha status --json --here --probe"
-"""Report the state of the mail to `mailha status` on a peer, with the last probe or a new one."""
+"""Report the state of the mail service to `mailha status` on a peer.
+
+STATUS uses the result of the last probe; PROBE runs a new one.
+"""
 
 ALERT = "mailha alert test --for-peer"
 """Sends a test alert, for `mailha alert test` on a peer."""
@@ -37,10 +40,10 @@ PUSH = "mailha sync push"
 """Sends the configuration now, before a switchover that is started on the standby."""
 
 JOIN = "mailha setup --join-task"
-"""Accepts the key of a task if the cluster has its hash; see mailha.site.access."""
+"""Accepts a task's key if its hash is stored in the cluster; see mailha.site.access."""
 
 ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
-"""The commands that the key of config-sync may run, in addition to replication."""
+"""The commands that may be run with the config-sync key, in addition to replication."""
 
 PROGRAM = "/usr/bin/ssh"
 USER = "root"
@@ -50,7 +53,7 @@ ALIVE_INTERVAL, ALIVE_COUNT = 5, 3
 """ssh closes a connection after 3 unanswered keepalives, 5 seconds apart."""
 
 CONTROL_PERSIST = 90
-"""Seconds for which the shared connection stays open after the last call."""
+"""How long the shared connection stays open after the last call, in seconds."""
 
 ROOT_LOGIN = ("ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=2", "-l", "root")
 """The login with root's key, for nodes that are not paired. It never prompts for a password, and
@@ -61,7 +64,7 @@ never trusts an unknown host.
 def command(peer: Peer, shared: str = "") -> list[str]:
     """Return the ssh command line for a peer. The caller appends the node name and the command.
 
-    shared: the socket of a shared connection, "" for a separate connection.
+    shared: the socket for a shared connection, or "" for a separate connection.
     """
     options = (
         f"HostName={peer.address}",
@@ -88,14 +91,15 @@ def command(peer: Peer, shared: str = "") -> list[str]:
 
 
 def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
-               stdin: bytes = b"", *,
-               accept: Sequence[int] = (0,)) -> Iterator[bytes]:
+               stdin: bytes = b"", *, accept: Sequence[int] = (0,)) -> Iterator[bytes]:
     """Run a mailha command on another node, and yield its output for each login that works.
 
-    The key of config-sync is tried first, then a key of root. After both it raises ChildTimedOut if
-    the node was too slow, or ChildFailed if the key of config-sync got no reply, for example from a
-    release without that command. A failed login with root's key is not an error, because root need
-    not have a key. accept: the exit codes that count as a reply.
+    The config-sync key is tried first, then root's own key. A failed login with root's key is not
+    an error, because root need not have a key.
+
+    accept: the exit codes that count as a reply.
+    Raises, after trying both keys, ChildTimedOut if the node was too slow, or ChildFailed if the
+    login with the config-sync key got no reply (for example, from a release without that command).
     """
     failure = None
     environment = {**ENVIRONMENT, **{name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK")

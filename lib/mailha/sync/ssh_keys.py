@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Replicate the authorized_keys of users whose homes are on the mail disk.
+"""Replicate the authorized_keys files of users whose home directories are on the mail disk.
 
-The standby does not see these homes. It gets a copy of the keys in its local directory below the
-mount point, so that administrators can log in to the standby. Symbolic links in or to a home are
-not followed, because their owner could choose what root reads or overwrites.
+The standby cannot see these home directories. It stores a copy of the keys in its local directory
+underneath the mount point, so that administrators can log in to the standby. Symbolic links inside
+a home directory or on the path to it are not followed, because their owner could choose what root
+reads or overwrites.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Home(NamedTuple):
 
 
 def mounted(machine: Machine, contents: Contents) -> list[str]:
-    """Return the directories that are mounted from the mail disk on this node now."""
+    """Return the directories that are currently mounted from the mail disk on this node."""
     table = mounts.mounts(machine)
     directories = []
     for directory, source in contents.mounts.items():
@@ -47,12 +48,12 @@ def mounted(machine: Machine, contents: Contents) -> list[str]:
 
 
 def read(machine: Machine, homes: Mapping[str, Home], directories: Iterable[str]) -> dict[str, str]:
-    """Return the keys of each user whose home is below one of the directories; "" for none.
+    """Return the keys of each user whose home directory is below one of the given directories.
 
-    A user whose file cannot be read is left out.
+    The value is "" for a user who has no keys. A user whose file cannot be read is left out.
     """
     keys = {}
-    for user, home, directory in _below(homes, directories):
+    for user, home, directory in _homes_below(homes, directories):
         try:
             with _ssh_directory(machine, home, directory, create=False) as descriptor:
                 keys[user] = _read_keys(descriptor, home)
@@ -66,17 +67,18 @@ def read(machine: Machine, homes: Mapping[str, Home], directories: Iterable[str]
 def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
             keys: Mapping[str, str], known_keys: Mapping[str, list[str]]
             ) -> tuple[dict[str, list[str]], dict[str, str]]:
-    """Write the active node's keys into the local homes that the mail disk does not cover.
+    """Write the active node's keys into the local home directories not hidden by the mail disk.
 
-    known_keys: the keys that came from an active node before; only those are ever removed. Returns
-    the new value of `known_keys`, and for each user why the keys could not be written.
+    known_keys: the keys that previously came from an active node; only these are ever removed.
+    Returns the new value of `known_keys`, and the reason for each user whose keys could not be
+    written.
     """
     new_keys, failures = dict(known_keys), {}
     if not keys and not known_keys:
         return {}, {}
     table = mounts.mounts(machine)
     local = set(contents.mounts) - set(mounted(machine, contents))
-    for user, home, directory in _below(homes, local):
+    for user, home, directory in _homes_below(homes, local):
         incoming = keys.get(user, "").splitlines()
         if not (incoming or user in known_keys) or any(
                 mounts.overlap(mount.mount_point, home.path) for mount in table.below(directory)
@@ -94,12 +96,12 @@ def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
         except OSError as error:
             if incoming:
                 failures[user] = (f"cannot write {home.path}/.ssh/{NAME}: {error.strerror}; "
-                                  "make sure that the path has no symbolic link")
+                                  "make sure that the path contains no symbolic link")
     return {user: lines for user, lines in new_keys.items() if lines}, failures
 
 
-def _below(homes: Mapping[str, Home], directories: Iterable[str]
-           ) -> Iterator[tuple[str, Home, str]]:
+def _homes_below(homes: Mapping[str, Home], directories: Iterable[str]
+                 ) -> Iterator[tuple[str, Home, str]]:
     for directory in sorted(directories):
         for user, home in homes.items():
             if home.path.startswith(directory + "/"):
@@ -108,7 +110,7 @@ def _below(homes: Mapping[str, Home], directories: Iterable[str]
 
 @contextmanager
 def _ssh_directory(machine: Machine, home: Home, directory: str, *, create: bool) -> Iterator[int]:
-    """Open ~/.ssh of a home below a directory. Raises OSError."""
+    """Open ~/.ssh in a home directory below `directory`. Raises OSError."""
     names = [*home.path[len(directory) + 1:].split("/"), ".ssh"]
     descriptor = os.open(machine.root + directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -118,9 +120,9 @@ def _ssh_directory(machine: Machine, home: Home, directory: str, *, create: bool
                 with suppress(FileExistsError):
                     os.mkdir(name, 0o700, dir_fd=descriptor)
                     created = True
-            below = os.open(name, _DIRECTORY, dir_fd=descriptor)
+            child = os.open(name, _DIRECTORY, dir_fd=descriptor)
             os.close(descriptor)
-            descriptor = below
+            descriptor = child
             if created and index >= len(names) - 2:
                 os.fchown(descriptor, home.uid, home.gid)
             elif created:
@@ -131,7 +133,7 @@ def _ssh_directory(machine: Machine, home: Home, directory: str, *, create: bool
 
 
 def _read_keys(directory: int, home: Home) -> str:
-    """Return the text of the file; "" if there is none, or if it may be another user's."""
+    """Return the file's contents, or "" if it is missing or may belong to a different user."""
     try:
         status = os.lstat(NAME, dir_fd=directory)
     except FileNotFoundError:

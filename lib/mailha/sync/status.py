@@ -26,7 +26,8 @@ OTHER_TOOLS = (
     (r"\s*include", ("/etc/csync2*",)),
     (r"[^#]*\b(rsync|csync2|unison)\b", ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/*",
                                          "/var/spool/cron/crontabs/*")))
-"""For each other replication tool: the lines that name its paths, and its configuration files."""
+"""For each third-party replication tool: a pattern for the lines that name the replicated paths,
+and the tool's configuration files."""
 
 _PATH = re.compile(r"(?<![\w:.*/-])/[\w.+-][\w./+-]*")
 
@@ -62,7 +63,7 @@ def resource_status(machine: Machine, places: SyncPlaces) -> dict[str, Any]:
 
 
 def _other_tools(machine: Machine, places: SyncPlaces) -> list[str]:
-    """Describe the other tools that replicate the same paths. Only the sender knows its paths."""
+    """Describe other tools that replicate the same paths. This works only on the sending node."""
     try:
         roots = select(machine, settings.read(machine, places.resource)).roots
     except errors.MailhaError:

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find the files that the receiver would withhold if it were the sender.
 
-The sender never received such a file. If it lacks the file or has another version, that is not a
-change to replicate. The receiver decides this alone, so it works with a sender of any release.
+The sender has never received such a file. If the sender lacks the file or has a different version,
+that is not a change to replicate. The receiver makes this decision on its own, so it works with a
+sender from any release.
 """
 
 from __future__ import annotations
@@ -21,19 +22,19 @@ from mailha.sync.selection import Selection
 from mailha.sync.settings import SyncPlaces
 
 CIB_TIMEOUT = 2.0
-"""Seconds for the query of the CIB. After a timeout, every local address counts as fixed."""
+"""Timeout for the CIB query, in seconds. After a timeout, every local address counts as fixed."""
 
 
 def record_addresses(machine: Machine, places: SyncPlaces,
                      identity: node_identity.Identity) -> None:
-    """Record the sender's fixed addresses. As the standby it may lack some, e.g. after a boot."""
-    if identity.addresses != _remembered(machine, places):
+    """Record the sender's fixed addresses, since it may lack some as standby, e.g. after a boot."""
+    if identity.addresses != _recorded_addresses(machine, places):
         with suppress(errors.Failed):       # a full disk must not stop the sender
             machine.files.write_atomic(places.addresses, "".join(
                 f"{address}\n" for address in sorted(identity.addresses)).encode(), 0o600)
 
 
-def _remembered(machine: Machine, places: SyncPlaces) -> set[str]:
+def _recorded_addresses(machine: Machine, places: SyncPlaces) -> set[str]:
     try:
         return set(os.fsdecode(machine.files.read(places.addresses)).split())
     except OSError:
@@ -48,7 +49,7 @@ def identifying_files(machine: Machine, places: SyncPlaces, selection: Selection
     """
     def search(floating: Collection[str]) -> dict[str, str]:
         current = node_identity.read_identity(machine, floating)
-        earlier = _remembered(machine, places).difference(map(canonical, floating))
+        earlier = _recorded_addresses(machine, places).difference(map(canonical, floating))
         identity = node_identity.Identity(current.name, current.addresses | earlier)
         return Scanner(machine, selection, identity).scan(paths, deep=False).identifying
 
@@ -57,7 +58,7 @@ def identifying_files(machine: Machine, places: SyncPlaces, selection: Selection
     words = search(())
     if not any(map(canonical, words.values())):
         return words
-    # The standby may hold a floating address of another group, such as the database's.
+    # The standby may hold another group's floating address, such as the database's.
     try:
         floating = cluster.addresses(cib.read(machine, CIB_TIMEOUT))
     except errors.MailhaError:
