@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Deliver an alert by SMTP to a relay outside the cluster, and to a webhook.
+"""Deliver an alert over SMTP to a relay outside the cluster, and to a webhook.
 
-Neither path uses the local mail server, its queue, its disk or the floating address: an alert
-often reports that one of them has failed. Nothing is queued, so the caller sends the alert again.
+Neither delivery path uses the local mail server, its queue, its disk or the floating address,
+because an alert often reports that one of these has failed. Nothing is queued here, so the caller
+must retry a failed alert.
 
-A password and the URL of a webhook are sent only over TLS with a verified certificate, and no
-error shows them.
+Passwords and webhook URLs are sent only over TLS with a verified certificate, and never appear in
+error messages.
 """
 
 from __future__ import annotations
@@ -33,29 +34,33 @@ from mailha.node.machine import Machine
 from mailha.site.watch_settings import FILE, WatchSettings
 
 TIMEOUT = 30.0
-"""Seconds for one path, from the DNS query to the last reply."""
+"""Timeout for one delivery path, from the DNS query to the last reply, in seconds."""
 
 REPLY_TIMEOUT = 15.0
-"""Seconds for one reply, and for a connection before the server's next address is tried."""
+"""Timeout for one reply, and for connecting to each of the server's addresses, in seconds."""
 
 SMTP_PORT, SUBMISSION_PORT, TLS_PORT = 25, 587, 465
 """The default port without a login, the default with a login, and the port for implicit TLS."""
 
 LONGEST_QUOTE = 300
-"""Characters of a server's reply that an error shows."""
+"""The maximum number of characters of a server's reply that an error message quotes."""
 
 _ADDRESS = re.compile(r"[\w!#$%&'*+/=^`{|}~-]+(\.[\w!#$%&'*+/=^`{|}~-]+)*@[\w-]+(\.[\w-]+)*",
                       re.ASCII)
 _HOST_NAME = re.compile(r"([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 
-_PRIVATE_CA = ("use the host name that the certificate has; add a private CA on both nodes to "
+_PRIVATE_CA = ("use the host name in the certificate; install a private CA on both nodes as "
                "/usr/local/share/ca-certificates/NAME.crt and run 'update-ca-certificates' (RHEL: "
                "/etc/pki/ca-trust/source/anchors, 'update-ca-trust'; SUSE: /etc/pki/trust/anchors)")
 
 
 @dataclass
 class Alert:
-    """One alert. state: ok, warning or critical. node: the node that sends it."""
+    """One alert.
+
+    state: ok, warning or critical.
+    node: the node that sends it.
+    """
 
     subject: str
     body: str
@@ -64,10 +69,13 @@ class Alert:
 
 
 class DeliveryAttempt(NamedTuple):
-    """The result of one path.
+    """The result of sending an alert over one delivery path.
 
-    path: "email" or "webhook". error: "" if all went well. An alert is accepted with an error if
-    the relay refused only some of the recipients.
+    An alert can be accepted and still have an error, if the relay refused only some of the
+    recipients.
+
+    path: "email" or "webhook".
+    error: "" if all went well.
     """
 
     path: str
@@ -76,7 +84,7 @@ class DeliveryAttempt(NamedTuple):
 
 
 def send(machine: Machine, settings: WatchSettings, alert: Alert) -> list[errors.Failed]:
-    """Send an alert by each configured path, and return an error for each path that failed.
+    """Send an alert over each configured path, and return an error for each path that failed.
 
     Raises errors.Failed if no path accepted the alert.
     """
@@ -87,7 +95,7 @@ def send(machine: Machine, settings: WatchSettings, alert: Alert) -> list[errors
 
 
 def attempt(machine: Machine, settings: WatchSettings, alert: Alert) -> list[DeliveryAttempt]:
-    """Send an alert by each configured path. Raises errors.Failed if none is configured."""
+    """Send an alert over each configured path. Raises errors.Failed if none is configured."""
     if not _paths(settings):
         raise errors.Failed("no path for alerts is configured", remedy=(
             f"run 'mailha setup', or set alert-to and alert-relay, or alert-webhook, in {FILE}"))
@@ -100,7 +108,7 @@ def describe(settings: WatchSettings) -> str:
 
 
 def describe_path(settings: WatchSettings, path: str) -> str:
-    """Return the destination of one path, as in "by webhook to HOST"; "" for invalid settings."""
+    """Return one path's destination, as in "by webhook to HOST", or "" for invalid settings."""
     try:
         return _PATHS[path](settings).describe()
     except errors.Failed:
@@ -124,14 +132,14 @@ def relay_host(settings: WatchSettings) -> str:
 
 
 def _paths(settings: WatchSettings) -> list[str]:
-    """Return the names of the paths that have any setting."""
+    """Return the names of the paths for which at least one setting is present."""
     has_email = any((settings.alert_to, settings.alert_relay, settings.alert_user,
                      settings.alert_password))
     return [*(["email"] if has_email else []), *(["webhook"] if settings.alert_webhook else [])]
 
 
 def _attempt(machine: Machine, settings: WatchSettings, alert: Alert, name: str) -> DeliveryAttempt:
-    """Send an alert by one path, in a child process: a DNS query has no timeout of its own."""
+    """Send an alert over one path, using a child process because DNS queries have no timeout."""
     try:
         path = _PATHS[name](settings)
     except errors.Failed as error:
@@ -164,8 +172,8 @@ class _Relay:
                               ("alert-from", self._from)]:
             if address and not _ADDRESS.fullmatch(address):
                 raise _invalid_setting(
-                    f"{name} has '{errors.one_line(address)}', which is not an email address",
-                    "write user@example.com in ASCII, without a name")
+                    f"{name} contains '{errors.one_line(address)}', which is not an email address",
+                    "use the form user@example.com, in ASCII and without a display name")
         if bool(self._user) != bool(self._password):
             raise _invalid_setting("only one of alert-user and alert-password is set",
                                    "set both or neither")
@@ -182,7 +190,7 @@ class _Relay:
     def send(self, machine: Machine, alert: Alert) -> str:
         """Send an alert, and return which recipients were refused. Raises errors.Failed."""
         host_name = _qualified_name(machine, alert.node)
-        # Most relays accept only the address of the login as sender.
+        # Most relays accept only the logged-in user's own address as the sender.
         sender = self._from or (self._user if _ADDRESS.fullmatch(self._user) else
                                 f"mailha@{host_name}" if host_name else self._recipients[0])
         try:
@@ -200,7 +208,7 @@ class _Relay:
             raise _network_error(self.title, "alert-relay", error) from None
 
     def _connect(self, host_name: str, use_starttls: bool = True) -> smtplib.SMTP:
-        """Return a session after EHLO, with TLS if the relay has it."""
+        """Return a session after EHLO, using TLS if the relay supports it."""
         context = ssl.create_default_context()
         if not self._user:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -230,22 +238,23 @@ class _Relay:
         return smtp
 
     def _log_in(self, smtp: smtplib.SMTP) -> None:
-        """Log in. The login of smtplib accepts only ASCII."""
+        """Log in. SMTP.login() is not used because it accepts only ASCII."""
         mechanisms = smtp.esmtp_features.get("auth", "").upper().split()
         if "PLAIN" in mechanisms:
             lines = [f"AUTH PLAIN {self._login}"]
         elif "LOGIN" in mechanisms:
             lines = ["AUTH LOGIN", _base64(self._user), _base64(self._password)]
         else:
-            raise errors.Failed(f"{self.title} offers neither AUTH PLAIN nor AUTH LOGIN", remedy=(
-                "use its submission port in alert-relay, or remove alert-user and "
-                "alert-password"))
+            raise errors.Failed(
+                f"{self.title} offers neither AUTH PLAIN nor AUTH LOGIN",
+                remedy="use its submission port in alert-relay, or remove alert-user and "
+                       "alert-password")
         for line in lines:
             reply = smtp.docmd(line)
             if reply[0] != 334:
                 break
         if reply[0] != 235:
-            raise self._refusal(f"the login of {errors.one_line(self._user)}", reply,
+            raise self._refusal(f"the login as {errors.one_line(self._user)}", reply,
                                 "check alert-user and alert-password")
 
     def _transfer(self, smtp: smtplib.SMTP, sender: str, message: bytes) -> str:
@@ -289,7 +298,7 @@ class _Relay:
 
 
 class _Webhook:
-    """Delivery by HTTPS. Raises errors.Failed for an invalid URL."""
+    """Delivery over HTTPS. Raises errors.Failed for an invalid URL."""
 
     def __init__(self, settings: WatchSettings) -> None:
         try:
@@ -301,11 +310,12 @@ class _Webhook:
             is_valid = False
         if not is_valid:
             raise _invalid_setting("alert-webhook is not an https URL",
-                                   "write https://HOST[:PORT]/PATH, in ASCII and without spaces")
+                                   "use the form https://HOST[:PORT]/PATH, in ASCII and without "
+                                   "spaces")
         self._target = (url.path or "/") + (f"?{url.query}" if url.query else "")
         self._headers = {"Content-Type": "application/json",
                          "User-Agent": f"mailha/{mailha.__version__}"}
-        # An error page may repeat the URL or a part of it. A short part is a word like "api".
+        # An error page may echo all or part of the URL. Short parts, like "api", are not secret.
         secrets = [part for part in (self._target[1:], url.path[1:], url.query) if len(part) > 2]
         secrets += [part for part in re.split("[/?&=]", self._target) if len(part) > 5]
         if url.username is not None:
@@ -332,7 +342,7 @@ class _Webhook:
                 if 300 <= response.status < 400:
                     raise errors.Failed(
                         f"{self.title} answered with a redirect ({response.status}), which is not "
-                        "followed", remedy="put the final URL into alert-webhook")
+                        "followed", remedy="set alert-webhook to the final URL")
                 quote = _quote(f"{response.reason} {response.read(8192).decode(errors='replace')}",
                                self._secrets)
         except OSError as error:
@@ -344,17 +354,21 @@ class _Webhook:
                             remedy="check alert-webhook and the receiver's log")
 
 
-_PATHS: dict[str, Callable[[WatchSettings], _Relay | _Webhook]] = {"email": _Relay,
-                                                                   "webhook": _Webhook}
+_PATHS: dict[str, Callable[[WatchSettings], _Relay | _Webhook]] = {
+    "email": _Relay, "webhook": _Webhook}
 
 
 def header(text: str) -> str:
-    """Make a text safe for a header. Python would decode an encoded word, even to a line break."""
+    """Make a string safe for use in a header.
+
+    Encoded words are broken up, because Python would decode them, and they may contain a line
+    break.
+    """
     return errors.one_line(text).replace("=?", "= ?")
 
 
 def _document(machine: Machine, alert: Alert) -> bytes:
-    """Return the JSON for a webhook. Chat servers show "text", and read "<...>" as markup."""
+    """Return the JSON for a webhook. Chat servers display "text" and treat "<...>" as markup."""
     subject, body = errors.one_line(alert.subject), _printable_lines(alert.body)
     text = f"{subject}\n\n{body}".replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
     return json.dumps({"format": 1, "text": text, "subject": subject, "body": body,
@@ -374,7 +388,7 @@ def _host_and_port(text: str, default_port: int) -> tuple[str, int]:
     if not _is_host(host) or not 0 < port < 65536:
         # The value is not shown: it may be a URL with a password.
         raise _invalid_setting("alert-relay is not HOST or HOST:PORT",
-                               "write it like smtp.example.net:587 or [2001:db8::25]:25")
+                               "use a form such as smtp.example.net:587 or [2001:db8::25]:25")
     return host, port
 
 
@@ -406,7 +420,7 @@ def _base64(text: str) -> str:
 
 
 def _quote(reply: bytes | str, secrets: list[str]) -> str:
-    """Return the reply of a server on one short line, without the secrets that it repeats."""
+    """Return a server's reply as one short line, with any secrets in it masked."""
     text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
     for secret in sorted(filter(None, secrets), key=len, reverse=True):
         text = text.replace(secret, "***")
@@ -419,7 +433,10 @@ def _invalid_setting(reason: str, remedy: str) -> errors.Failed:
 
 
 def _network_error(title: str, setting: str, error: OSError) -> errors.Failed:
-    """Return the error for a failed connection. setting: the setting that names the server."""
+    """Return the error for a failed connection.
+
+    setting: the name of the setting that specifies the server.
+    """
     if isinstance(error, ssl.SSLCertVerificationError):
         return errors.Failed(f"the certificate of {title} is not trusted: "
                              f"{error.verify_message.rstrip('.')}", remedy=_PRIVATE_CA)

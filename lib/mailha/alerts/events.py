@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The alert agent mailha-alert: sends an email for a failover, and for a failed resource.
+"""The mailha-alert alert agent: sends an email when a failover occurs or a resource fails.
 
-Clusters of earlier releases use it. It reports events through the local sendmail; `mailha watch`
-reports states, by a path that does not depend on the cluster.
+Clusters set up by earlier releases use it. It reports events through the local sendmail, whereas
+`mailha watch` reports states, over a path that does not depend on the cluster.
 
-Pacemaker calls the agent as user hacluster, once for each event and recipient, with the event in
-the environment. The attribute "service" of the alert names the resource of the mail server.
+Pacemaker calls the agent as user hacluster, once for each event and recipient, and passes the event
+in the environment. The alert's "service" attribute names the mail server's resource.
 
-Both nodes report events of the cluster, and each node reports its own resources. One failover
-causes one message: a node does not report its own fencing, and the message about the fencing of
-the other node waits until the mail server runs.
+Both nodes report cluster-wide events, and each node reports on its own resources. A failover
+produces only one message: a node does not report its own fencing, and the message about the fencing
+of the other node is held back until the mail server is running.
 """
 
 from __future__ import annotations
@@ -32,31 +32,31 @@ VARIABLE = "CRM_alert_"
 SENDMAIL = "/usr/sbin/sendmail"
 
 FAILOVER_WAIT = 20.0
-"""Seconds that the message about a fenced node waits for the mail server. Pacemaker stops an alert
-agent after 30 s. If the start takes longer, a second message reports it.
+"""How long the message about a fenced node is held back for the mail server to start, in seconds.
+
+Pacemaker stops an alert agent after 30 s. If the start takes longer, a second message reports it.
 """
 
 SENDMAIL_TIMEOUT = 5.0
-"""Seconds for sendmail, which queues the message."""
+"""Timeout for sendmail, which only queues the message, in seconds."""
 
 QUERY_TIMEOUT = 2.0
-"""Seconds for a query of Pacemaker."""
+"""Timeout for a Pacemaker query, in seconds."""
 
 SENT = "/run/crm/mailha-alert"
-"""Holds a file for each message since the boot. Pacemaker creates /run/crm for the user
-hacluster."""
+"""Holds a file for each message sent since boot. Pacemaker creates /run/crm for user hacluster."""
 
 QUIET = 3600.0
-"""Seconds for which a message is not repeated, so that a flapping monitor fills no mailbox."""
+"""Minimum seconds between identical messages, so that a flapping monitor cannot flood a mailbox."""
 
 QUIET_START = 600.0
-"""The same time for a start. It is shorter, because that message names the active node."""
+"""Like QUIET, but for start messages. It is shorter, because they name the active node."""
 
 PROBE, CANCELLED = "0", "1"
 """The interval of a probe, and the status of an operation that was cancelled."""
 
 RUNS = "the mail server runs"
-"""The key in the history for all messages that name the active node."""
+"""The history key shared by all messages that name the active node."""
 
 TEST = "test"
 """The kind of event for a test message. Pacemaker has no such event."""
@@ -70,7 +70,7 @@ class SentMessages:
         self._recipient = recipient
 
     def is_new(self, key: str, quiet: float) -> bool:
-        """Return True, and record the message, unless it was sent in the last `quiet` seconds."""
+        """Record a message and return True, unless it was sent in the last `quiet` seconds."""
         path = self._path(key)
         try:
             last = self._machine.files.modified(path)
@@ -96,7 +96,7 @@ class SentMessages:
 def describe(event: Mapping[str, str], local_node: str) -> str:
     """Return the summary of an event, or "" if it needs no alert.
 
-    The summary is the subject, on which administrators may filter, and the key in the history.
+    The summary serves as the subject, on which administrators may filter, and as the history key.
     """
     kind, node = event.get("kind", ""), event.get("node", "")
     if kind == TEST:
@@ -107,7 +107,7 @@ def describe(event: Mapping[str, str], local_node: str) -> str:
 
 
 def _fencing(event: Mapping[str, str], node: str) -> str:
-    """Describe the result of a fencing; return "" if the node was powered on."""
+    """Describe the result of a fencing operation; return "" if the node was powered on."""
     # "Operation reboot of bob by alice for pacemaker-controld.812@alice: OK (ref=...)"
     match = re.search(r"Operation (\w+) of .*?: (.*?)(?: \(ref=.*)?$", event.get("desc", ""))
     if match is None or match[1] == "on":
@@ -141,7 +141,10 @@ def _short(name: str) -> str:
 
 
 def compose(recipient: str, timestamp: str, summary: str, reason: str) -> EmailMessage:
-    """Return the message for an event. reason: "" if none is known."""
+    """Return the message for an event.
+
+    reason: the cause of the event, or "" if it is not known.
+    """
     message = EmailMessage()
     message["To"] = header(recipient)
     message["Subject"] = header(f"mail cluster: {summary}")
@@ -156,7 +159,7 @@ def compose(recipient: str, timestamp: str, summary: str, reason: str) -> EmailM
 
 
 def wait_for_mail_server(machine: Machine, service: str, fenced_node: str) -> str:
-    """Wait until all resources have started; return the node of the mail server, or ""."""
+    """Wait until all resources have started; return the node running the mail server, or ""."""
     deadline = machine.clock.monotonic() + FAILOVER_WAIT
     while True:
         is_late = machine.clock.monotonic() > deadline
@@ -175,7 +178,7 @@ def wait_for_mail_server(machine: Machine, service: str, fenced_node: str) -> st
 
 def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
     """Return the exit reason of a failed operation, or ""."""
-    machine.clock.sleep(1.0)        # the event comes before its reason
+    machine.clock.sleep(1.0)        # the event arrives before its reason is recorded
     try:
         failures = pacemaker.status(machine, QUERY_TIMEOUT).failures
     except MailhaError:
@@ -188,7 +191,7 @@ def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
 def failover(machine: Machine, history: SentMessages, service: str, fenced_node: str) -> str:
     """Describe the state of the mail server after a node was fenced.
 
-    The start of the mail server is a second event, whose message is suppressed meanwhile.
+    The start of the mail server is a separate event. Its message is suppressed during the wait.
     """
     history.forget(RUNS)
     history.is_new(RUNS, QUIET_START)

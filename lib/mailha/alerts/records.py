@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The timer's record of alerts, and how the nodes share it.
 
-The all-clear may come from another node than the alert. The ledger is therefore also a private node
-attribute, which Pacemaker distributes but never writes to the CIB.
+The all-clear may be sent by a different node from the one that sent the alert. The ledger is
+therefore also stored in a private node attribute, which Pacemaker distributes but never writes to
+the CIB.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from mailha.site.watch_settings import RUN_DIRECTORY, STATE_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/alerts.json"
 LEDGER = f"{STATE_DIRECTORY}/ledger.json"
-"""A copy of the ledger for the next boot. On a full disk the copy is only out of date."""
+"""A copy of the ledger that survives a reboot. If the disk is full, it merely becomes outdated."""
 
 ATTRIBUTE_NAME = "mailha-alerts"
 TIMEOUT = 5.0
@@ -32,7 +33,8 @@ TIMEOUT = 5.0
 class AlertRecord:
     """The state of the alerts on this node.
 
-    runs: see mailha.alerts.states. outbox: alerts that no path has accepted yet, the oldest first.
+    runs: the timer's recent runs; see mailha.alerts.states.
+    outbox: alerts that no delivery path has accepted yet, oldest first.
     error: why their delivery failed.
     """
 
@@ -43,15 +45,15 @@ class AlertRecord:
 
 
 def read(machine: Machine) -> AlertRecord:
-    """Return the record of this node, without querying the other node."""
+    """Return this node's record, without querying the other node."""
     return documents.read(machine, FILE, AlertRecord) or AlertRecord()
 
 
 def load(machine: Machine) -> AlertRecord:
-    """Return the record of this node with the newest ledger of all nodes."""
+    """Return this node's record, with the newest ledger found on any node."""
     record = read(machine)
     ledgers = [record.ledger, documents.read(machine, LEDGER, Ledger) or Ledger(),
-               *_shared(machine)]
+               *_shared_ledgers(machine)]
     record.ledger = max(ledgers, key=lambda ledger: (ledger.serial, ledger.sent))
     return record
 
@@ -65,13 +67,13 @@ def save(machine: Machine, record: AlertRecord) -> None:
         if documents.read(machine, LEDGER, Ledger) != record.ledger:
             documents.write(machine, LEDGER, record.ledger)
     with contextlib.suppress(errors.Failed):
-        if record.ledger not in _shared(machine):
+        if record.ledger not in _shared_ledgers(machine):
             value = base64.b64encode(json.dumps(asdict(record.ledger)).encode()).decode()
             pacemaker.set_attribute(machine, ATTRIBUTE_NAME, value, TIMEOUT)
 
 
-def _shared(machine: Machine) -> list[Ledger]:
-    """Return the ledgers in the attributes; none while Pacemaker does not respond."""
+def _shared_ledgers(machine: Machine) -> list[Ledger]:
+    """Return the ledgers in the node attributes, or [] if Pacemaker is not responding."""
     try:
         return [documents.load(Ledger, json.loads(base64.b64decode(value)))
                 for value in pacemaker.attributes(machine, ATTRIBUTE_NAME, TIMEOUT).values()]

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Send a test alert from this node or from another node.
 
-To compare the settings, the caller passes digests of its settings to the other node, on the
-standard input of SSH. The reply contains only the names that differ, so no node prints a digest of
-a password.
+To compare the settings, the caller passes digests of its own settings to the other node, on ssh's
+standard input. The reply contains only the names of the settings that differ, so that no node
+prints the digest of a password.
 """
 
 from __future__ import annotations
@@ -24,16 +24,18 @@ from mailha.site import watch_settings
 from mailha.sync import peers, ssh
 
 TIMEOUT = 2 * delivery.TIMEOUT + 30
-"""Seconds for the other node: both paths, and the login."""
+"""Timeout for the test on the other node, in seconds. It covers the login and both delivery
+paths."""
 
 
 @dataclass
 class AlertTestResult:
     """The result on one node.
 
-    sent: a description of each path that has accepted the alert. warnings: unknown settings.
-    has_timer: True if the timer is enabled. different: the settings that differ from those of the
-    caller.
+    sent: a description of each delivery path that accepted the alert.
+    warnings: messages about unknown settings.
+    has_timer: True if the timer is enabled.
+    different: the settings that differ from the caller's.
     """
 
     sent: list[str] = field(default_factory=list)
@@ -62,14 +64,14 @@ def other_nodes(machine: Machine) -> list[str]:
 
 
 def run(machine: Machine) -> AlertTestResult:
-    """Send a test alert from this node by each path."""
+    """Send a test alert from this node over each delivery path."""
     settings, problems = watch_settings.read(machine)
     result = AlertTestResult(warnings=[str(problem) for problem in problems],
                              has_timer=bool(machine.files.link(watch_settings.LINK)))
     node = own_name()
     alert = delivery.Alert(
-        f"test alert from {node}", f"'mailha alert test' has sent this message from {node}.\n"
-        "Alerts of this node arrive the same way. There is nothing to do.\n", "ok", node)
+        f"test alert from {node}", f"'mailha alert test' sent this message from {node}.\n"
+        "Alerts from this node arrive the same way. No action is needed.\n", "ok", node)
     try:
         attempts = delivery.attempt(machine, settings, alert)
     except errors.Failed as error:
@@ -84,7 +86,7 @@ def run(machine: Machine) -> AlertTestResult:
 
 
 def run_on_peer(machine: Machine, node: str) -> AlertTestResult:
-    """Let another node send a test alert. Raises errors.Failed if the node gives no result."""
+    """Ask another node to send a test alert. Raises errors.Failed if it returns no result."""
     reason = "it is not paired with this node, and root has no SSH key for it"
     try:
         for output in ssh.run_remote(machine, node, ssh.ALERT, TIMEOUT,
@@ -97,7 +99,7 @@ def run_on_peer(machine: Machine, node: str) -> AlertTestResult:
     except ChildTimedOut:
         reason = f"it did not respond within {TIMEOUT:g} s"
     except ChildFailed as error:
-        # The error itself begins with the long command line of ssh.
+        # Prefer stderr, because the error itself begins with the long ssh command line.
         reason = error.stderr.decode(errors="replace").strip().rpartition("\n")[2] or error.reason
     raise errors.Failed(f"cannot run the test on {node}: {reason}",
                         remedy=f"run 'mailha alert test --here' on {node}")
@@ -111,13 +113,13 @@ def run_for_peer(machine: Machine, request: str) -> str:
         raise errors.Failed("this option is only for 'mailha alert test' on another node",
                             remedy="use --here") from None
     result = run(machine)
-    # Another release may know other settings.
+    # A different release may have different settings; compare only those that both nodes know.
     result.different = [name for name, digest in _digests(machine).items()
                         if peer_digests.get(name, digest) != digest]
     return json.dumps(asdict(result))
 
 
 def _digests(machine: Machine) -> dict[str, str]:
-    """Return a digest of each setting of this node."""
+    """Return a digest of each of this node's settings."""
     return {name.replace("_", "-"): hashlib.sha256(value.encode()).hexdigest()
             for name, value in asdict(watch_settings.read(machine)[0]).items()}

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Decide when to alert: once for a new problem, daily while it lasts, and once when it ends.
 
-The timer calls decide() each minute. A problem must be seen in two runs in a row, and so must its
-end. A problem that gets worse counts as new.
+The timer calls decide() every minute. A problem must be seen in two consecutive runs before it is
+reported, and be absent from two before it counts as resolved. One that gets worse counts as new.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Sequence
 
 WARN, AWAY, DANGER = 1, 2, 3
-"""Severities. A missing node ranks above a warning that the administrator already knows."""
+"""Severities. A missing node ranks above a warning that the administrator already knows about."""
 
 REMINDER = 24 * 3600.0
 
@@ -22,15 +22,17 @@ monitors take two minutes to notice a repair, and the all-clear usually follows 
 """
 
 MAX_RUNS = 30
-"""The number of runs to remember. It covers more than the longest grace period."""
+"""The number of runs to remember. Together they span more than the longest grace period."""
 
 
 class Problem(NamedTuple):
-    """The problem with one topic.
+    """The current problem for one topic.
 
-    grace: seconds before it is reported. is_confirmed: it was already seen twice. is_fading: it
-    keeps an alert open, but does not start one. is_outage: users get no mail. lags: it stays
-    visible for minutes after its repair.
+    grace: the delay before it is reported, in seconds.
+    is_confirmed: True if it has already been seen twice.
+    is_fading: True if it keeps an existing alert open but does not trigger a new one.
+    is_outage: True if users are not getting mail.
+    lags: True if it stays visible for several minutes after it has been fixed.
     """
 
     topic: str
@@ -45,10 +47,12 @@ class Problem(NamedTuple):
 
 @dataclass
 class Run:
-    """The problems that one run has seen.
+    """The problems seen in one run.
 
-    time: on the monotonic clock. severities: by topic. is_whole: True if the run could check every
-    topic; only then does a missing problem count as ended.
+    time: the time of the run, on the monotonic clock.
+    severities: the severity of each problem, by topic.
+    is_whole: True if the run was able to check every topic. Only then does an absent problem count
+        as resolved.
     """
 
     time: float
@@ -66,9 +70,10 @@ class Reported:
 
 @dataclass
 class Ledger:
-    """The problems reported so far. Both nodes keep a ledger, and the higher serial wins.
+    """The problems reported so far. Both nodes keep a ledger; the one with the higher serial wins.
 
-    sent: the time of the last alert. fenced: the time of the last fencing that was reported.
+    sent: the time of the last alert.
+    fenced: the time of the last fencing operation that was reported.
     """
 
     serial: int = 0
@@ -80,8 +85,10 @@ class Ledger:
 class RunObservation(NamedTuple):
     """The input from the current run.
 
-    problems: the worst first. is_whole: see Run. fencing: the time of a recent fencing and a
-    sentence about it, or None. all_well: the text for an all-clear.
+    problems: the problems found, worst first.
+    is_whole: see Run.
+    all_well: the text for an all-clear.
+    fencing: the time of a recent fencing operation and a sentence that describes it, or None.
     """
 
     problems: Sequence[Problem]
@@ -91,7 +98,11 @@ class RunObservation(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """An alert. state: ok, warning or critical. ended: the headlines of the resolved problems."""
+    """An alert that is due.
+
+    state: ok, warning or critical.
+    ended: the headlines of the resolved problems.
+    """
 
     subject: str
     state: str
@@ -99,8 +110,7 @@ class Decision(NamedTuple):
 
 
 def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monotonic: float,
-           now: float
-           ) -> Decision | None:
+           now: float) -> Decision | None:
     """Append the current run to `runs`, update the ledger, and return the alert that is due."""
     runs[:] = [*runs[1 - MAX_RUNS:], Run(monotonic, {
         problem.topic: problem.severity for problem in observation.problems
@@ -108,7 +118,7 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
     present = {problem.topic: problem for problem in observation.problems}
     before = dict(ledger.reported)
     is_lagging = any(problem.lags for problem in observation.problems)
-    # Problems with one cause end at different times, and get one all-clear.
+    # Problems with a common cause end at different times, but should get a single all-clear.
     delay = DOWNGRADE_DELAY if is_lagging or len(runs) > 1 \
         and set(runs[-2].severities) - set(present) \
         else 0.0
@@ -120,14 +130,13 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
             ended += [reported.headline] * (reported.severity > WARN)
             ledger.reported[topic] = Reported(present[topic].severity, present[topic].headline)
     new = [problem for problem in observation.problems if _is_new(problem, ledger, runs)]
-    # During an outage the administrator is busy. The alert at its end lists the open problems.
+    # Do not distract the administrator during an outage. The alert at its end lists what remains.
     is_down = any(problem.is_outage and problem not in new and problem.topic in ledger.reported
                   for problem in observation.problems)
     ledger.reported.update((problem.topic, Reported(problem.severity, problem.headline))
                            for problem in new)
-    subject = new[0].headline if new and not is_down else _other_subject(ledger, runs,
-                                                                         observation, ended,
-                                                                         now)
+    subject = (new[0].headline if new and not is_down
+               else _other_subject(ledger, runs, observation, ended, now))
     if subject or ledger.reported != before:
         ledger.serial += 1
     if not subject:
@@ -139,17 +148,16 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
 
 
 def _other_subject(ledger: Ledger, runs: Sequence[Run], observation: RunObservation,
-                   ended: Sequence[str],
-                   now: float) -> str:
-    """Return the subject of an all-clear, a reminder or the notice of a fencing; "" for none."""
-    lasting = [problem.headline
-               for problem in observation.problems if problem.topic in ledger.reported]
+                   ended: Sequence[str], now: float) -> str:
+    """Return the subject of an all-clear, a reminder or a fencing notice, or "" if none is due."""
+    ongoing = [problem.headline for problem in observation.problems
+               if problem.topic in ledger.reported]
     if ended:
         remaining = [problem.headline for problem in observation.problems if not problem.is_fading]
         return f"resolved: {_short(ended[0])}; still open: {_short(remaining[0])}" if remaining \
             else f"all clear: {observation.all_well}"
-    if lasting and abs(now - ledger.sent) >= REMINDER:
-        return f"reminder: {lasting[0]}"
+    if ongoing and abs(now - ledger.sent) >= REMINDER:
+        return f"reminder: {ongoing[0]}"
     # A fenced node may be back before two runs have noticed its absence.
     if observation.fencing and observation.fencing[0] > ledger.fenced and len(runs) > 1 and all(
             run.is_whole and set(run.severities) <= set(ledger.reported) for run in runs[-2:]):
@@ -165,7 +173,7 @@ def _is_new(problem: Problem, ledger: Ledger, runs: Sequence[Run]) -> bool:
     reported = ledger.reported.get(problem.topic)
     if problem.is_fading or reported and reported.severity >= problem.severity:
         return False
-    # A known problem counts from the run in which it got worse.
+    # The age of a known problem is counted from the run in which it got worse.
     lowest = reported.severity + 1 if reported else 1
     is_repeated = len(runs) > 1 and runs[-2].severities.get(problem.topic, 0) >= lowest
     return (is_repeated or problem.is_confirmed) \
@@ -173,7 +181,7 @@ def _is_new(problem: Problem, ledger: Ledger, runs: Sequence[Run]) -> bool:
 
 
 def _age(runs: Sequence[Run], topic: str, lowest: int, highest: int) -> float:
-    """Return for how many seconds the severity of a topic has been in a range, or -1."""
+    """Return how many seconds a topic's severity has been in the given range, or -1."""
     age = -1.0
     for run in reversed(runs):
         if not lowest <= run.severities.get(topic, 0) <= highest:
