@@ -91,9 +91,8 @@ class TreeComparison:
         selection = with_own_rules(machine, request.selection)
         scanner = Scanner(machine, selection)
         scan = scanner.scan(request.whole)
-        remaining_scan = scanner.scan([path
-                                       for path in request.entries if path not in scan.entries],
-                                      deep=False)
+        remaining_scan = scanner.scan(
+            [path for path in request.entries if path not in scan.entries], deep=False)
         self.present = {**scan.entries, **remaining_scan.entries}
         untouched = {**scan.left_out, **scan.unstable, **remaining_scan.left_out,
                      **remaining_scan.unstable}
