@@ -8,7 +8,7 @@ quorum        the quorum settings in corosync.conf, and the current votes
 witness       the vote of the quorum device
 mail_pair     recognises a pair of nodes with a mail server
 pacemaker     the current state of nodes and resources
-fence_agents  how each fence agent fences, and whether its success proves that the node is off
+fence_agents  each fence agent's method, and whether its success proves that the node is off
 devices       which fencing device fences which node
 power         calls a fence agent to read the power state or to power off
 watchdog      the settings of sbd and of the witness, and the rules for them

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Verify that a node is off after it was fenced by its watchdog.
 
-Pacemaker only waits for the watchdog timeout. A node that stalls and rejoins during that time keeps
-its quorum, and serves until it learns that it was fenced. If it drops out again, it never learns
-that. A reset is certain only after the node has been absent from Corosync for the whole timeout.
+Pacemaker merely waits for the watchdog timeout. A node that stalls and rejoins during that time
+keeps its quorum, and keeps running its services until it learns that it was fenced. If it drops out
+again, it never finds out. A reset is certain only after the node has been absent from Corosync for
+the whole timeout.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 
 RECORD = "/run/mailha/membership"
-"""mailha-vote adds a line at each new membership: the uptime, and the output of MEMBERS."""
+"""At each membership change, mailha-vote appends a line with the uptime and MEMBERS' output."""
 
 MEMBERS = ("/usr/sbin/corosync-cmapctl", "runtime.members.")
 
@@ -28,13 +29,14 @@ _NO_SUCH_OBJECT = 105
 _DEVICE_SUCCEEDED = re.compile(
     r"Operation '(?:reboot|off)' .*(?:targeting|for host) '?([^\s']+)'? "
     r"(?:using|with device) '?([^\s']+)'? returned:? 0\b")
-"""The node and the device in the fencer's log, for Pacemaker 2.0 to 3.0."""
+"""Matches the node and the device in the fencer's log, for Pacemaker 2.0 to 3.0."""
 
 
 class MembershipSample(NamedTuple):
     """The state of a node in Corosync's membership at one moment.
 
-    uptime: of this machine. joins: how often the node has joined; -1 if Corosync did not answer.
+    uptime: this machine's uptime when the sample was taken.
+    joins: how many times the node has joined; -1 if Corosync did not answer.
     """
 
     uptime: float
@@ -53,13 +55,13 @@ def parse_sample(uptime: float, members: str, identifier: str) -> MembershipSamp
                             values.get((identifier, "status"), "left") != "left")
 
 
-def longest_absence(sightings: list[MembershipSample], after: float) -> float:
-    """Return the seconds of the longest continuous absence that ended at `after` or later.
+def longest_absence(samples: list[MembershipSample], after: float) -> float:
+    """Return the length in seconds of the longest unbroken absence that ended at or after `after`.
 
     The join count reveals a rejoin between two samples.
     """
     longest, first = 0.0, None
-    for sample in sightings:
+    for sample in samples:
         # A sample that shows a join ends the absence before it.
         if first is not None and sample.joins == first.joins + sample.is_member:
             if sample.uptime >= after:
@@ -79,10 +81,12 @@ class FencedPeers:
         self._fenced: dict[tuple[str, str], float] = {}
 
     def require_off(self, cib: Cib, own: str, timeout: float) -> None:
-        """Raise errors.Failed if another node may still run after fencing by its watchdog.
+        """Raise errors.Failed if another node may still be running after watchdog fencing.
 
-        own: the name of this node. timeout: seconds for each query. A cluster without a watchdog is
-        not queried.
+        No queries are made if the cluster does not use a watchdog.
+
+        own: the name of this node.
+        timeout: the timeout for each query, in seconds.
         """
         for node in cib.members():
             if node.name.lower() != own.lower() and devices.has_watchdog(cib, node.name):
@@ -93,16 +97,16 @@ class FencedPeers:
         if fenced is None:
             return
         needed = watchdog.fencing_time(cib, watchdog.read(self._machine) or watchdog.SbdSettings())
-        sightings = self._sightings(node, timeout)
-        age = sightings[-1].uptime - fenced
-        # Right after a fencing, the CIB can still have the state from before it.
-        if longest_absence(sightings, fenced) >= needed \
+        samples = self._all_samples(node, timeout)
+        age = samples[-1].uptime - fenced
+        # Immediately after fencing, the CIB may still show the node's previous state.
+        if longest_absence(samples, fenced) >= needed \
                 or age >= needed and self._has_rejoined(node, timeout) \
                 or self._device_succeeded(cib, node.name, age, needed, timeout):
             return
         raise errors.Failed(
-            f"node '{node.name}' was fenced by its watchdog but may still run: it has not been "
-            f"absent from Corosync for {needed:g} s",
+            f"node '{node.name}' was fenced by its watchdog but may still be running: it has not "
+            f"yet been absent from Corosync for {needed:g} s",
             remedy=f"power off '{node.name}', then clean up the failure")
 
     def _uptime(self) -> float:
@@ -112,11 +116,11 @@ class FencedPeers:
             raise errors.Failed(f"cannot read /proc/uptime: {error}") from None
 
     def _last_fencing(self, node: str, timeout: float) -> float | None:
-        """Return our uptime at the last successful fencing of a node; None if there was none."""
+        """Return our uptime when the node was last fenced successfully; None if it never was."""
         # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
         history = pacemaker.query_xml(self._machine, (
             devices.FENCER, "--output-as=xml", "--history", node, "--verbose"), timeout)
-        # Each time is converted only once, so that a step of the wall clock does not change it.
+        # Each timestamp is converted only once, so a jump in the wall clock cannot affect it.
         return max((self._fenced.setdefault((node, completed),
                                             self._uptime() - self._age(completed))
                     for event in history.iter("fence_event")
@@ -131,8 +135,8 @@ class FencedPeers:
             return 0.0
         return max(0.0, self._machine.clock.wall() - moment.timestamp())
 
-    def _sightings(self, node: Node, timeout: float) -> list[MembershipSample]:
-        """Return the samples of mailha-vote and of this object, oldest first. The last is new."""
+    def _all_samples(self, node: Node, timeout: float) -> list[MembershipSample]:
+        """Take a sample, and return it after all earlier ones (ours and mailha-vote's) in order."""
         try:
             record = text_files.decode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
@@ -145,10 +149,10 @@ class FencedPeers:
                 for uptime, text in sorted(recorded + self._samples, key=lambda sample: sample[0])]
 
     def _has_rejoined(self, node: Node, timeout: float) -> bool:
-        """Return True if Pacemaker knows what runs on the node.
+        """Return True if Pacemaker knows which resources are running on the node.
 
-        A fencing erases the node's resource history, and only a new join writes it again. A clean
-        shutdown keeps it.
+        Fencing erases the node's resource history, which is written again only when the node
+        rejoins. A clean shutdown preserves the history.
         """
         try:
             pacemaker.run_tool(self._machine, (*pacemaker.NODE_STATES[:-1],
@@ -162,7 +166,7 @@ class FencedPeers:
 
     def _device_succeeded(self, cib: Cib, node: str, age: float, needed: float, timeout: float
                           ) -> bool:
-        """Return True if a device performed the fencing that ended `age` seconds ago.
+        """Return True if the fencing action that ended `age` seconds ago was done by a device.
 
         Only the fencer's log names the device. The watchdog timeout starts after the last device
         has answered, so a device's success within that timeout rules out the watchdog.

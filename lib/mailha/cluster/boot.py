@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Keep a booting node out of the cluster until its fencing has been reported.
 
-The other node needs token + consensus to form a membership without the fenced node. A virtual
-machine can reboot faster. It then receives the report of its own fencing ("We were allegedly just
-fenced"), and Pacemaker stops until an administrator starts it.
+The other node needs the token timeout plus the consensus timeout to form a membership without the
+fenced node. A virtual machine can reboot in less time than that. It then receives the report of its
+own fencing ("We were allegedly just fenced"), and Pacemaker stays down until an administrator
+starts it.
 """
 
 from __future__ import annotations
@@ -16,16 +17,19 @@ UNIT = "mailha-boot-delay.service"
 LINK = f"/etc/systemd/system/corosync.service.wants/{UNIT}"
 
 TOKEN, TOKEN_COEFFICIENT, CONSENSUS_FACTOR = 3000, 650, 1.2
-"""The defaults of Corosync 3.1; the first two in milliseconds."""
+"""The Corosync 3.1 defaults. The first two are in milliseconds."""
 
 REPORT = 10.0
-"""Seconds for the fence agent to exit and for Pacemaker to report the result."""
+"""Time allowed for the fence agent to exit and for Pacemaker to report the result, in seconds."""
 
 STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
 
 
 def detection_time(corosync: str) -> float:
-    """Return the seconds that Corosync needs to drop a dead node. corosync: corosync.conf."""
+    """Return how many seconds Corosync takes to drop a dead node.
+
+    corosync: the text of corosync.conf.
+    """
     values, nodes, _ = quorum.settings(corosync)
 
     def setting(name: str, default: float) -> float:
@@ -40,8 +44,8 @@ def detection_time(corosync: str) -> float:
 def watchdog_time(machine: Machine) -> float:
     """Return how many seconds the other node waits for this node's watchdog; 0 without sbd.
 
-    Pacemaker does not run yet, and sbd's disk may be missing. If the time cannot be read, the value
-    that setup configures is used.
+    Pacemaker is not running yet, and the sbd disk may be missing. If the timeout cannot be read,
+    the value that setup configures is used instead.
     """
     sbd = watchdog.read(machine) if machine.files.exists(watchdog.LINK) else None
     if sbd is None:
@@ -55,7 +59,7 @@ def watchdog_time(machine: Machine) -> float:
 
 
 def remaining_delay(machine: Machine, corosync: str) -> float:
-    """Return the seconds that Corosync must still wait. The delay begins when systemd starts."""
+    """Return how many more seconds Corosync must wait. The delay begins when systemd starts."""
     delay = detection_time(corosync) + REPORT + watchdog_time(machine)
     init = machine.processes.read(1)
     return max(0.0, delay - (machine.processes.age(init) if init else 0.0))

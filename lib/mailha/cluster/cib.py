@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster configuration (CIB): nodes, resources, and the values that a setting can have.
 
-This node cannot always know the one value of a setting. Pacemaker looks a name up in several
-attribute sets: first in the set with a reserved id, then by descending score. The first set that
-has the name wins. But Pacemaker versions order two sets with the same score differently, and a set
-with a rule applies only while the rule holds. The functions therefore return the set of all
-possible values, with None for "not set".
+This node cannot always tell which value a setting has. Pacemaker looks a name up in several
+attribute sets: first in the set with a reserved id, then in the others by descending score. The
+first set that contains the name wins. However, Pacemaker versions differ in how they order two sets
+with the same score, and a set with a rule applies only while the rule holds. The functions here
+therefore return the set of all possible values, with None for "not set".
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mailha.node.machine import Machine
 QUERY = ("/usr/sbin/cibadmin", "--query", "--local", "--scope", "configuration")
 
 LARGEST = 1 << 20
-"""The most bytes that are read from cibadmin. A configuration with 500 resources is smaller."""
+"""Maximum number of bytes read from cibadmin. This is enough for 500 resources."""
 
 _FIRST_PAUSE = 0.25
 _LONGEST_PAUSE = 2.0
@@ -34,7 +34,7 @@ BOOTSTRAP_OPTIONS = "cib-bootstrap-options"
 """Id of the property set that Pacemaker reads before all others."""
 
 INFINITY = 1_000_000
-"""PCMK_SCORE_INFINITY of Pacemaker."""
+"""Pacemaker's PCMK_SCORE_INFINITY."""
 
 _TRUE = frozenset(("true", "on", "yes", "y", "1"))
 _FALSE = frozenset(("false", "off", "no", "n", "0"))
@@ -42,7 +42,7 @@ _FALSE = frozenset(("false", "off", "no", "n", "0"))
 _CLONES = ("clone", "master", "bundle")
 _CONTAINERS = ("group", *_CLONES)
 _MOST_LEVELS = len(_CONTAINERS)
-"""The deepest nesting of containers that is read. Pacemaker has two levels: a group in a clone."""
+"""Maximum nesting depth of containers. Pacemaker allows two levels: a group in a clone."""
 
 
 class CibUnreadable(errors.Failed):
@@ -60,27 +60,27 @@ def read(machine: Machine, timeout: float) -> Cib:
     One attempt gets at most a third of the time, so that a hung client leaves time for a retry.
     pacemaker-based may be starting, or busy writing to a slow disk.
 
-    Raises CibUnreadable with the reason of the last attempt.
+    Raises CibUnreadable with the reason why the last attempt failed.
     """
     deadline = machine.clock.monotonic() + timeout
     pause = _FIRST_PAUSE
     while True:
-        left = deadline - machine.clock.monotonic()
+        remaining = deadline - machine.clock.monotonic()
         try:
-            share = min(left, max(_SHORTEST_ATTEMPT, timeout / 3))
+            share = min(remaining, max(_SHORTEST_ATTEMPT, timeout / 3))
             # Rounded down to tenths, because the value appears in the timeout message.
             data = pacemaker.run_tool(machine, QUERY, max(0.1, int(share * 10) / 10))
             if len(data) >= LARGEST:
                 raise CibUnreadable(
-                    f"the configuration has {LARGEST} bytes or more, which is more than mailha "
-                    "reads", remedy="remove unused entries from it")
+                    f"the configuration is {LARGEST} bytes or larger, which exceeds mailha's limit",
+                    remedy="remove unused entries from it")
             return parse(data)
         except errors.MailhaError as error:
-            left = deadline - machine.clock.monotonic()
-            if left <= pause:
+            remaining = deadline - machine.clock.monotonic()
+            if remaining <= pause:
                 raise CibUnreadable(
                     f"cannot read the local CIB: {error.reason}",
-                    remedy=error.remedy or "check that pacemaker-based runs on this node"
+                    remedy=error.remedy or "check that pacemaker-based is running on this node"
                 ) from None
         machine.clock.sleep(pause)
         pause = min(pause * 2, _LONGEST_PAUSE)
@@ -89,15 +89,16 @@ def read(machine: Machine, timeout: float) -> Cib:
 def parse(data: bytes) -> Cib:
     """Parse the output of cibadmin, or a file that Pacemaker has saved.
 
-    data: the configuration section or a whole CIB. Raises CibUnreadable unless it contains one
-    complete configuration with at least one node.
+    data: the configuration section or a whole CIB.
+
+    Raises CibUnreadable unless the data contains a complete configuration with at least one node.
     """
     remedy = f"check the output of '{' '.join(QUERY)}'"
     root = document(data, remedy)
     configuration = root.find("configuration") if root.tag == "cib" else root
     if configuration is None or configuration.tag != "configuration":
-        raise CibUnreadable(f"the CIB has no configuration, its root is <{root.tag[:40]}>",
-                            remedy=remedy)
+        raise CibUnreadable(
+            f"the CIB contains no configuration (its root is <{root.tag[:40]}>)", remedy=remedy)
     cib = Cib(configuration)
     if not cib.nodes():
         raise CibUnreadable("the CIB lists no node, so this node has not joined the cluster yet",
@@ -108,10 +109,10 @@ def parse(data: bytes) -> Cib:
 def document(data: bytes, remedy: str = "") -> Element:
     """Return the root element of a CIB. Raises CibUnreadable with the given remedy.
 
-    A document type is refused before parsing. A CIB never has one, and entity expansion lets a
-    small document use up all memory.
+    A document type declaration is rejected before parsing. A CIB never contains one, and entity
+    expansion would allow a small document to use up all memory.
     """
-    # NUL is refused, because the search for a document type would miss one in UTF-16 or UTF-32.
+    # NUL bytes are rejected because this search would miss a declaration in UTF-16 or UTF-32.
     if b"\0" in data or b"<!DOCTYPE" in data or b"<!ENTITY" in data:
         raise CibUnreadable("the CIB contains a document type or invalid bytes", remedy=remedy)
     try:
@@ -121,14 +122,17 @@ def document(data: bytes, remedy: str = "") -> Element:
 
 
 class Cib:
-    """A parsed configuration. configuration: the <configuration> element."""
+    """A parsed configuration.
+
+    configuration: the <configuration> element.
+    """
 
     def __init__(self, configuration: Element) -> None:
         self._configuration = configuration
         self._by_id: dict[str, Element] = {}
         for element in configuration.iter():
             identifier = element.get("id")
-            # These elements have the id of the element that they refer to, and must not hide it.
+            # These elements carry the id of the element they refer to, and must not shadow it.
             if identifier and element.tag not in ("obj_ref", "resource_ref", "role"):
                 self._by_id.setdefault(identifier, element)
 
@@ -145,19 +149,19 @@ class Cib:
         return self._by_id.get(identifier)
 
     def resolved(self, element: Element) -> Element | None:
-        """Return the element that an ``id-ref`` refers to, or the element itself without one."""
+        """Return the target of the element's ``id-ref``, or the element itself if it has none."""
         reference = element.get("id-ref")
         if reference is None:
             return element
         return self._by_id.get(reference)
 
     def children(self, parent: Element, tag: str) -> list[Element]:
-        """Return the children with that tag in document order, references resolved."""
+        """Return the children with that tag in document order, with references resolved."""
         elements = (self.resolved(child) for child in parent.findall(tag))
         return [element for element in elements if element is not None]
 
     def nodes(self) -> list[Node]:
-        """Return the nodes that the cluster knows, remote ones included."""
+        """Return all nodes known to the cluster, including remote nodes."""
         return [Node(self, element) for element in self.section("nodes")
                 if element.tag == "node" and element.get("uname")]
 
@@ -179,7 +183,7 @@ class Node:
         self._element = element
 
     def attributes(self) -> list[tuple[str, str]]:
-        """Return the permanent node attributes. Transient ones are in the unread status section."""
+        """Return the permanent node attributes. Transient ones are in the status section."""
         return [pair for attributes in self._cib.children(self._element, "instance_attributes")
                 for pair in pairs(self._cib, attributes)]
 
@@ -187,8 +191,9 @@ class Node:
 class Resource:
     """One primitive resource.
 
-    identifier: its id. agent: standard, provider and type, such as "ocf:mailha:kopano". containers:
-    the ids of the groups and clones that contain it, the outermost first.
+    identifier: the resource id.
+    agent: the standard, provider and type, such as "ocf:mailha:kopano".
+    containers: the ids of the groups and clones that contain the resource, outermost first.
     """
 
     def __init__(self, cib: Cib, primitive: Element, parents: list[Element]) -> None:
@@ -209,16 +214,17 @@ class Resource:
     def values(self, parameter: str) -> frozenset[str | None]:
         """Return all values that a parameter can have, None for "not set".
 
-        There are several if the value depends on a rule, the date, or the order of two equal sets.
+        There are several if the value depends on a rule, on the date, or on the order of two sets
+        with the same score.
         """
         return self._possible_values(self._layers, "instance_attributes", parameter)
 
     def value(self, parameter: str) -> str:
-        """Return the value of a parameter; empty if it is not set, or not certain."""
+        """Return the value of a parameter; "" if it is not set or has several possible values."""
         return only_value(self.values(parameter))
 
     def parameters(self) -> dict[str, str]:
-        """Return the parameters that have one certain value."""
+        """Return the parameters that have exactly one possible value."""
         names = {name for layer in self._layers
                  for attributes in self._cib.children(layer, "instance_attributes")
                  for name, _ in pairs(self._cib, attributes)}
@@ -238,18 +244,18 @@ class Resource:
 
     @property
     def is_stopped(self) -> bool:
-        """True if the administrator keeps the resource stopped (target-role)."""
+        """True if the administrator has stopped the resource (target-role)."""
         return any((value or "").lower() == "stopped" for value in self.meta("target-role"))
 
     @property
     def migration_threshold(self) -> int:
-        """The number of failures after which it must leave a node; 0 for never or uncertain."""
+        """The number of failures that force the resource off a node; 0 if unlimited or unknown."""
         text = only_value(self.meta("migration-threshold"))
         return int(text) if text.isdigit() else 0
 
     @property
     def failure_timeout(self) -> float:
-        """Seconds after which its failures expire; 0 for never or uncertain."""
+        """Seconds after which the resource's failures expire; 0 if they never do, or if unknown."""
         if any(operation.get("on-fail") == "block" for operation in self.operations()):
             return 0.0
         try:
@@ -275,15 +281,15 @@ class Resource:
         return int(limit) if limit.isascii() and limit.isdigit() else 1
 
     def operations(self) -> list[Element]:
-        """Return the elements <op>, those of the resource before those of its template."""
+        """Return the resource's <op> elements, followed by those of its template."""
         return [operation for layer in self._layers for section in self._cib.children(
             layer, "operations") for operation in self._cib.children(section, "op")]
 
     def instance(self, name: str) -> str:
         """Return OCF_RESOURCE_INSTANCE for a name of this resource, with or without ":N".
 
-        crm_mon shows "mail:0" for every clone, but only the instances of a globally unique clone
-        have such a name.
+        crm_mon shows names like "mail:0" for every clone, but the suffix is part of the real name
+        only in a globally unique clone.
 
         Raises errors.Failed if ":N" is given outside a clone, or is missing for a unique clone.
         """
@@ -310,7 +316,7 @@ class Resource:
 
 
 def only_value(values: frozenset[str | None]) -> str:
-    """Return the only value; empty if it means "not set", or if there are several."""
+    """Return the value if there is exactly one; "" if it is None or there are several."""
     return (next(iter(values)) or "") if len(values) == 1 else ""
 
 
@@ -330,13 +336,16 @@ def find(cib: Cib, name: str) -> Resource | None:
 
 
 def without_instance(name: str) -> str:
-    """Return a name without the ":N" of a clone's instance. An id itself never has a colon."""
+    """Strip the clone instance suffix (":N") from a name. An id never contains a colon."""
     stem, colon, number = name.rpartition(":")
     return stem if colon and stem and number.isascii() and number.isdigit() else name
 
 
 def _collect(cib: Cib, element: Element, parents: list[Element], resources: list[Resource]) -> None:
-    """Append the primitives in an element to resources. parents: the element's containers."""
+    """Append the primitives in an element to `resources`.
+
+    parents: the element's containers.
+    """
     if element.tag == "primitive":
         resources.append(Resource(cib, element, parents))
     elif element.tag in _CONTAINERS and len(parents) < _MOST_LEVELS:
@@ -353,10 +362,10 @@ def property_values(cib: Cib, name: str) -> frozenset[str | None]:
 
 
 def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | None]:
-    """Return all values of a property that Pacemaker 3.0.2 has renamed.
+    """Return all values of a property that was renamed in Pacemaker 3.0.2.
 
-    Since 3.0.2 the new name overrides the old name. Earlier versions ignore the new name. If the
-    version of the designated controller is unknown, both interpretations count.
+    Since 3.0.2, the new name overrides the old one. Earlier versions ignore the new name. If the
+    version of the designated controller is unknown, the values for both cases are returned.
     """
     older = property_values(cib, old)
     is_known = knows_new_names(cib)
@@ -373,7 +382,7 @@ def knows_new_names(cib: Cib) -> bool | None:
 
 
 def controller_version(cib: Cib) -> tuple[int, ...] | None:
-    """Return the version of the designated controller, which decides about fencing, if known."""
+    """Return the version of the designated controller, which makes fencing decisions, if known."""
     values = property_values(cib, "dc-version")
     if len(values) != 1:
         return None
@@ -387,10 +396,11 @@ def controller_version(cib: Cib) -> tuple[int, ...] | None:
 def possible_values(cib: Cib, sets: Iterable[Element], name: str, *,
                     agent: tuple[str, str, str] = ("", "", ""), first: str = ""
                     ) -> frozenset[str | None]:
-    """Return all values that name can have in these attribute sets, None for "not set".
+    """Return all values that `name` can have in these attribute sets, None for "not set".
 
-    sets: elements such as meta_attributes, with references resolved. agent: class, provider and
-    type of the resource. first: the id of the set that takes precedence over all others.
+    sets: elements such as meta_attributes, with references resolved.
+    agent: the class, provider and type of the resource.
+    first: the id of the set that takes precedence over all others.
     """
     ranks: dict[tuple[int, int], list[Element]] = {}
     for attributes in sets:
@@ -412,9 +422,10 @@ def possible_values(cib: Cib, sets: Iterable[Element], name: str, *,
 
 
 def _in_force(cib: Cib, attributes: Element, agent: tuple[str, str, str]) -> bool | None:
-    """Return True if the rule of a set holds; None if that depends on more than the agent.
+    """Return whether a set's rule holds; None if that depends on anything other than the agent.
 
-    Only rules that match agents are evaluated. Defaults for one class of resources use such rules.
+    Only rules that match on the agent are evaluated. Such rules are used to set defaults for one
+    class of resources.
     """
     for rule in cib.children(attributes, "rule"):
         matches = [all(expression.get(name) in (None, actual)
@@ -438,7 +449,7 @@ def join_layers(layers: Iterable[frozenset[str | None]]) -> frozenset[str | None
 
 
 def pairs(cib: Cib, attributes: Element) -> Iterator[tuple[str, str]]:
-    """Yield name and value of each nvpair of an attribute set."""
+    """Yield the name and value of each nvpair in an attribute set."""
     for child in attributes.findall("nvpair"):
         target = cib.resolved(child)
         if target is None:
@@ -456,7 +467,7 @@ def boolean(text: str) -> bool | None:
 
 
 def score(text: str) -> int:
-    """Return a score, limited to plus and minus INFINITY; 0 for an invalid score."""
+    """Parse a score, clamped to the range -INFINITY to INFINITY; 0 if it is invalid."""
     word = text.strip().lower()
     if word.lstrip("+-") == "infinity":
         return -INFINITY if word.startswith("-") else INFINITY

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find which resources start after others, and which must run on the same node.
 
-Both follow from groups and from mandatory constraints.
+Both relationships are derived from groups and mandatory constraints.
 """
 
 from __future__ import annotations
@@ -63,12 +63,12 @@ def colocations(cib: Cib) -> list[Pair]:
 
 
 def reverse(pairs: Iterable[Pair]) -> list[Pair]:
-    """Return the pairs with first and second exchanged."""
+    """Return the pairs with their two elements swapped."""
     return [(then, first) for first, then in pairs]
 
 
 def closure(start: Iterable[str], pairs: Sequence[Pair]) -> set[str]:
-    """Return the resources in start and all that depend on them, directly or indirectly."""
+    """Return the resources in `start` and all that depend on them, directly or indirectly."""
     names = set(start)
     while True:
         dependents = {name for first, then in pairs if first & names for name in then}

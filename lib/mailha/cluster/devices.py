@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find which fencing device fences which node, and whether its success proves a power off.
+"""Find which fencing device fences which node, and whether its success proves the node is off.
 
 Pacemaker's fencer reports which devices this node would use (:func:`usable_devices`). The rest
 comes from the configuration: the fencing topology, the watchdog, and agents that report success
@@ -21,26 +21,28 @@ from mailha.node.machine import Machine
 FENCER = "/usr/sbin/stonith_admin"
 
 QUERY_TIMEOUT = 5.0
-"""Seconds for one query of the fencer, which may sleep 1 s before it retries a device."""
+"""Timeout for one fencer query, in seconds. The fencer may sleep 1 s before retrying a device."""
 
 PAUSE = 1.0
-"""Seconds between two queries of the fencer."""
+"""Pause between fencer queries, in seconds."""
 
 WATCHDOG_AGENT = "fence_watchdog"
-"""The agent that only lists the nodes that use diskless SBD."""
+"""The pseudo-agent whose only purpose is to list the nodes that use diskless SBD."""
 
 _CHARACTER_CLASSES = {
     "alpha": "a-zA-Z", "digit": "0-9", "alnum": "a-zA-Z0-9", "lower": "a-z", "upper": "A-Z",
     "xdigit": "0-9a-fA-F", "space": r"\s", "blank": r" \t", "punct": r"!-/:-@\[-`{-~"}
-"""Character classes of POSIX expressions, which Python does not know."""
+"""POSIX character classes, which Python's regular expressions do not support."""
 
 
 class Device(NamedTuple):
     """A configured fencing device.
 
-    name: its id. agent: such as "fence_ipmi". nodes: the nodes that it fences, in lower case; None
-    if only the device knows them. node: the parameter "node" in lower case if the agent fences only
-    one node, else "". is_stopped: True if the administrator has disabled it.
+    name: the resource id.
+    agent: the fence agent, such as "fence_ipmi".
+    nodes: the nodes that it fences, in lower case; None if only the device knows them.
+    node: the 'node' parameter in lower case if the agent fences only one node, otherwise "".
+    is_stopped: True if the administrator has disabled the device.
     """
 
     name: str
@@ -56,7 +58,7 @@ class Device(NamedTuple):
 
     @property
     def why_unproven(self) -> str:
-        """Why the device's success does not prove a power off; "" if it does."""
+        """Why success of this device does not prove that the node is off; "" if it does."""
         return self.method.unproven
 
     def may_fence(self, node: str) -> bool:
@@ -71,9 +73,8 @@ def devices(cib: Cib) -> dict[str, Device]:
         standard, _, agent = resource.agent.partition(":")
         if standard.lower() == "stonith" and agent != WATCHDOG_AGENT:
             node = resource.value("node").lower() if method_of(agent).one_node else ""
-            by_name[resource.identifier] = Device(resource.identifier, agent, _nodes_of(resource),
-                                                  node,
-                                                  resource.is_stopped)
+            by_name[resource.identifier] = Device(
+                resource.identifier, agent, _nodes_of(resource), node, resource.is_stopped)
     return by_name
 
 
@@ -87,13 +88,13 @@ def _nodes_of(device: Resource) -> frozenset[str] | None:
 
 
 def hosts_of_map(text: str) -> dict[str, str]:
-    """Return the name that a device has for each node, from pcmk_host_map ("bob:3;alice:4")."""
+    """Map each node to its name on the device, given a pcmk_host_map ("bob:3;alice:4")."""
     return {words[0]: words[-1] for entry in re.split(r"[;\s]+", text) if entry
             for words in [re.split("[=:]", entry, maxsplit=1)]}
 
 
 def shared_addresses(cib: Cib) -> Iterator[tuple[str, str, str]]:
-    """Yield each two devices that use one BMC for different nodes, and the BMC's address."""
+    """Yield each pair of devices that use the same BMC for different nodes, with its address."""
     by_name = devices(cib)
     by_address: dict[tuple[str, ...], str] = {}
     for resource in all_resources(cib):
@@ -120,9 +121,10 @@ def _machine_behind(resource: Resource, device: Device) -> Iterator[str]:
 def usable_devices(machine: Machine, cib: Cib, node: Node, timeout: float) -> frozenset[str]:
     """Return the ids of the devices that Pacemaker would use to fence another node.
 
-    The fencer lists only the devices that this node can use. With three or more nodes, the devices
-    that are configured for the target therefore count, too. Raises errors.Failed if the fencer does
-    not answer in time.
+    The fencer lists only the devices that this node can use. With three or more nodes, another node
+    may do the fencing, so all devices that are configured for the target are included as well.
+
+    Raises errors.Failed if the fencer does not answer in time.
     """
     configured = devices(cib)
     usable = _ask_fencer(machine, node.name, timeout) if configured else frozenset()
@@ -138,32 +140,34 @@ def configured_devices(cib: Cib, node: Node) -> frozenset[str]:
 
 
 def _ask_fencer(machine: Machine, node: str, timeout: float) -> frozenset[str]:
-    """Return the ids of the devices with which this node would fence another node.
+    """Return the ids of the devices that this node would use to fence another node.
 
-    The state of a device is never queried (``--query``). That query waits behind the device's other
-    actions, which takes over 40 s if a BMC does not respond.
+    The state of a device is never queried (``--query``). That query is queued behind the device's
+    other actions, which can take over 40 s if a BMC does not respond.
 
-    An empty list is queried a second time, because the fencer opens its socket before it has loaded
-    the devices. Raises errors.Failed if the fencer does not answer in time.
+    If the list is empty, the query is repeated once, because the fencer opens its socket before it
+    has loaded the devices.
+
+    Raises errors.Failed if the fencer does not answer in time.
     """
     command = (FENCER, "--output-as=xml", "--list", node, "--timeout", "3")
     deadline = machine.clock.monotonic() + timeout
     is_retry = False
     while True:
-        left = deadline - machine.clock.monotonic()
+        remaining = deadline - machine.clock.monotonic()
         try:
-            answer = pacemaker.query_xml(machine, command, max(1.0, min(left, QUERY_TIMEOUT)))
+            answer = pacemaker.query_xml(machine, command, max(1.0, min(remaining, QUERY_TIMEOUT)))
             names = frozenset((item.text or "").strip() for item in answer.iter("item")
                               if item.get("name") == "device")
             if names or is_retry:
                 return names
             is_retry = True
         except errors.MailhaError as error:
-            left = deadline - machine.clock.monotonic()
-            if left <= PAUSE:
-                raise errors.Failed(f"Pacemaker's fencer does not answer: {error.reason}",
-                                    remedy="check that pacemaker-fenced runs on this node"
-                                    ) from None
+            remaining = deadline - machine.clock.monotonic()
+            if remaining <= PAUSE:
+                raise errors.Failed(
+                    f"Pacemaker's fencer does not answer: {error.reason}",
+                    remedy="check that pacemaker-fenced is running on this node") from None
         machine.clock.sleep(PAUSE)
 
 
@@ -172,8 +176,10 @@ def _ask_fencer(machine: Machine, node: str, timeout: float) -> frozenset[str]:
 def ways_to_fence(cib: Cib, node: Node, usable: Collection[str]) -> list[list[Device]]:
     """Return the ways to fence the node. Each is a list of devices that must all succeed.
 
-    usable: the devices that would be used for the node without a topology. A level counts only if
-    all its devices are usable. The level "watchdog" has no device: see :func:`has_watchdog`.
+    A topology level counts only if all its devices are usable. The "watchdog" level has no device;
+    see :func:`has_watchdog`.
+
+    usable: the devices that would be used for the node if there were no topology.
     """
     by_name = devices(cib)
     topology = levels(cib, node)
@@ -191,7 +197,8 @@ def powers_off(way: list[Device]) -> bool:
 def why_not_fenced(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str, str]) -> str:
     """Return why the node cannot be fenced, as the end of a sentence.
 
-    usable: see :func:`ways_to_fence`. failed: the devices that do not run, each with its reason.
+    usable: see :func:`ways_to_fence`.
+    failed: the devices that are not running, each with the reason for its failure.
     """
     by_name = devices(cib)
     for name, device in by_name.items():
@@ -209,7 +216,7 @@ def why_not_fenced(cib: Cib, node: Node, usable: Collection[str], failed: Mappin
     if [watchdog.LEVEL] in levels(cib, node):
         return f"its level '{watchdog.LEVEL}' needs a running sbd and stonith-watchdog-timeout"
     if levels(cib, node) and by_name:
-        return "each level of its fencing topology lacks a device"
+        return "every level of its fencing topology is missing a device"
     if by_name:
         names = ", ".join(f"'{name}'" for name in by_name)
         return f"none of the fencing devices ({names}) is configured for it"
@@ -217,9 +224,9 @@ def why_not_fenced(cib: Cib, node: Node, usable: Collection[str], failed: Mappin
 
 
 def unknown_node_warnings(cib: Cib) -> list[errors.Degraded]:
-    """Return a warning for each device that names no node of the cluster (a typing error)."""
-    valid_names = {node.name.lower() for node in cib.nodes()} | {resource.identifier
-                                                                 for resource in all_resources(cib)}
+    """Return a warning for each device that names no cluster node, usually because of a typo."""
+    valid_names = ({node.name.lower() for node in cib.nodes()}
+                   | {resource.identifier for resource in all_resources(cib)})
     warnings = []
     for device in devices(cib).values():
         named = {"node": {device.node} - {""}, "pcmk_host_list": device.nodes or frozenset()}
@@ -234,8 +241,9 @@ def unknown_node_warnings(cib: Cib) -> list[errors.Degraded]:
 def levels(cib: Cib, node: Node) -> list[list[str]]:
     """Return the devices of each topology level of the node, in order; [] without a topology.
 
-    Pacemaker merges elements with the same target and index, which two calls of "pcs stonith level
-    add" create. A level for the node's name takes precedence over patterns and attributes.
+    Pacemaker merges elements with the same target and index, such as those created by running "pcs
+    stonith level add" twice. A level that names the node takes precedence over levels that match it
+    by pattern or attribute.
     """
     by_target: dict[tuple[int, str], dict[int, list[str]]] = {}
     for level in cib.section("fencing-topology"):
@@ -270,8 +278,8 @@ def has_watchdog(cib: Cib, node: str) -> bool:
     """Return True if diskless SBD resets the node when it is lost.
 
     Diskless SBD is in use if Pacemaker has detected SBD (have-watchdog) and a watchdog timeout is
-    set. A negative or invalid timeout means twice the timeout of SBD. A fence_watchdog device
-    limits SBD to the nodes that it lists.
+    set. A negative or invalid timeout means twice the SBD timeout. A fence_watchdog device limits
+    SBD to the nodes that it lists.
     """
     if not uses_watchdog(cib):
         return False

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the disks that start after a guard, and everything else that has them mounted.
+"""Find the disks that are mounted after a guard starts, and any other mounts of those disks.
 
-A disk that two nodes mount is damaged without any visible error. Apart from the group's Filesystem
+Mounting a disk on two nodes damages it without any visible error. Apart from the group's Filesystem
 resource, three things can keep a disk mounted: a container or service whose mount namespace keeps
 the mount after Filesystem has unmounted it, a forgotten manual mount, and a second Filesystem
 resource for the same disk.
 
-Cluster and network file systems are ignored, because they are made for several nodes. A disk that a
-running resource uses is also left alone.
+Cluster and network file systems are ignored, because they are designed to be mounted on several
+nodes. A disk that is in use by a running resource is also left alone.
 """
 
 from __future__ import annotations
@@ -27,16 +27,19 @@ from mailha.node.mounts import Mount
 FILESYSTEM = "ocf:heartbeat:Filesystem"
 
 UNMOUNT_TIMEOUT = 5.0
-"""Seconds for one unmount. The kernel first flushes all cached writes to the disk."""
+"""Timeout for one unmount, in seconds. The kernel first flushes all cached writes to the disk."""
 
 QUERY_TIMEOUT = 3.0
-"""Seconds for one query of Pacemaker."""
+"""Timeout for one Pacemaker query, in seconds."""
 
 PAUSE = 0.5
 
 
 class HeldMount(NamedTuple):
-    """A mount of one of the disks. process: the pid of a process that sees it, or "self"."""
+    """A mount of one of the disks.
+
+    process: the pid of a process that can see the mount, or "self".
+    """
 
     process: str
     mount: Mount
@@ -75,11 +78,13 @@ def damage(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
 
 
 def release(machine: Machine, cib: Cib, guard: str, node: str, seconds: float) -> str:
-    """Unmount the disks that start after the guard, in every mount namespace of this node.
+    """Unmount the guard's disks in every mount namespace on this node.
 
     Return a message that names a disk that is still held and its holder; "" if none is held.
-    seconds: how long to retry the unmount of a busy disk. Raises errors.Failed if the mounts cannot
-    be read.
+
+    seconds: how long to keep trying to unmount a busy disk.
+
+    Raises errors.Failed if the mounts cannot be read.
     """
     deadline = machine.clock.monotonic() + seconds
     numbers = {device_number(machine, resource.value("device")): resource.value("device")
@@ -148,11 +153,12 @@ def _in_use(machine: Machine, cib: Cib, node: str, numbers: Iterable[str]) -> se
 def _unmount(machine: Machine, held: HeldMount) -> None:
     """Try to unmount once. A lazy unmount is never used, because it only hides the mount."""
     mount_point = held.mount.mount_point
-    inside = [] if held.process == "self" else ["--namespace", held.process]
+    namespace_option = [] if held.process == "self" else ["--namespace", held.process]
     try:
         current = mounts.mounts(machine, held.process).find(mount_point)
         if current.identifier == held.mount.identifier:
-            machine.children.run(["umount", *inside, mount_point], timeout=UNMOUNT_TIMEOUT)
+            machine.children.run(["umount", *namespace_option, mount_point],
+                                 timeout=UNMOUNT_TIMEOUT)
     except errors.MailhaError:
         pass        # the caller checks which mounts remain
 
@@ -178,13 +184,13 @@ def _description(machine: Machine, held_mounts: list[HeldMount], hidden: list[st
     return f"{message} for process {held.process} ({text(machine, f'/proc/{held.process}/comm')})"
 
 
-# Which disks start after a guard
+# Which disks belong to a guard
 
 def _filesystems_after(cib: Cib, guard: str) -> list[Resource]:
     """Return the Filesystem resources that start after the guard and on the same node.
 
-    The order comes from a group or from order constraints. A resource that no group or colocation
-    ties to this guard has another guard.
+    The start order is derived from groups and order constraints. A resource that is not tied to
+    this guard by a group or a colocation constraint belongs to a different guard.
     """
     colocated = on_same_node(cib, guard)
     after = started_after(cib, guard)
@@ -199,10 +205,12 @@ def filesystems(cib: Cib) -> list[Resource]:
 
 
 def device_number(machine: Machine, device: str) -> str:
-    """Return the device number ("8:17") for Filesystem's parameter "device"; "" if not found.
+    """Return the device number ("8:17") for Filesystem's 'device' parameter; "" if not found.
 
-    device: a path, a label or UUID as in mount(8) or fstab(5), or the file of a loop device. A
-    snapshot has the label and UUID of its origin, so "" is also returned if several devices match.
+    A snapshot has the same label and UUID as its origin, so several devices can match. In that
+    case, too, the result is "".
+
+    device: a path, a label or UUID as in mount(8) or fstab(5), or a loop device's backing file.
     """
     token = re.match(r"-([LU]) *(.+)|((?:PART)?(?:UUID|LABEL)=.+)", device)
     if token:

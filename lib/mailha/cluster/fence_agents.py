@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The table of fence agents: how each one fences, and if its success proves that the node is off.
+"""The table of fence agents: how each one fences, and whether its success proves a node is off.
 
 This is the only such table. It covers fence-agents 4.12, cluster-glue 1.0.12 and our own agents. An
-agent that is not listed counts as MANAGER.
+agent that is not listed is treated as MANAGER.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ POWER = "power"
 """A power strip, or a UPS."""
 
 MANAGER = "manager"
-"""A hypervisor, a cloud, or the manager of a chassis."""
+"""A hypervisor, a cloud API, or a chassis management module."""
 
 STORAGE = "storage"
 """Cuts the node off from its disks or from the network. The node keeps running."""
@@ -37,13 +37,17 @@ MANUAL_CONFIRMATION = "by hand"
 class FencingMethod(NamedTuple):
     """How an agent fences.
 
-    kind: one of the constants above. unproven: why its success does not prove a power-off, as the
-    end of a sentence; "" if it does. chosen_by: the parameters that select one of several machines
-    at the same address; empty if an address belongs to one machine. one_node: True if it fences
-    only the node in its parameter "node". addressed_by: the parameters that are part of the
-    address, such as a port, or a second BMC that the first one forwards commands to. resumes: True
-    if it treats a suspended virtual machine as off, and resumes it during a reboot. This causes
-    only a warning, because "unproven" would block the next failover.
+    kind: one of the constants above.
+    unproven: why its success does not prove that the node is off, as the end of a sentence; "" if
+        it does.
+    chosen_by: the parameters that select one of several machines at the same address; empty if each
+        address belongs to a single machine.
+    one_node: True if the agent fences only the node named in its 'node' parameter.
+    addressed_by: the parameters that are part of the address, such as a port, or a second BMC to
+        which the first one forwards commands.
+    resumes: True if the agent treats a suspended virtual machine as off, and resumes it during a
+        reboot. This only causes a warning, because setting `unproven` would block the next
+        failover.
     """
 
     kind: str
@@ -94,7 +98,7 @@ _TABLE = (
     (FencingMethod(NO_POWER_OFF, "marks the node as down in OpenStack, and powers nothing off"),
      "fence_compute fence_evacuate"),
     (FencingMethod(MANUAL_CONFIRMATION), "meatware fence_manual fence_ack_manual"))
-"""The agents of each method. A trailing "*" matches any characters; the first match counts."""
+"""The agents that use each method. A trailing "*" matches any characters; the first match wins."""
 
 LISTS_NO_NAMES = ("fence_aws",)
 """Agents that list their machines only by id. Pacemaker uses them only for the nodes in
@@ -107,7 +111,10 @@ _DEFAULT = FencingMethod(MANAGER, chosen_by=PLUG)
 
 
 def method_of(agent: str) -> FencingMethod:
-    """Return how an agent fences. agent: its type in Pacemaker, such as "external/ipmi"."""
+    """Return how an agent fences.
+
+    agent: its type in Pacemaker, such as "external/ipmi".
+    """
     return next((method for name, is_prefix, method in _METHODS
                  if agent == name or is_prefix and agent.startswith(name)), _DEFAULT)
 
@@ -115,10 +122,12 @@ def method_of(agent: str) -> FencingMethod:
 class SetupOffer(NamedTuple):
     """A kind of fence device that `mailha setup` offers. Other details come from its meta-data.
 
-    title: the name in the menu. agent: the fence agent; "" for a BMC, whose agent is detected.
-    plug: the question for the name of a machine on the device; "" if the device has only one
-    machine. fixed_parameters: the parameters that setup sets without a question. needs: what the
-    administrator must prepare. address_per_node: True if each node's device has its own address.
+    title: the name shown in the menu.
+    agent: the fence agent; "" for a BMC, whose agent is detected automatically.
+    plug: the prompt for a machine's name on the device; "" if the device controls only one machine.
+    fixed_parameters: the parameters that setup sets without asking.
+    needs: what the administrator must prepare.
+    address_per_node: True if each node's device has its own address.
     """
 
     title: str
@@ -134,13 +143,15 @@ BMC = "bmc"
 KEY = "/etc/mailha/fencing-key"
 """The SSH key for devices that need one. `mailha setup` creates it."""
 
-_STRIP_NEEDS = ("SSH enabled on the strip, a user who may switch the outlets, no UPS behind the "
-                "outlets, and servers that boot when the power returns (BIOS setting)")
+_STRIP_NEEDS = ("SSH enabled on the strip, an account that can switch the outlets, no UPS between "
+                "the outlets and the servers, and servers that boot when power is restored (a BIOS "
+                "setting)")
 
 SETUP_OFFERS = {
     BMC: SetupOffer(
-        "a BMC in each server (iDRAC, iLO, XClarity and others, by IPMI or Redfish)",
-        needs="a user in each BMC who may switch the power, and IPMI over LAN or Redfish enabled"),
+        "a BMC in each server (iDRAC, iLO, XClarity and others, over IPMI or Redfish)",
+        needs="an account on each BMC with power control privileges, and IPMI over LAN or Redfish "
+              "enabled"),
     "proxmox": SetupOffer(
         "Proxmox VE, for virtual machines", "fence_pve", "number of the virtual machine {} (VMID)",
         (("pve_node_auto", "1"), ("vmtype", "qemu")),
@@ -150,8 +161,8 @@ SETUP_OFFERS = {
     "vmware": SetupOffer(
         "VMware vCenter, for virtual machines", "fence_vmware_rest",
         "name of the virtual machine {} in vCenter", (),
-        "a user who may switch the power, and vCenter's CA certificate in /usr/local/share/"
-        "ca-certificates on both machines (then run update-ca-certificates)"),
+        "an account with power control privileges, and vCenter's CA certificate in "
+        "/usr/local/share/ca-certificates on both machines (then run update-ca-certificates)"),
     "libvirt": SetupOffer(
         "the KVM hosts of virtual machines, with libvirt", "fence_libvirt",
         "name of the virtual machine {} on its host (virsh list)",
@@ -164,7 +175,7 @@ SETUP_OFFERS = {
     "raritan": SetupOffer(
         "a switched power strip from Raritan (PX2, PX3)", "fence_raritan_px3", "outlet of {}",
         (("ipport", "22"),), _STRIP_NEEDS)}
-"""The offers, by the answer that selects them. Add an entry for a new kind of device."""
+"""The offers, keyed by the answer that selects them. To add a kind of device, add an entry."""
 
 
 def setup_offer(answer: str) -> SetupOffer | None:

@@ -2,10 +2,12 @@
 """ocf:mailha:fencing-guard: start a group only if fencing works and its disks are free.
 
 The guard is the first resource of every group, before the file system, the address and the service.
-So it starts before the disks are mounted, and stops after they have been unmounted. start checks
-that Pacemaker can fence every other node, and waits for a node that may still run after fencing by
-its watchdog. It then unmounts any leftover mounts of the disks, and writes a state file. monitor
-reports later problems as "degraded", and never fails because of them.
+It therefore starts before the disks are mounted, and stops after they have been unmounted.
+
+The start action checks that Pacemaker can fence every other node, and waits for any node that may
+still be running after watchdog fencing. It then removes any leftover mounts of the disks, and
+writes a state file. The monitor action reports later problems as "degraded", and never fails
+because of them.
 
 A guard holds no process, no address and no mount. Its state file is in /run, so a power loss
 removes it together with everything else that was started.
@@ -28,18 +30,20 @@ from mailha.node.machine import Machine
 DIRECTORY = "/run/mailha/fencing-guard"
 
 QUERY_TIMEOUT = 40.0
-"""Seconds for one query of Pacemaker, which normally takes 0.1 s. A longer limit would only delay
-the error message if start has more than the advertised 60 s."""
+"""Timeout for one Pacemaker query, in seconds. A query normally takes 0.1 s. If the start timeout
+is longer than the advertised 60 s, a higher limit would only delay the error message.
+"""
 
 VALIDATE_TIMEOUT = 1.5
-"""Seconds for reading the CIB in validate-all, where an administrator waits."""
+"""Timeout for reading the CIB in validate-all, in seconds. An administrator is waiting."""
 
 UNMOUNT_TIMEOUT = 8.0
-"""Promise: foreign mounts of the disks are unmounted within this many seconds. Existing
-configurations give stop a timeout of 20 s."""
+"""Promise: stray mounts of the disks are removed within this many seconds. Existing
+configurations use a stop timeout of 20 s.
+"""
 
 PAUSE = 0.5
-"""Seconds between two checks of a node that was fenced by its watchdog."""
+"""Pause between checks of a node that was fenced by its watchdog, in seconds."""
 
 _DISKS_UNKNOWN = "cannot check whether a disk of the group is mounted elsewhere"
 
@@ -47,10 +51,10 @@ _DISKS_UNKNOWN = "cannot check whether a disk of the group is mounted elsewhere"
 def start(call: Call, machine: Machine) -> None:
     """Write the state file if this node may start a service that only one node may run.
 
-    Raises errors.NotAllowedHere if it may not. Raises errors.Failed if the check cannot be made or
-    the state file cannot be written.
+    Raises errors.NotAllowedHere if this node is not allowed to start it.
+    Raises errors.Failed if the check cannot be made or the state file cannot be written.
     """
-    mark = StateFile(machine, DIRECTORY, call.resource)
+    state_file = StateFile(machine, DIRECTORY, call.resource)
     if call.in_cluster:
         # 40 % of the time for each of two queries, and 20 % for the disks and the state file.
         warning = stonith.verdict(machine, node=call.node, resource=call.resource,
@@ -68,23 +72,24 @@ def start(call: Call, machine: Machine) -> None:
     else:
         call.log.info("called by hand, outside a cluster: there is no automatic failover, so "
                       "fencing is not checked")
-    if not mark.is_set():
-        mark.write(pack([], end=False))
+    if not state_file.is_set():
+        state_file.write(pack([], end=False))
 
 
 def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | None) -> None:
-    """Wait until each node fenced by its watchdog is off. Raises errors.Failed at the timeout."""
+    """Wait until every node fenced by its watchdog is off. Raises errors.Failed on timeout."""
     if configuration is None:
         if machine.processes.find(watchdog.PROGRAM):
-            raise errors.Failed("sbd runs and the CIB cannot be read, so a node that was fenced by "
-                                "its watchdog may still run",
-                                remedy="check that pacemaker-based runs on this node")
+            raise errors.Failed(
+                "sbd is running and the CIB cannot be read, so a node that was fenced by its "
+                "watchdog may still be running",
+                remedy="check that pacemaker-based is running on this node")
         return
     peers, reported = FencedPeers(machine), ""
     deadline = machine.clock.monotonic() + call.time_left() - UNMOUNT_TIMEOUT
     while True:
         try:
-            # Four queries, and time for the disks.
+            # Divide the time among four queries and the disks.
             peers.require_off(configuration, call.node,
                               min(devices.QUERY_TIMEOUT, call.time_left() / 5))
             return
@@ -98,10 +103,10 @@ def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | N
 
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Raise errors.NotRunning unless start has written the state file since the boot.
+    """Raise errors.NotRunning unless start has written the state file since the node booted.
 
     A recurring monitor also raises errors.Degraded for a problem with fencing or the disks. It
-    reports nothing while Pacemaker does not answer.
+    reports no problems while Pacemaker is not answering.
     """
     if not StateFile(machine, DIRECTORY, call.resource).is_set():
         raise errors.NotRunning("the guard has not been started since this node booted")
@@ -116,11 +121,11 @@ def _check_fencing(call: Call, machine: Machine) -> None:
     """Raise errors.Degraded for a problem, and errors.Failed if Pacemaker does not answer."""
     configuration = cib.read(machine, call.time_left() / 4)
     # One query for each node, one for the resources, and one for the state of the nodes.
-    share = call.time_left() / (len(configuration.members()) + 2)
+    query_timeout = call.time_left() / (len(configuration.members()) + 2)
     mirrors.watch(machine, configuration, call.resource, call.node)
     manual_node = call.parameters["manual_node"]
-    failed = pacemaker.status(machine, share).failed
-    result = stonith.check_fencing(machine, configuration, call.node, call.resource, share,
+    failed = pacemaker.status(machine, query_timeout).failed
+    result = stonith.check_fencing(machine, configuration, call.node, call.resource, query_timeout,
                                    _still_failed(call, machine, configuration, failed))
     try:
         stonith.require_allowed(result, node=call.node, manual_node=manual_node)
@@ -135,7 +140,7 @@ def _check_fencing(call: Call, machine: Machine) -> None:
 
 def _watchdog_warning(call: Call, machine: Machine, configuration: cib.Cib
                       ) -> errors.Degraded | None:
-    """Return the worst finding about fencing by a watchdog and its witness, if they are in use."""
+    """Return the most serious finding about watchdog fencing and the witness, if they are used."""
     if not devices.has_watchdog(configuration, call.node):
         return None
     try:
@@ -158,40 +163,42 @@ def _still_failed(call: Call, machine: Machine, configuration: cib.Cib, failed: 
                   ) -> dict[str, str]:
     """Return the failed devices, except those that respond now.
 
-    Pacemaker keeps a failure for minutes or until a cleanup, but still fences with the device. The
-    device that fences this node is not tested, because only the other nodes' result counts for it.
+    Pacemaker remembers a failure for minutes, or until a cleanup, but still fences with the device.
+    The device that fences this node is not tested, because it only matters whether the other nodes
+    can use it.
     """
     candidates = [device for name, device in devices.devices(configuration).items()
                   if name in failed and power.can_be_called(device)
                   and device.nodes != frozenset({call.node.lower()})]
-    share = call.time_left() / (len(candidates) + 1)
+    device_timeout = call.time_left() / (len(candidates) + 1)
     recovered = {device.name for device in candidates
-                 if power.responds(machine, configuration, device, share)}
+                 if power.responds(machine, configuration, device, device_timeout)}
     return {name: reason for name, reason in failed.items() if name not in recovered}
 
 
 def stop(call: Call, machine: Machine) -> None:
     """Remove the state file. Raises errors.Failed only if a disk of the group stays mounted.
 
-    The other node is about to mount that disk. Without a state file nothing was started here, so
-    nothing is unmounted.
+    The other node is about to mount that disk. If there is no state file, nothing was started here,
+    so nothing is unmounted.
     """
-    mark = StateFile(machine, DIRECTORY, call.resource)
-    if call.in_cluster and _was_started(mark):
+    state_file = StateFile(machine, DIRECTORY, call.resource)
+    if call.in_cluster and _was_started(state_file):
         held = _release(call, machine, _configuration(call, machine))
         if held:
-            raise errors.Failed(f"{held}, and the next node would damage it",
-                                remedy="stop the process that uses it; Pacemaker fences this node")
+            raise errors.Failed(
+                f"{held}, and the next node would damage it",
+                remedy="stop the process that is using it; Pacemaker will fence this node")
         mirrors.leave(machine, call.resource, call.node)
-    warning = mark.clear()
+    warning = state_file.clear()
     if warning:
         call.log.warning(warning)
 
 
-def _was_started(mark: StateFile) -> bool:
+def _was_started(state_file: StateFile) -> bool:
     """Return True if the state file exists; False if it does not or cannot be checked."""
     try:
-        return mark.is_set()
+        return state_file.is_set()
     except errors.Failed:
         return False
 
@@ -206,7 +213,7 @@ def _configuration(call: Call, machine: Machine) -> cib.Cib | None:
 
 
 def _release(call: Call, machine: Machine, configuration: cib.Cib | None) -> str:
-    """Unmount foreign mounts of the group's disks. Return a message if a disk is still held.
+    """Remove stray mounts of the group's disks. Return a message if a disk is still held.
 
     The result is "" if no disk is held, or if the mounts cannot be checked.
     """
@@ -228,7 +235,7 @@ def reload_agent(call: Call, machine: Machine) -> None:
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield the reasons for which start would refuse this node, if Pacemaker is reachable.
+    """Yield the reasons why a start would be refused on this node, if Pacemaker is reachable.
 
     An unreadable CIB is not a finding, because the administrator may run validate-all on a machine
     without a cluster, or as an unprivileged user.
@@ -251,48 +258,50 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
 AGENT = Agent(
     "fencing-guard",
-    short="Allows a group to start only if the other nodes can be fenced",
+    short="Lets a group start only if the other nodes can be fenced",
     long="""
-Two nodes that run the same mail server on the same disk destroy the data (split brain). Fencing
-(STONITH) prevents that: before a node takes over, it powers off the other node. This resource lets
-nothing start unless fencing is configured.
+If two nodes run the same mail server on the same disk, they destroy the data (split brain). Fencing
+(STONITH) prevents this: before a node takes over, it powers off the other node. This resource keeps
+its group from starting unless fencing is configured.
 
-Put it first in each group that may run on only one node, including the group of the database. With
-DRBD, make the promotion depend on it with an order and a colocation constraint. It has no data and
-no process.
+Put it first in every group that must run on only one node, including the database group. With DRBD,
+make the promotion depend on it with an order constraint and a colocation constraint. The guard has
+no data and runs no process.
 
-start succeeds if STONITH is enabled (stonith-enabled, or fencing-enabled since Pacemaker 3.0.2),
-and if Pacemaker can fence every other node: with a device that this node may use, with all devices
-of a level of the fencing topology, or with a watchdog (diskless SBD). Agents that report success
-without powering anything off do not count. Otherwise start fails with "not installed" (5) and
-reports what is missing. The node is then banned until a cleanup, or until failure-timeout expires.
-If Pacemaker does not answer, the result of the last start since the boot is used.
+The start action succeeds if STONITH is enabled (stonith-enabled, or fencing-enabled since Pacemaker
+3.0.2) and Pacemaker can fence every other node: with a device that this node may use, with all
+devices in one level of the fencing topology, or with a watchdog (diskless SBD). Agents that report
+success without powering anything off do not count. Otherwise the start fails with "not installed"
+(5) and reports what is missing. The node is then banned until a cleanup, or until failure-timeout
+expires. If Pacemaker does not answer, the result of the last start since the node booted is used.
 
-Fencing by a watchdog is only a timer, and a node that stalls and rejoins survives it. After such a
-fencing, start therefore waits until the fenced node has been continuously absent from Corosync for
-stonith-watchdog-timeout. It fails (1) if its own timeout expires first, so give start 120 s in such
-a cluster. With mailha-vote(8), a dead node causes no additional wait. There is also no wait for a
-node that a device has fenced, that has shut down cleanly, or that has rejoined Pacemaker. With a
-watchdog, monitor also reports a witness that does not vote, a fence-reaction other than panic, and
-timeouts that are too short for each other.
+Watchdog fencing is only a timer, so a node that stalls and then rejoins survives it. After watchdog
+fencing, the start action therefore waits until the fenced node has been continuously absent from
+Corosync for stonith-watchdog-timeout. It fails (1) if its own timeout expires first, so use a start
+timeout of 120 s in such a cluster. With mailha-vote(8), a dead node causes no additional wait. Nor
+is there a wait for a node that was fenced by a device, has shut down cleanly, or has rejoined
+Pacemaker. When a watchdog is used, the monitor action also reports a witness that is not voting, a
+fence-reaction other than panic, and timeouts that are too short relative to one another.
 
-monitor reports later problems as "degraded" (190), which stops and moves nothing: STONITH was
-disabled, a fencing device has failed or matches no node, a setting lets Pacemaker start without
-fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group, or
-ext4 has recorded errors on such a disk. If the guard is ordered before DRBD, it also shows why the
-second copy of the data is missing, and until when. crm_mon -A shows this as a node attribute with
-the name of this resource. While the other node's disk has failed or is being synced, monitor and
-stop prevent the promotion of that node; see mailha-drbd(8).
+The monitor action reports later problems as "degraded" (190), which does not stop or move anything.
+These problems are: STONITH has been disabled, a fencing device has failed or matches no node, a
+setting lets Pacemaker start resources without fencing (requires=nothing, startup-fencing=false), a
+second resource mounts one of the group's disks, or ext4 has recorded errors on such a disk. If the
+guard is ordered before DRBD, it also shows why the second copy of the data is missing, and when it
+is expected to be complete again. crm_mon -A shows this as a node attribute named after this
+resource. While the other node's disk is in a failed state or is being synced, the monitor and stop
+actions prevent that node from being promoted; see mailha-drbd(8).
 
-Nothing else may mount a disk that starts after the guard, in its group or by order and colocation.
-start and stop unmount the disk if a container, a service with a private mount namespace, or a
-manual mount still holds it. If the disk is busy, start refuses (5). stop fails in that case, so
-that the node is fenced before the next node mounts the disk.
+A disk whose resource starts after the guard, either in the same group or through order and
+colocation constraints, must not be mounted by anything else. The start and stop actions unmount the
+disk if a container, a service with a private mount namespace, or a manual mount still holds it. If
+the disk is busy, a start is refused (5). A stop fails in that case, so that the node is fenced
+before the next node mounts the disk.
 
-Manual failover: without STONITH, a node cannot know that the other node is down. Set manual_node to
-the only node that may run the group, in every guard of the cluster. For a failover, make sure that
-this node is off or that the group is stopped on it. Then change the name and clean up the failures.
-manual_node is not used while STONITH works.
+Manual failover: without STONITH, a node cannot know that the other node is down. In every guard in
+the cluster, set manual_node to the only node that may run the group. To fail over, make sure that
+the named node is off or that the group is stopped on it. Then change the name and clean up the
+failures. manual_node is ignored while STONITH is working.
 """,
     parameters=(
         Parameter(
@@ -300,9 +309,9 @@ manual_node is not used while STONITH works.
             short="The only node that may start without STONITH",
             long="""
 For manual failover: the only node that may start the group without STONITH. It has no effect while
-STONITH is enabled and covers all other nodes. For a failover, make sure that this node is off, or
-that the group is stopped on it. Then set the name of the other node. Pacemaker 2.0 restarts the
-resource after this change; later releases do not.
+STONITH is enabled and covers all other nodes. To fail over, make sure that the named node is off or
+that the group is stopped on it. Then set this parameter to the name of the other node. Pacemaker
+2.0 restarts the resource after this change; later releases do not.
 """),
     ),
     actions=(

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Recognise a mail pair, so that `prove` and `why` can suggest the commands for one.
+"""Recognise a mail pair, so that `prove` and `why` can suggest commands that suit such a cluster.
 
-Both commands work on any cluster and cannot import the products, so the test uses the agent names.
+Both commands work on any cluster and cannot import the product packages, so a mail pair is
+recognised by its agent names.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from mailha.cluster.cib import Cib, all_resources
 
 _HELPERS = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts")
-"""Agents of mailha that also run in a cluster without a mail server."""
+"""The mailha agents that can also run in a cluster without a mail server."""
 
 
 def is_mail_pair(cib: Cib) -> bool:

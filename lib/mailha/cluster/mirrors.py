@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Record which node has the newest DRBD data, and report a missing second copy.
 
-While the other nodes must not be promoted, a constraint names the node with the newest data. A node
-attribute of the active node shows why the second copy is missing. A "degraded" resource is not used
-for this, because it would stay degraded for ten minutes after the resync, and would cause an alert
-at each failover.
+As long as the other nodes must not be promoted, a constraint names the node with the newest data. A
+node attribute on the active node shows why the second copy is missing. This is not reported as a
+"degraded" resource, because the resource would stay degraded for ten minutes after the resync, and
+would trigger an alert at every failover.
 """
 
 from __future__ import annotations
@@ -24,8 +24,10 @@ AGENT = "ocf:linbit:drbd"
 DIRECTORY = "/run/mailha"
 
 GUARD_TIMEOUT = 1.5
-"""Seconds for each query by the guard, whose monitor and stop have 20 s in total. The next monitor
-retries, and the handler refuses an outdated copy even without the constraint."""
+"""Timeout for each of the guard's queries, in seconds. Its monitor and stop actions have only 20 s
+each. The next monitor retries, and the handler refuses an outdated copy even without the
+constraint.
+"""
 
 
 # Which node has the newest data
@@ -73,21 +75,21 @@ def reserve(machine: Machine, configuration: Cib, resource: str, node: str, time
 
 
 def release(machine: Machine, resource: str, timeout: float) -> str:
-    """Remove the constraint if the copies are in sync; else return why they are not.
+    """Remove the constraint if the copies are in sync; otherwise return why they are not.
 
     Raises errors.Failed.
     """
     with locked(machine, resource):
-        # The connection may be lost again by now.
+        # The connection may have been lost again by now.
         mirror = drbd.status(machine, timeout).get(resource)
-        behind = mirror.why_behind if mirror else "DRBD does not run"
+        behind = mirror.why_behind if mirror else "DRBD is not running"
         if not behind and newest(cib.read(machine, timeout), resource):
             _change(machine, "--delete", timeout, f'<rsc_location id="{constraint(resource)}"/>')
         return behind
 
 
 def _change(machine: Machine, verb: str, timeout: float, element: str) -> None:
-    """Change the constraints of the cluster. Raises errors.Failed."""
+    """Change the cluster's constraints. Raises errors.Failed."""
     pacemaker.run_tool(machine, ["/usr/sbin/cibadmin", verb, "--scope", "constraints", "--xml-text",
                                  element], timeout)
 
@@ -113,7 +115,7 @@ def watch(machine: Machine, configuration: Cib, guard: str, node: str) -> None:
 
 
 def leave(machine: Machine, guard: str, node: str) -> None:
-    """Bar a copy that became outdated since the last monitor, and remove the attribute."""
+    """Bar a copy that has become outdated since the last monitor, and remove the attribute."""
     if not machine.files.exists(drbd.PROGRESS):
         return
     with contextlib.suppress(errors.Failed):
@@ -124,8 +126,8 @@ def leave(machine: Machine, guard: str, node: str) -> None:
         _update(machine, guard, ["--delete"])
 
 
-def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str) -> dict[str,
-                                                                                    drbd.Mirror]:
+def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str
+                          ) -> dict[str, drbd.Mirror]:
     """Return the DRBD resources that are promoted after a guard. Raises errors.Failed."""
     after = started_after(configuration, guard)
     names = [primitive.value("drbd_resource") for primitive in all_resources(configuration)

@@ -37,8 +37,9 @@ OFF = "off"
 def run_tool(machine: Machine, command: Sequence[str], timeout: float) -> bytes:
     """Run a Pacemaker tool in a clean environment and return its output.
 
-    With CIB_file or CIB_shadow from an administrator's shell, the tool would read a draft. Without
-    PCMK_ipc_buffer, a Pacemaker 2 client cannot receive a CIB larger than 128 KiB.
+    If CIB_file or CIB_shadow were inherited from an administrator's shell, the tool would read a
+    draft instead of the live CIB. PCMK_ipc_buffer is kept because, without it, a Pacemaker 2 client
+    cannot receive a CIB larger than 128 KiB.
     """
     environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
     for name in _KEPT_VARIABLES:
@@ -50,15 +51,17 @@ def run_tool(machine: Machine, command: Sequence[str], timeout: float) -> bytes:
 def node_states(machine: Machine, timeout: float) -> dict[str, str]:
     """Return the state of each node by lower-case name. Lost, unfenced nodes are left out.
 
-    STOPPED: Pacemaker has shut down cleanly, and Corosync still runs.
-    OFF: the node was fenced, confirmed to be off, or shut down, so Pacemaker expects it "down".
+    STOPPED: Pacemaker has shut down cleanly, and Corosync is still running.
+    OFF: the node was fenced, confirmed to be off, or shut down, so its expected state is "down".
 
-    Pacemaker expects a lost node to be a "member" until it is fenced, and has no record of a node
-    that it has never seen. Raises errors.Failed.
+    The expected state of a lost node remains "member" until it is fenced. Pacemaker has no record
+    of a node that it has never seen.
+
+    Raises errors.Failed.
     """
     states = {}
     for state in query_xml(machine, NODE_STATES, timeout).iter("node_state"):
-        # in_ccm of an absent node is "false", or 0 since Pacemaker 2.1.7 (the time of joining).
+        # For an absent node, in_ccm is "false", or 0 since Pacemaker 2.1.7 stores the join time.
         name, has_left = state.get("uname", "").lower(), state.get("expected") == "down"
         if state.get("in_ccm", "false") not in ("false", "0"):
             states[name] = STOPPED if has_left and state.get("crmd") in ("offline", "0") else ONLINE
@@ -82,10 +85,10 @@ def attributes(machine: Machine, name: str, timeout: float) -> dict[str, str]:
 
 
 def set_attribute(machine: Machine, name: str, value: str, timeout: float) -> None:
-    """Set an attribute of this node, or delete it with "". Raises errors.Failed.
+    """Set an attribute of this node, or delete it if the value is "". Raises errors.Failed.
 
-    All nodes can read it until this node leaves the cluster. It is private: Pacemaker does not
-    write it to the CIB, so it starts no transition.
+    All nodes can read the attribute until this node leaves the cluster. It is private: Pacemaker
+    does not write it to the CIB, so it does not trigger a transition.
     """
     run_tool(machine, [ATTRIBUTES, "--name", name,
                        *(["--private", "--update", value] if value else ["--delete"])], timeout)
@@ -95,15 +98,16 @@ DEGRADED = ("190", "191")
 """The exit codes of a monitor for "running, degraded" and "promoted, degraded"."""
 
 _CHANGING = ("Starting", "Stopping", "Migrating", "Promoting", "Demoting")
-"""The roles of a resource while that action is under way."""
+"""The roles that crm_mon shows for a resource while an action is in progress."""
 
 
 class Failure(NamedTuple):
     """A failed action that has not been cleaned up.
 
-    code: the agent's exit code. since: when it began, as crm_mon prints it. is_monitored: False for
-    a degraded state whose monitor may have been cancelled. Pacemaker 2.1.5 cancels the monitor for
-    maintenance, and does not restart it.
+    code: the agent's exit code.
+    since: when the failure began, as crm_mon prints it.
+    is_monitored: False for a degraded state whose monitor may have been cancelled. Pacemaker 2.1.5
+        cancels the monitor during maintenance, and does not restart it.
     """
 
     resource: str
@@ -116,7 +120,7 @@ class Failure(NamedTuple):
 
     @property
     def time(self) -> float:
-        """When it began, in seconds since 1970; 0 if that is unknown."""
+        """When the failure began, in seconds since 1970; 0 if unknown."""
         return _parse_time(self.since)
 
 
@@ -132,11 +136,11 @@ class Status:
     places: the nodes on which each resource is active.
     failed: the resources that are down because of a failure, with the reason, which may be empty.
     changing: the resources that are starting or stopping.
-    starting: how many seconds each pending start has run, by resource.
+    starting: how many seconds each pending start has been running, by resource.
     started: when a resource was last started on a node, in seconds since 1970.
     unmanaged: the resources that Pacemaker does not manage.
-    at_threshold: (resource, node) pairs that have reached migration-threshold, so the resource does
-    not start on that node.
+    at_threshold: (resource, node) pairs that have reached migration-threshold, so the resource will
+        not start on that node.
     """
 
     def __init__(self, root: Element) -> None:
@@ -150,7 +154,7 @@ class Status:
         for node in root.findall("nodes/node"):
             name = node.get("name", "")
             self.nodes.append(name)
-            # A node with Corosync and without Pacemaker is "pending", "online" and in "standby".
+            # A node running Corosync but not Pacemaker is "pending", "online" and in "standby".
             if _is(node, "online") and not _is(node, "unclean") and not _is(node, "pending"):
                 self.online.append(name)
             if _is(node, "standby") and not _is(node, "pending"):
@@ -172,7 +176,7 @@ class Status:
             # A past failure stays in the list until it is cleaned up.
             if name in reasons and (_is(resource, "failed") or not places):
                 self.failed[name] = reasons[name]
-            # A start or stop appears as a role. "pending" shows all other actions, also monitors.
+            # A start or stop appears as a role. All other actions, even monitors, are "pending".
             if resource.get("role") in _CHANGING \
                     or resource.get("pending", "") not in ("", "Monitoring", "Probing"):
                 self.changing.add(name)
@@ -199,7 +203,7 @@ class Status:
 
 
 def _starting(root: Element) -> dict[str, float]:
-    """Return how many seconds each pending start has run, by resource."""
+    """Return how many seconds each pending start has been running, by resource."""
     update = root.find("summary/last_update")
     now = 0.0 if update is None else _parse_time(update.get("time", ""))
     return {resource.get("id", ""): now - began
@@ -233,12 +237,12 @@ def _failures(root: Element) -> Iterator[Failure]:
             continue
         if not any(operation.get("task") in ("start", "stop") and _number(operation, "call") > call
                    for operation in history):
-            # A monitor that still runs has a second entry next to that of the failure.
+            # A monitor that is still active has a second entry in addition to the failure entry.
             yield failure._replace(is_monitored=len(monitors) != 1)
 
 
 def _parse_time(text: str) -> float:
-    """Parse a time of crm_mon; 0 if invalid. Compare it only with times from the same output."""
+    """Parse a crm_mon timestamp; 0 if invalid. Compare it only with times from the same output."""
     for form in ("%a %b %d %H:%M:%S %Y", "%Y-%m-%d %H:%M:%S"):
         try:
             return time.mktime(time.strptime(text[:19] if form[1] == "Y" else text, form))
@@ -248,9 +252,9 @@ def _parse_time(text: str) -> float:
 
 
 def _failure(element: Element) -> Failure:
-    """Parse a <failure> element of crm_mon."""
+    """Parse a <failure> element from crm_mon."""
     key, reason = element.get("op_key", "").rsplit("_", 2), element.get("exitreason", "")
-    # Pacemaker 2.1.5 escapes the quotes of a reason twice.
+    # Pacemaker 2.1.5 escapes the quotes in a reason twice.
     for escaped, character in ("&quot;", '"'), ("&apos;", "'"), ("&lt;", "<"), ("&gt;", ">"), \
             ("&amp;", "&"):
         reason = reason.replace(escaped, character)

@@ -15,13 +15,13 @@ _CUTS_POWER = (fence_agents.BMC_DEVICE, fence_agents.POWER, fence_agents.MANAGER
 POWER_OFF_TIMEOUT = 60.0
 
 IS_OFF = 2
-"""The exit code of "status" for a node without power. 0 is on."""
+"""The exit code of "status" for a node that is powered off. 0 means that it is on."""
 
 
 def can_be_called(device: Device) -> bool:
     """Return True if the device's agent can be called directly to power a node off.
 
-    The agents of cluster-glue (external/...) have another calling convention.
+    The cluster-glue agents (external/...) use a different calling convention.
     """
     return device.agent.startswith("fence_") \
         and device.method.kind in (*_CUTS_POWER, fence_agents.WATCHDOG)
@@ -61,7 +61,10 @@ def _call(machine: Machine, cib: Cib, device: Device, node: str, action: str, ti
 
 
 def _settings(resource: Resource, device: Device, node: str, action: str) -> str:
-    """Return the stdin that Pacemaker gives a fence agent. node: "" if the action has no target."""
+    """Return the text that Pacemaker passes to a fence agent on stdin.
+
+    node: the target; "" if the action has none.
+    """
     parameters = resource.parameters()
     settings = {name: value for name, value in parameters.items() if not name.startswith("pcmk_")}
     settings["action"] = action

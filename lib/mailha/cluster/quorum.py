@@ -20,12 +20,15 @@ LOWEST, HIGHEST = "lowest", "highest"
 class Quorum(NamedTuple):
     """The quorum settings of a cluster.
 
-    two_node: one of two nodes has quorum. wait_for_all: a node that has just booted waits until it
-    has seen all nodes. last_man_standing: the votes are recounted some time after a node is lost.
-    device_votes: the votes of the quorum device, 0 without one. nodes: the id of each named node,
-    "" if it has none. tie_breaker: auto_tie_breaker_node, "" without auto_tie_breaker. known: True
-    if the settings were read, not assumed. notes: sentences without a full stop about lines that
-    Corosync interprets differently than they are written.
+    two_node: a single node out of two has quorum.
+    wait_for_all: a node that has just booted waits until it has seen all nodes.
+    last_man_standing: the votes are recounted some time after a node is lost.
+    device_votes: the number of votes that the quorum device has; 0 if there is no device.
+    nodes: the id of each named node; "" if it has none.
+    tie_breaker: auto_tie_breaker_node; "" if auto_tie_breaker is off.
+    known: True if the settings were read rather than assumed.
+    notes: remarks about lines that do not have the effect in Corosync that they appear to have.
+        Each is a sentence without a full stop.
     """
 
     two_node: bool = True
@@ -40,8 +43,8 @@ class Quorum(NamedTuple):
     def reached(self, members: int, nodes: int, *, device: bool, wins_tie: bool = False) -> bool:
         """Return True if a partition of `members` out of `nodes` nodes has quorum.
 
-        device: the partition has the votes of the quorum device. wins_tie: it contains the tie
-        breaker.
+        device: True if the partition has the votes of the quorum device.
+        wins_tie: True if the partition contains the tie breaker.
         """
         if nodes == 2 and self.two_node and not self.device_votes:
             return members > 0
@@ -49,9 +52,11 @@ class Quorum(NamedTuple):
         return 2 * votes > nodes + self.device_votes or wins_tie and 2 * votes == nodes
 
     def tie_breakers(self, nodes: Mapping[str, str]) -> list[str]:
-        """Return the nodes that can break a tie. The first one in the last membership decides.
+        """Return the nodes that can break a tie, in order of precedence.
 
-        nodes: the id of each node in the CIB. It is used if corosync.conf has no id for the node.
+        The first of them that was in the last membership breaks the tie.
+
+        nodes: the id of each node in the CIB, used if corosync.conf has no id for the node.
         """
         ids = {name: self.nodes.get(name) or number for name, number in nodes.items()}
         names = {int(number): name for name, number in ids.items() if number.isdecimal()}
@@ -64,13 +69,13 @@ def parse(text: str) -> Quorum:
     """Return the quorum settings in corosync.conf. Raises errors.Failed if there are none."""
     votes = parse_partial(text)
     if not votes.known:
-        raise errors.Failed("the file has no section 'quorum' with a provider",
+        raise errors.Failed("the file has no 'quorum' section with a provider",
                             remedy="specify the cluster's corosync.conf")
     return votes
 
 
 def parse_partial(text: str) -> Quorum:
-    """Return the quorum settings in any text, with Corosync's default for each missing one."""
+    """Return whatever quorum settings the text contains, with Corosync's defaults for the rest."""
     values, nodes, notes = settings(text)
     two_node = values.get("quorum.two_node") == "1"
     wait_for_all = values.get("quorum.wait_for_all", str(int(two_node))) == "1"
@@ -88,8 +93,8 @@ def parse_partial(text: str) -> Quorum:
                          f"{LOWEST}, {HIGHEST} nor a list of node ids")
             tie_breaker = ""
         elif len(nodes) % 2 and not wait_for_all:
-            notes.append("auto_tie_breaker is off, because an odd number of nodes needs "
-                         "wait_for_all for it")
+            notes.append("auto_tie_breaker is off, because it requires wait_for_all when the "
+                         "number of nodes is odd")
             tie_breaker = ""
         elif two_node:
             notes.append("two_node is off, because auto_tie_breaker overrides it")
@@ -100,7 +105,7 @@ def parse_partial(text: str) -> Quorum:
 
 
 def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]]:
-    """Return the values by their dotted names, those of each node, and notes on the syntax."""
+    """Return the values by dotted name, the values for each node, and notes on the syntax."""
     section: list[str] = []
     values: dict[str, str] = {}
     nodes: list[dict[str, str]] = []
@@ -127,7 +132,7 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
 
 
 def _ids(text: str) -> list[int]:
-    """Return the node ids at the beginning of a text. Corosync stops at anything else."""
+    """Return the leading node ids in a string. Corosync stops parsing at anything else."""
     return [int(word) for word in re.split(r"[^\d\s]", text)[0].split()]
 
 
@@ -136,9 +141,10 @@ def _ids(text: str) -> list[int]:
 class QuorumVotes(NamedTuple):
     """The votes that corosync-quorumtool reports.
 
-    members: for each Corosync member by name, True if the witness votes for it. needed: the votes
-    that a quorum needs. total: the current votes. has_witness_vote: True if the witness votes for
-    the node that was queried.
+    members: for each Corosync member by name, True if the witness votes for it.
+    needed: the number of votes needed for quorum.
+    total: the current number of votes.
+    has_witness_vote: True if the witness votes for the node that was queried.
     """
 
     members: dict[str, bool]
@@ -149,14 +155,14 @@ class QuorumVotes(NamedTuple):
     @property
     def witness_problem(self) -> str:
         """A clause that names the nodes without the witness's vote; "" if all have it."""
-        without = [node for node, has_vote in self.members.items() if not has_vote]
-        if len(without) == len(self.members):
+        denied = [node for node, has_vote in self.members.items() if not has_vote]
+        if len(denied) == len(self.members):
             return "the witness does not vote"
-        return f"the witness does not vote for {errors.join_names(without)}" if without else ""
+        return f"the witness does not vote for {errors.join_names(denied)}" if denied else ""
 
     @property
     def can_spare_a_node(self) -> bool:
-        """True if the quorum holds without the witness and one more node."""
+        """True if the cluster would keep quorum after losing the witness and one node."""
         return len(self.members) > self.needed
 
     @property

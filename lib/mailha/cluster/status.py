@@ -13,8 +13,12 @@ from mailha.cluster.cib import INFINITY, score
 from mailha.cluster.pacemaker import DEGRADED
 
 ONLINE, JOINING, LOST, UNRESPONSIVE, LEFT = "online", "coming", "lost", "deaf", "left"
-"""The states of a node. LOST: it left without notice and must be fenced. UNRESPONSIVE: its Corosync
-answers, but its Pacemaker does not. LEFT: it was shut down or fenced."""
+"""The states of a node.
+
+LOST: it left without notice and must be fenced.
+UNRESPONSIVE: its Corosync answers, but its Pacemaker does not.
+LEFT: it was shut down or fenced.
+"""
 
 COUNTERS = ("fail-count-", "last-failure-")
 """The prefixes of the node attributes that record failures."""
@@ -29,7 +33,10 @@ _PENDING, _DONE, _NOT_SUPPORTED = "-1", "0", "7"
 
 
 class FailedRun(NamedTuple):
-    """A failed operation of a resource. when: seconds since 1970, by the clock of its node."""
+    """A failed resource operation.
+
+    when: seconds since 1970, according to the clock of the node that ran it.
+    """
 
     operation: str
     code: str
@@ -41,7 +48,7 @@ class FailedRun(NamedTuple):
 def normalize_membership(state: Element) -> None:
     """Rewrite in_ccm and crmd with the values that every Pacemaker version understands.
 
-    Since 2.1.7 these two attributes contain the time of joining.
+    Since Pacemaker 2.1.7, these two attributes contain the time at which the node joined.
     """
     for name, yes, no in (("in_ccm", "true", "false"), ("crmd", "online", "offline")):
         state.set(name, no if state.get(name, no) in ("0", no) else yes)
@@ -119,7 +126,7 @@ def failures(state: Element) -> dict[str, FailedRun]:
 
 
 def remove_failures(history: Element, before: Iterable[Element] = ()) -> None:
-    """Remove the failed operations of a resource, or replace them by their entries in before."""
+    """Remove a resource's failed operations, or replace them with their entries in `before`."""
     earlier = {entry.get("id"): entry for entry in before if not has_failed(entry)}
     entries = [earlier.get(entry.get("id")) if has_failed(entry) else entry for entry in history]
     history[:] = [entry for entry in entries if entry is not None]

@@ -2,16 +2,16 @@
 """Decide whether fencing allows this node to start a service that only one node may run.
 
 The start is allowed if Pacemaker powers off a lost node before it starts anything here. Otherwise
-only the node that the administrator has named (manual_node) may start, so there is no automatic
-failover.
+only the node that the administrator has named (manual_node) may start the service, so there is no
+automatic failover.
 
 :mod:`mailha.cluster.devices` finds which device fences which node. This module checks whether
 fencing is enabled (``stonith-enabled``), and whether a setting lets a resource start without it
 (``requires``, ``startup-fencing``).
 
-A start is refused if another node may still run, or could never be fenced. Any other problem is
-only a warning and a finding of the guard's monitor, because a refusal would first show during a
-failover, at night.
+A start is refused if another node may still be running, or could never be fenced. Any other problem
+only causes a warning, which the guard's monitor also reports, because a refusal would go unnoticed
+until a failover, possibly in the middle of the night.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ COROSYNC = "/etc/corosync/corosync.conf"
 RECORD = "/run/mailha/fencing-verdict"
 
 PAUSE = 1.0
-"""Seconds between two checks whether a lost node has been fenced."""
+"""Pause between checks of whether a lost node has been fenced, in seconds."""
 
 _NEW, _OLD = "fencing-enabled", "stonith-enabled"
-"""The names of the property that enables fencing, since Pacemaker 3.0.2 and before."""
+"""The name of the property that enables fencing: in Pacemaker 3.0.2 and later, and before that."""
 
 _ENABLE = "'crm configure property {0}=true' or 'pcs property set {0}=true'"
 _CREATE = "'crm configure primitive NAME stonith:AGENT ...' or 'pcs stonith create NAME AGENT ...'"
@@ -45,9 +45,12 @@ _CREATE = "'crm configure primitive NAME stonith:AGENT ...' or 'pcs stonith crea
 class FencingVerdict(NamedTuple):
     """The result of the fencing check. manual_node is not considered.
 
-    nodes: the names of all nodes of the cluster. reason: why this node may not start; empty if it
-    may. remedy: what to do about the reason. warning: a fencing problem that does not prevent the
-    start. may_pass: True if Pacemaker may be about to fence the node that the reason names.
+    nodes: the names of all cluster nodes.
+    reason: why this node must not start the service; empty if it may.
+    remedy: how to fix the problem given in `reason`.
+    warning: a fencing problem that does not prevent the start.
+    may_pass: True if the problem may be temporary, because Pacemaker may be about to fence the node
+        that the reason names.
     """
 
     nodes: list[str]
@@ -61,12 +64,13 @@ def verdict(machine: Machine, *, node: str, manual_node: str, resource: str, tim
             ) -> errors.Degraded | None:
     """Check and record whether this node may start. Return a warning about fencing, or None.
 
-    node: this node's name in the cluster (OCF_RESKEY_CRM_meta_on_node). manual_node: the parameter,
-    empty if unset. resource: the resource to start. timeout: seconds for each query of the CIB and
-    of the fencer.
+    node: this node's name in the cluster (OCF_RESKEY_CRM_meta_on_node).
+    manual_node: the value of that parameter; empty if it is not set.
+    resource: the resource to start.
+    timeout: the timeout for each query of the CIB or the fencer, in seconds.
 
-    Raises errors.NotAllowedHere if the node may not start. Raises errors.Failed if Pacemaker does
-    not answer and no result was recorded since the boot.
+    Raises errors.NotAllowedHere if the node is not allowed to start the resource.
+    Raises errors.Failed if Pacemaker does not answer and no result has been recorded since boot.
     """
     try:
         configuration = read(machine, timeout)
@@ -97,8 +101,9 @@ def require_allowed(result: FencingVerdict, *, node: str, manual_node: str) -> N
         return
     if not manual_node:
         raise errors.NotAllowedHere(
-            result.reason, remedy=f"{result.remedy}; or, for manual failover only, set manual_node "
-                                  "to the one node that may run the resource")
+            result.reason,
+            remedy=f"{result.remedy}; alternatively, for manual failover only, set manual_node to "
+                   "the one node that may run the resource")
     if manual_node.lower() not in [name.lower() for name in result.nodes]:
         raise errors.NotAllowedHere(
             f"manual_node is '{manual_node}', which is not a node of this cluster "
@@ -117,8 +122,10 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
                   failed: Mapping[str, str] = {}) -> FencingVerdict:
     """Check whether fencing allows this node to start the resource, and collect any problems.
 
-    failed: the fencing devices that do not run, each with its reason. A start passes none, because
-    Pacemaker tries failed devices anyway. Raises errors.Failed if Pacemaker does not answer.
+    failed: the fencing devices that are not running, each with the reason for its failure. The
+        start action passes none, because Pacemaker tries failed devices anyway.
+
+    Raises errors.Failed if Pacemaker does not answer.
     """
     names = [member.name for member in cib.nodes()]
     reason, remedy = fencing_disabled(cib)
@@ -126,29 +133,28 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
         return FencingVerdict(names, reason, remedy)
     warnings: list[errors.Degraded] = []
     peers = [peer for peer in cib.members() if peer.name.lower() != node.lower()]
-    gap = _start_without_fencing(cib, resource)
-    if gap is not None:
+    loophole = _start_without_fencing(cib, resource)
+    if loophole is not None:
         nodes = pacemaker.node_states(machine, timeout)
         for peer in peers:
             if peer.name.lower() not in nodes:
                 confirm = "mailha takeover" if is_mail_pair(cib) \
                     else f"stonith_admin --confirm {shlex.quote(peer.name)}"
                 return FencingVerdict(
-                    names, f"node '{peer.name}' is lost and not fenced, and {gap.reason}",
+                    names, f"node '{peer.name}' is lost and not fenced, and {loophole.reason}",
                     f"make sure that '{peer.name}' is off and confirm it with '{confirm}'; "
-                    f"{gap.remedy}",
-                    may_pass=True)
-        warnings.append(gap)
+                    f"{loophole.remedy}", may_pass=True)
+        warnings.append(loophole)
     for peer in peers:
         usable = devices.usable_devices(machine, cib, peer, timeout)
         ways = ways_to_fence(cib, peer, usable.difference(failed))
         ineffective = [way for way in ways if not powers_off(way)]
         if len(ineffective) < len(ways):
             warnings += [errors.Degraded(
-                f"node '{peer.name}' can count as fenced while it runs: device '{way[0].name}' "
-                f"({way[0].agent}) {way[0].why_unproven}",
-                remedy="delete the device, or put it into the "
-                "same fencing level as a real device") for way in ineffective]
+                f"node '{peer.name}' can count as fenced while still running: device "
+                f"'{way[0].name}' ({way[0].agent}) {way[0].why_unproven}",
+                remedy="delete the device, or put it in the same fencing level as a real device")
+                for way in ineffective]
         elif has_watchdog(cib, peer.name):
             warnings += _only_watchdogs(machine, cib)
         else:
@@ -156,8 +162,8 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
                       f"{why_not_fenced(cib, peer, usable, failed)}")
             remedy = "repair that device" if usable.intersection(failed) else \
                 f"give every node a fencing device that another node may use: {_CREATE}"
-            # Pacemaker starts nothing before a lost node is off. Without any device, OFF means that
-            # the administrator has confirmed it. With an ineffective device, OFF proves nothing.
+            # Pacemaker starts nothing until a lost node is off. If there is no device, OFF means
+            # that the administrator has confirmed it. With an ineffective device, it is no proof.
             if ineffective or pacemaker.node_states(machine, timeout).get(
                     peer.name.lower()) != pacemaker.OFF:
                 return FencingVerdict(names, reason, remedy)
@@ -172,14 +178,14 @@ def fencing_disabled(cib: Cib) -> tuple[str, str]:
     values = renamed_property_values(cib, _NEW, _OLD)
     for value in sorted(value for value in values if value is not None):
         name = fencing_option(cib) if value in property_values(cib, _NEW) else _OLD
-        # Pacemaker's daemons interpret an invalid boolean differently, so it is refused.
+        # Pacemaker's daemons disagree on the meaning of an invalid boolean, so it is rejected.
         if boolean(value) is None:
             return (f"the cluster property {name} is '{value}', which is neither true nor false",
                     f"set it with {_ENABLE.format(name)}")
         if boolean(value) is False:
-            state = "may be off, depending on a rule or a second set" if len(values) > 1 \
-                else "is off"
-            return (f"STONITH {state} (cluster property {name}={value})",
+            state = ("STONITH may be off, depending on a rule or a second property set"
+                     if len(values) > 1 else "STONITH is off")
+            return (f"{state} (cluster property {name}={value})",
                     f"enable it with {_ENABLE.format(name)}")
     return "", ""
 
@@ -243,10 +249,10 @@ def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
         remedy="add a quorum device (corosync-qdevice), or a fencing device for each node")]
 
 
-# The last result since the boot, for a start that cannot read the CIB
+# The last result since boot, for a start that cannot read the CIB
 
 def _record(machine: Machine, result: FencingVerdict) -> None:
-    """Save the result for a later start in this boot that cannot read the CIB.
+    """Save the result, in case a later start cannot read the CIB. It is kept until the next boot.
 
     A write error is ignored, because it is no reason to refuse a start that the CIB allows.
     """
@@ -271,7 +277,7 @@ def _remove_record(machine: Machine) -> None:
 
 
 def _recorded(machine: Machine) -> FencingVerdict | None:
-    """Return the last result since the boot; None if there is none or it is incomplete.
+    """Return the last result since boot; None if there is none or it is incomplete.
 
     The record needs no timestamp, because /run is empty after a boot.
     """

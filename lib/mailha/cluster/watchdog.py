@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Fencing by a watchdog (sbd): the settings that setup writes, and checks of a node's settings.
 
-A lost node resets itself, and the other node only waits. Each timeout must therefore be longer than
-the event that it waits for. No default of sbd, Pacemaker or corosync-qdevice is safe for a pair.
+A lost node resets itself, and the other node merely waits. Each timeout must therefore be longer
+than the event that it covers. The defaults of sbd, Pacemaker and corosync-qdevice are all unsafe
+for a pair.
 """
 
 from __future__ import annotations
@@ -17,38 +18,40 @@ from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 
 TIMEOUT = 10
-"""Promise: seconds after which a watchdog that is not fed resets its node."""
+"""Promise: a watchdog that is no longer fed resets its node after this many seconds."""
 
 HEARTBEAT, SYNC = 3, 5
-"""Seconds between two heartbeats to the witness, and seconds to wait for its vote after a
-membership change. The witness needs 1.2 heartbeats to drop a dead node; the heuristic runs
-meanwhile."""
+"""The interval between heartbeats to the witness, and the time to wait for its vote after a
+membership change, both in seconds. The witness takes 1.2 heartbeat intervals to drop a dead node;
+the heuristic runs during that time.
+"""
 
 MARGIN = 5
-"""Seconds for sbd to notice that its node has no quorum."""
+"""Time allowed for sbd to notice that its node has lost quorum, in seconds."""
 
 FENCING = SYNC + TIMEOUT + MARGIN
-"""Promise: with a witness, seconds after which a lost node counts as off."""
+"""Promise: with a witness, a lost node is considered off after this many seconds."""
 
 MESSAGE_WAIT = 2 * TIMEOUT
-"""Seconds after which a lost node counts as off if sbd uses a disk (msgwait)."""
+"""If sbd uses a disk, a lost node is considered off after this many seconds (msgwait)."""
 
 GUARD_START = 120
-"""Seconds for the start of a fencing-guard, which may have to wait for a node that has rejoined."""
+"""A fencing-guard's start timeout, in seconds. It may have to wait for a node that has rejoined."""
 
 LEVEL = "watchdog"
 """The name of the watchdog in a fencing topology. It is not a resource."""
 
 PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING}s", "no-quorum-policy": "suicide",
               "fence-reaction": "panic"}
-"""The cluster properties of a pair with a witness. With no-quorum-policy=freeze, two nodes could
-write when quorum returns."""
+"""The cluster properties for a pair with a witness. With no-quorum-policy=freeze, both nodes could
+write to the disk when quorum returns.
+"""
 
 FILES = ("/etc/default/sbd", "/etc/sysconfig/sbd")
-"""The configuration file of sbd: in Debian, and in RHEL and SUSE."""
+"""The sbd configuration file: first the Debian path, then the RHEL and SUSE path."""
 
 HEURISTIC = "/usr/sbin/mailha-vote"
-"""Succeeds if the directory in its argument is mounted, so the active node wins a split."""
+"""This program succeeds if the given directory is mounted, so the active node wins a split."""
 
 PROGRAM = "/usr/sbin/sbd"
 
@@ -62,7 +65,10 @@ _UNITS = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0, 
 
 
 class SbdSettings(NamedTuple):
-    """The sbd settings of one node, with the defaults of sbd. disks: empty with a witness."""
+    """The sbd settings of one node. The default values are sbd's own.
+
+    disks: empty if a witness is used.
+    """
 
     device: str = "/dev/watchdog"
     timeout: int = 5
@@ -102,7 +108,10 @@ def read(machine: Machine) -> SbdSettings | None:
 
 
 def quorum_section(witness: str, directory: str) -> str:
-    """Return the section "quorum" of corosync.conf. directory: where the mail disk is mounted."""
+    """Return the 'quorum' section of corosync.conf.
+
+    directory: where the mail disk is mounted.
+    """
     return f"""\
 quorum {{
     provider: corosync_votequorum
@@ -128,10 +137,10 @@ quorum {{
 # The rules
 
 def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
-    """Return the seconds after which Pacemaker counts a lost node as off; 0 without a timeout.
+    """Return how many seconds Pacemaker waits to consider a lost node off; 0 if no timeout is set.
 
-    A negative timeout means twice the timeout of sbd. If several values are possible, the longest
-    counts.
+    A negative timeout means twice the sbd timeout. If several values are possible, the longest is
+    returned.
     """
     def seconds(value: str) -> float:
         match = re.fullmatch(r"\s*\+?(\d+)\s*([a-z]*)\s*", value.lower())
@@ -153,7 +162,10 @@ def message_wait(machine: Machine, disk: str, timeout: float) -> int:
 
 
 def witness_votes(quorumtool: str) -> bool:
-    """Return True if this node has the vote of the witness. quorumtool: the output of VOTES."""
+    """Return True if this node has the witness's vote.
+
+    quorumtool: the output of VOTES.
+    """
     return quorum.parse_votes(quorumtool).has_witness_vote
 
 
@@ -165,10 +177,13 @@ def query_witness_vote(machine: Machine, timeout: float) -> bool:
 
 
 def no_vote_finding(corosync: str) -> errors.Degraded:
-    """Return the finding for a witness without a vote. corosync: the text of corosync.conf."""
+    """Return the finding for a witness that is not voting.
+
+    corosync: the text of corosync.conf.
+    """
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
-    # check/watchdog.py recognises this reason by the words before the colon, also from an older
-    # release on the other node.
+    # check/watchdog.py recognises this reason by the words before the colon, and the reason may
+    # come from an older release on the other node.
     return errors.Degraded(
         f"the witness {host} gives no vote: if one node stops now, the other one resets itself",
         remedy="do not stop or reboot a node; check corosync-qnetd on the witness, and run "
@@ -186,9 +201,11 @@ def wrong_reaction(cib: Cib) -> list[errors.Degraded]:
 
 
 def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Degraded]:
-    """Return a finding for each timeout that is too short for another timeout, the worst first.
+    """Return a finding for each timeout that is too short relative to another, worst first.
 
-    The cluster must have a watchdog timeout. corosync: the text of corosync.conf.
+    The cluster must have a watchdog timeout.
+
+    corosync: the text of corosync.conf.
     """
     values = quorum.settings(corosync)[0]
     if "quorum.device.model" not in values:
@@ -199,7 +216,7 @@ def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Deg
         return (int(value) if value.isdecimal() else default) / 1000
 
     heartbeat, sync = device("timeout", 10000), device("sync_timeout", 30000)
-    # With another policy Pacemaker does not reset the node, and sbd needs 4 s more.
+    # With any other policy, Pacemaker does not reset the node, and sbd takes 4 s longer.
     resets = all((value or "").lower() in ("suicide", "fence")
                  for value in property_values(cib, "no-quorum-policy"))
     required, fencing = sync + sbd.timeout + MARGIN + (0 if resets else 4), fencing_time(cib, sbd)

@@ -14,22 +14,23 @@ from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 
 NOT_QUORATE = 2
-"""An exit code of corosync-quorumtool."""
+"""The exit code of corosync-quorumtool when there is no quorum."""
 
 TIMEOUT = 10.0
 
 ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1"
-"""The commands that give a single node quorum. A second vote for the node would also work, but it
-cannot be undone, and corosync-qdevice then refuses to start."""
+"""The commands that give a single node quorum. Giving the node a second vote would also work, but
+that cannot be undone, and corosync-qdevice then refuses to start.
+"""
 
 
 def parse(output: str) -> QuorumVotes:
     """Return the votes in the output of corosync-quorumtool. Raises errors.Failed."""
-    ballot = quorum.parse_votes(output)
-    if not ballot.members or not ballot.needed:
+    votes = quorum.parse_votes(output)
+    if not votes.members or not votes.needed:
         raise errors.Failed("Corosync does not report its votes",
                             remedy=f"run '{' '.join(watchdog.VOTES)}' to see why")
-    return ballot
+    return votes
 
 
 def query_votes(machine: Machine, timeout: float) -> QuorumVotes:
@@ -39,7 +40,10 @@ def query_votes(machine: Machine, timeout: float) -> QuorumVotes:
 
 
 def no_vote_remedy(corosync: str) -> str:
-    """Return the remedy for a witness that does not vote. corosync: the text of corosync.conf."""
+    """Return the remedy for a witness that is not voting.
+
+    corosync: the text of corosync.conf.
+    """
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "the witness")
     return f"power on {host}; start corosync-qnetd there, and corosync-qdevice on each node; " \
         "'corosync-qdevice-tool -s' shows the connection"
@@ -48,18 +52,19 @@ def no_vote_remedy(corosync: str) -> str:
 def single_node_remedy(corosync: str, other: str) -> str:
     """Return the remedy for a node that has lost both the other node and the witness."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
-    return (f"start {other} or the witness {host}, and the mail starts automatically. If both are "
-            f"dead, unplug {other} so that it cannot boot, run '{ALONE}', and then 'mailha "
-            "takeover'. When both are back, run 'corosync-cfgtool -R', and restart "
+    return (f"start {other} or the witness {host}, and the mail service will start automatically. "
+            f"If both are dead, unplug {other} so that it cannot boot, run '{ALONE}', and then "
+            "'mailha takeover'. When both are back, run 'corosync-cfgtool -R', and restart "
             "corosync-qdevice")
 
 
 def require_spare_vote(machine: Machine, action: str) -> None:
-    """Raise errors.Failed if the loss of one more vote would cost the quorum.
+    """Raise errors.Failed if losing one more vote would cost the cluster its quorum.
 
-    Call it before anything that stops or restarts a node, Corosync, corosync-qdevice or the
-    witness. action: the name of that operation, such as "a drill". A cluster without a witness
-    always passes.
+    Call this before any operation that stops or restarts a node, Corosync, corosync-qdevice or the
+    witness. A cluster without a witness always passes.
+
+    action: the name of that operation, such as "a drill".
     """
     try:
         corosync = text_files.decode(machine.files.read(COROSYNC))
@@ -67,12 +72,14 @@ def require_spare_vote(machine: Machine, action: str) -> None:
         return
     if not quorum.parse_partial(corosync).device_votes:
         return
-    ballot = query_votes(machine, TIMEOUT)
-    if ballot.can_spare_a_node:
+    votes = query_votes(machine, TIMEOUT)
+    if votes.can_spare_a_node:
         return
-    refusal = f"so {action} could cost the quorum and stop the mail"
-    if ballot.witness_problem:
-        raise errors.Failed(f"{ballot.witness_problem}, {refusal}", remedy=no_vote_remedy(corosync))
-    if ballot.needs_witness:
-        raise errors.Failed(f"a node is off, {refusal}", remedy="start that node first; until "
-                            "then, do not restart the witness or corosync-qdevice")
+    refusal = f"so {action} could break quorum and stop the mail service"
+    if votes.witness_problem:
+        raise errors.Failed(f"{votes.witness_problem}, {refusal}", remedy=no_vote_remedy(corosync))
+    if votes.needs_witness:
+        raise errors.Failed(
+            f"a node is off, {refusal}",
+            remedy="start that node first; until then, do not restart the witness or "
+                   "corosync-qdevice")
