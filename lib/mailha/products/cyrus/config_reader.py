@@ -2,8 +2,9 @@
 """Read Cyrus's configuration without blocking on a dead server or disk.
 
 /etc/imapd.conf may be a link to the shared disk. It may also be on a network file system by
-mistake, which must be reported instead of waited for. A child process therefore reads it, and
-follows links one component at a time, only on local file systems (see mailha.node.paths).
+mistake, and that must be reported without waiting for the server. The file is therefore read by a
+child process, which follows links one component at a time, and only on local file systems (see
+mailha.node.paths).
 """
 
 from __future__ import annotations
@@ -24,9 +25,11 @@ def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = ""
                table: MountTable | None = None) -> Imapd:
     """Read and parse an imapd.conf.
 
-    timeout: seconds. partitions: see imapd.read(). table: the mount table, if it was already read.
+    timeout: in seconds.
+    partitions: see imapd.read().
+    table: the mount table, if it has already been read.
 
-    Raises ConfigurationUnusable, and paths.DiskSilent if a disk does not answer.
+    Raises ConfigurationUnusable, or paths.DiskSilent if a disk does not answer.
     """
     mount_table = table or mounts.mounts(machine)
     try:
@@ -36,14 +39,14 @@ def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = ""
     except ConfigurationMissing as error:
         if error.reason != f"{path} does not exist":
             raise       # an included file is missing
-        raise ConfigurationMissing(error.reason,
-                                   remedy="install and configure Cyrus on this node, or set "
-                                   "imapd_conf to its imapd.conf (--imapd-conf of 'mailha "
-                                   "storage')") from None
+        raise ConfigurationMissing(
+            error.reason,
+            remedy="install and configure Cyrus on this node, or set imapd_conf to its imapd.conf "
+                   "(--imapd-conf for 'mailha storage')") from None
 
 
 def read_file(machine: Machine, path: str, timeout: float) -> bytes:
-    """Return the content of another file of Cyrus. Raises as read_imapd()."""
+    """Return the contents of any other Cyrus file. Raises the same errors as read_imapd()."""
     table = mounts.mounts(machine)
     content: bytes = _in_child(machine, path, timeout, lambda: _load(machine, table, path))
     return content
@@ -64,7 +67,7 @@ def _in_child(machine: Machine, path: str, timeout: float, read: Callable[[], An
 
 
 def _load(machine: Machine, table: MountTable, path: str) -> bytes:
-    """Return the content of one file, from a local file system. Raises ConfigurationUnusable."""
+    """Return the contents of a file on a local file system. Raises ConfigurationUnusable."""
     root = table.find("/").identifier
 
     def accept(mount: Mount) -> bool:
@@ -77,9 +80,9 @@ def _load(machine: Machine, table: MountTable, path: str) -> bytes:
         raise ConfigurationMissing(f"{path} does not exist",
                                    remedy="create it, or specify the right file") from None
     except PermissionError as error:
-        raise ConfigurationForbidden(f"cannot read {path}: {error.strerror}",
-                                     remedy="run this as root, or make the file readable for "
-                                            "root") from None
+        raise ConfigurationForbidden(
+            f"cannot read {path}: {error.strerror}",
+            remedy="run this as root, or make the file readable by root") from None
     except OSError as error:
         raise ConfigurationUnusable(f"cannot read {path}: {error.strerror}",
                                     remedy="check that it is a regular file") from None
@@ -87,7 +90,7 @@ def _load(machine: Machine, table: MountTable, path: str) -> bytes:
         mount = refused.mount
         raise ConfigurationUnusable(
             f"{path} is read from '{mount.mount_point}' ({mount.fstype} {mount.source}), whose "
-            "server may be dead", remedy="keep Cyrus's configuration on a disk of this node"
-        ) from None
+            "server may be dead",
+            remedy="keep Cyrus's configuration on one of this node's disks") from None
     except errors.MailhaError as error:
         raise ConfigurationUnusable(error.reason, remedy=error.remedy) from None

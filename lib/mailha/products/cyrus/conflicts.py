@@ -5,12 +5,12 @@ Cyrus reports these problems only in its log, or not at all (measured with 3.6):
 
 * A command without "-C FILE" reads the node's /etc/imapd.conf, whatever file the master was given.
   It then "recovers" the databases of another instance, or serves that instance's mail.
-* The first instance gets a listener on "*" or "localhost". The second instance runs without the
-  service, and only logs that.
-* Cyrus removes a unix socket before it creates it, so the second instance takes it from the first.
+* A listener on "*" or "localhost" goes to the instance that starts first. The second instance runs
+  without the service, and merely logs the fact.
+* Cyrus removes a unix socket before creating it, so the second instance takes it from the first.
 * Two sets of locks for the same mailbox protect nothing. A shared `proc` directory shows the
   sessions of both instances.
-* Without "ctl_cyrusdb -r" in START, the databases are opened as a crash has left them.
+* Without "ctl_cyrusdb -r" in START, the databases are opened in whatever state a crash left them.
 """
 
 from __future__ import annotations
@@ -26,14 +26,17 @@ from mailha.products.cyrus.imapd import ConfigurationUnusable, Imapd
 _TEMPORARY = "temp_path"
 """Instances may share this directory, because the names of temporary files are unique."""
 
-# Options of imapd.conf that name a unix socket. By default the socket is in configdirectory.
+# The imapd.conf options that name a unix socket. By default the socket is in configdirectory.
 _SOCKETS = ("lmtpsocket", "idlesocket", "notifysocket", "ptloader_sock", "nntpsocket")
 
 
 # Paths that only one instance may use
 
 class PathClaim(NamedTuple):
-    """A path that only one instance may use. place: the file, line and option that set it."""
+    """A path that only one instance may use.
+
+    place: the file, line and option that set it.
+    """
 
     path: str
     place: str
@@ -42,7 +45,7 @@ class PathClaim(NamedTuple):
 def claims(configuration: Imapd, places: Iterable[CyrusListener]) -> list[PathClaim]:
     """Return every path in imapd.conf and cyrus.conf that only this instance may use.
 
-    places: where the services of its cyrus.conf listen.
+    places: where the services in its cyrus.conf listen.
     """
     lines = {option.key: option.place for option in configuration.options}
     paths = [PathClaim(use.path, f"{lines.get(use.key, configuration.path)}: {use.key}")
@@ -58,7 +61,7 @@ def claims(configuration: Imapd, places: Iterable[CyrusListener]) -> list[PathCl
 
 def conflict(own: Sequence[PathClaim], others: Sequence[PathClaim], resource: str
              ) -> ConfigurationUnusable | None:
-    """Return an error for the first own path that overlaps one of another instance; else None.
+    """Return an error for the first of our paths that overlaps another instance's, or None.
 
     resource: the name of the other instance, for the message.
     """
@@ -74,7 +77,7 @@ def conflict(own: Sequence[PathClaim], others: Sequence[PathClaim], resource: st
 
 
 def outside(own: Sequence[PathClaim], root: str) -> list[PathClaim]:
-    """Return the paths that are outside the directory of the instance."""
+    """Return the paths that are outside the instance's directory."""
     return [claim for claim in own if not is_at_or_below(claim.path, root)]
 
 
@@ -84,8 +87,10 @@ def findings(entries: Sequence[MasterEntry], places: Sequence[CyrusListener], *,
              configuration: str, address: str) -> Iterator[ConfigurationUnusable]:
     """Yield the errors in the entries of a cyrus.conf, the most serious first.
 
-    places: where the entries listen. path: the cyrus.conf. configuration: the imapd.conf. address:
-    the floating address of the instance; "" if it is the only instance.
+    places: where the entries listen.
+    path: the path of the cyrus.conf.
+    configuration: the path of the imapd.conf.
+    address: the instance's floating address; "" if it is the only instance.
     """
     yield from _configurations(entries, configuration)
     if address:
@@ -102,8 +107,9 @@ def partitions(entries: Sequence[MasterEntry], imapd: Imapd) -> Iterator[Configu
     default = next((option for option in imapd.options if option.key == "defaultpartition"), None)
     if default and any(entry.program in ("imapd", "lmtpd") for entry in entries) \
             and not any(use.key == f"partition-{default.value.lower()}" for use in imapd.uses):
-        yield default.error(f"partition-{default.value} is not defined, so Cyrus serves no client",
-                            "add it, or name an existing partition")
+        yield default.error(
+            f"partition-{default.value} is not defined, so Cyrus cannot serve any client",
+            "add it, or specify an existing partition")
 
 
 def recovers(entry: MasterEntry) -> bool:
@@ -124,7 +130,7 @@ def recovery_entry(configuration: str) -> str:
 def runs_cyrus_program(entry: MasterEntry) -> bool:
     """Return True if an entry runs a Cyrus program, which reads an imapd.conf.
 
-    The master looks up a name without a directory among Cyrus's programs.
+    If a command has no directory part, the master looks for it among Cyrus's programs.
     """
     words = entry.command
     return entry.program in profile.PROGRAMS or not words[0].startswith("/") \
@@ -143,9 +149,9 @@ def _configurations(entries: Sequence[MasterEntry], configuration: str
                               f"{configuration}", f"change the option to '-C {configuration}'")
         elif configuration != profile.CONFIGURATION:
             yield entry.error(
-                f"'{entry.command[0]}' has no '-C {configuration}', so it would work on the "
-                f"data of {profile.CONFIGURATION}",
-                "add the option to each command, because the master does not pass its -C on")
+                f"'{entry.command[0]}' has no '-C {configuration}', so it would use the data "
+                f"configured in {profile.CONFIGURATION}",
+                "add the option to each command, because the master does not pass on its own -C")
 
 
 def _listeners(places: Sequence[CyrusListener], address: str) -> Iterator[ConfigurationUnusable]:
@@ -158,9 +164,9 @@ def _listeners(places: Sequence[CyrusListener], address: str) -> Iterator[Config
             continue        # the instance's second address, of the other IP version
         listen = place.entry.listen
         if place.host in ("", "*") or host in ("0.0.0.0", "::"):
-            problem = "listens on every address of the node, not only on that of the instance"
+            problem = "listens on every address of the node, not only on the instance's address"
         elif place.host == "localhost" or _is_common(host):
-            problem = "is an address that all instances share, not that of the instance"
+            problem = "is an address that all instances share, not the instance's own address"
         elif not host:
             problem = "is a host name, which may resolve differently from the instance's address"
         else:
@@ -182,13 +188,13 @@ def _duplicates(places: Sequence[CyrusListener]) -> Iterator[ConfigurationUnusab
         first = by_endpoint.setdefault(cyrusconf.endpoint_of(place), place.entry)
         if first is not place.entry:
             yield place.entry.error(f"listen=\"{place.entry.listen}\" is already used by "
-                                    f"{first.name} in line {first.line}, so Cyrus would skip this "
+                                    f"{first.name} on line {first.line}, so Cyrus would skip this "
                                     "service", "remove one of the two")
 
 
 def _recovery(entries: Sequence[MasterEntry], path: str, configuration: str
               ) -> Iterator[ConfigurationUnusable]:
-    """Yield an error if START does not recover the databases. A custom script might, and passes."""
+    """Yield an error if START does not recover the databases. Any custom script is assumed to."""
     if not any(recovers(entry) or entry.section == START and not runs_cyrus_program(entry)
                for entry in entries):
         yield ConfigurationUnusable(

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Parse cyrus.conf(5): what Cyrus's master runs, and where its services listen.
 
-The syntax is that of the master (master/masterconf.c, 2.4 to 3.10; compared with 3.6):
+The syntax follows the master's parser (master/masterconf.c, 2.4 to 3.10; verified against 3.6):
 
 * A section starts with its name and "{" on one line, and ends at a line that begins with "}".
 * Each line in it is an entry: an alphanumeric name, then KEY=VALUE arguments. A value with blanks
@@ -31,7 +31,7 @@ START, SERVICES, EVENTS, DAEMON = "START", "SERVICES", "EVENTS", "DAEMON"
 SECTIONS = (START, SERVICES, EVENTS, DAEMON)
 
 MAX_LINE_LENGTH = 4094
-"""The most characters in a line. The master reads the rest as a separate line."""
+"""Maximum line length, in characters. The master reads any excess as a separate line."""
 
 WRAPPERS = ("chrt", "env", "ionice", "nice", "nohup", "taskset", "timeout", "sh", "bash", "dash")
 """Programs that run the command in their arguments. Debian's cyrus.conf uses nice."""
@@ -41,12 +41,12 @@ _TRANSPORTS = ("tcp", "tcp4", "tcp6", "udp", "udp4", "udp6")
 
 TLS = "tls"
 NO_BANNER = "cyrus"
-"""The protocols in addition to _PROTOCOLS: implicit TLS, and any without a known banner."""
+"""Two values beyond those in _PROTOCOLS: implicit TLS, and any protocol with no known banner."""
 
 # The protocol of each program.
 _PROTOCOLS = {"imapd": "imap", "proxyd": "imap", "pop3d": "pop3", "pop3proxyd": "pop3",
               "lmtpd": "lmtp", "lmtpproxyd": "lmtp", "timsieved": "sieve", "httpd": "http"}
-# For these programs the option -s means implicit TLS.
+# For these programs, the -s option means implicit TLS.
 _WITH_TLS = ("imapd", "proxyd", "pop3d", "pop3proxyd", "httpd", "nntpd")
 
 _PORT_OF_LMTP = "24"
@@ -56,7 +56,10 @@ _PORT_OF_LMTP = "24"
 class MasterEntry(NamedTuple):
     """One entry of cyrus.conf.
 
-    section: one of SECTIONS. name: of the entry. arguments: by key. path, line: its location.
+    section: one of SECTIONS.
+    name: the name of the entry.
+    arguments: its arguments, by key.
+    path, line: its location.
     """
 
     section: str
@@ -72,7 +75,7 @@ class MasterEntry(NamedTuple):
 
     @property
     def words(self) -> list[str]:
-        """The words of the command, split as the master does. It does not support quoting."""
+        """The words of the command, split as by the master, which does not support quoting."""
         return self.arguments.get("cmd", "").split()
 
     @property
@@ -94,7 +97,7 @@ class MasterEntry(NamedTuple):
 
     @property
     def configuration(self) -> str:
-        """The imapd.conf that the command names with -C, "" if it names none."""
+        """The imapd.conf that the command specifies with -C; "" if it specifies none."""
         return configuration_of(self.command, "", "-C")
 
     @property
@@ -104,12 +107,12 @@ class MasterEntry(NamedTuple):
 
     @property
     def protocol(self) -> str:
-        """Its transport: tcp, tcp4, tcp6, udp, udp4 or udp6."""
+        """The entry's transport protocol: tcp, tcp4, tcp6, udp, udp4 or udp6."""
         return self.arguments.get("proto", "tcp")
 
     @property
     def max_children(self) -> int:
-        """The most processes that may run at a time (maxchild); -1 for no limit."""
+        """The maximum number of simultaneous processes (maxchild); -1 for no limit."""
         value = self.arguments.get("maxchild", "-1")
         return int(value) if value.lstrip("-").isdigit() and len(value) < 10 else -1
 
@@ -124,9 +127,11 @@ class MasterEntry(NamedTuple):
 class CyrusListener(NamedTuple):
     """Where one service listens.
 
-    entry: its entry. speaks: "imap", "pop3", "lmtp", "sieve", "http", TLS or NO_BANNER. host: as
-    written, "" for none. port: its number. path: the unix socket; if it is set, host and port are
-    unused.
+    entry: the service's entry in cyrus.conf.
+    speaks: "imap", "pop3", "lmtp", "sieve", "http", TLS or NO_BANNER.
+    host: the host as written; "" if there is none.
+    port: the port number.
+    path: the unix socket. If it is set, host and port are unused.
     """
 
     entry: MasterEntry
@@ -144,7 +149,9 @@ class CyrusListener(NamedTuple):
 def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
     """Return all entries in order, and warnings about sections that the master ignores.
 
-    path: for messages. Raises ConfigurationUnusable, which covers all invalid lines.
+    path: the file name to use in messages.
+
+    Raises a single ConfigurationUnusable that covers all invalid lines.
     """
     if content.startswith(BYTE_ORDER_MARK + b"#"):
         content = content[len(BYTE_ORDER_MARK):]        # before a comment it does no harm
@@ -152,26 +159,27 @@ def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
     entries: list[MasterEntry] = []
     warnings: list[str] = []
     faults: list[ConfigurationUnusable] = []
-    seen: dict[str, int] = {}
+    first_line: dict[str, int] = {}
     section = ""                    # the open section, in upper case
     is_read = False                 # True if the master reads the open section
     for number, line in enumerate(content.decode("utf-8", "surrogateescape").split("\n"), 1):
         place = f"{path} line {number}"
         if len(line) > MAX_LINE_LENGTH:
-            raise ConfigurationUnusable(f"{place} has more than {MAX_LINE_LENGTH} characters, so "
-                                        "Cyrus would read it as two", remedy="shorten it")
+            raise ConfigurationUnusable(
+                f"{place} is longer than {MAX_LINE_LENGTH} characters, so Cyrus would read it as "
+                "two lines", remedy="shorten it")
         text = line.partition("#")[0].strip(_BLANKS)
         if not text:
             continue
         if not section:
             section = _section_name(text, place)
-            if section in seen:
-                warnings.append(f"{place}: Cyrus ignores this second section {section}; the first "
-                                f"is in line {seen[section]}")
-            is_read = section in SECTIONS and section not in seen
+            if section in first_line:
+                warnings.append(f"{place}: Cyrus ignores this second {section} section; the first "
+                                f"is on line {first_line[section]}")
+            is_read = section in SECTIONS and section not in first_line
             if section not in SECTIONS:
                 warnings.append(f"{place}: Cyrus ignores the unknown section {section}")
-            seen.setdefault(section, number)
+            first_line.setdefault(section, number)
         elif text.startswith("}"):
             section = ""
         elif is_read:
@@ -181,8 +189,9 @@ def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
                 faults.append(error)
     faults += _duplicate_names(entries)
     if section:
-        faults.append(ConfigurationUnusable(f"{path} line {seen[section]}: the section {section} "
-                                            "is not closed", remedy="add a line with '}'"))
+        faults.append(ConfigurationUnusable(
+            f"{path} line {first_line[section]}: the {section} section is not closed",
+            remedy="add a line with '}'"))
     if faults:
         raise combined(faults)
     return entries, warnings
@@ -200,8 +209,9 @@ def _duplicate_names(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusab
 def places(entries: Iterable[MasterEntry], ports: Mapping[str, int]) -> list[CyrusListener]:
     """Return where each service listens.
 
-    ports: the port numbers by name, from /etc/services. Raises ConfigurationUnusable for unknown
-    ports, because the master would skip those services.
+    ports: the port numbers by name, from /etc/services.
+
+    Raises ConfigurationUnusable for unknown ports, because the master would skip those services.
     """
     listeners: list[CyrusListener] = []
     faults: list[ConfigurationUnusable] = []
@@ -243,7 +253,7 @@ def speaks(entry: MasterEntry) -> str:
 
 
 def split(listen: str) -> tuple[str, str]:
-    """Return host and port of "host:port", "[address]:port" or "port", as the master splits it."""
+    """Split "host:port", "[address]:port" or "port" into host and port, as the master does."""
     head, bracket, tail = listen.rpartition("]")
     if bracket:
         return head.lstrip("["), tail[1:] if tail.startswith(":") else ""
@@ -324,7 +334,7 @@ def _place(entry: MasterEntry, ports: Mapping[str, int]) -> CyrusListener:
         if not number:
             lmtp_hint = f" ({_PORT_OF_LMTP} for LMTP)" if port == "lmtp" else ""
             raise entry.error(
-                f"listen=\"{listen}\": /etc/services of this node has no port '{port}', so Cyrus "
+                f"listen=\"{listen}\": port '{port}' is not in this node's /etc/services, so Cyrus "
                 "would silently skip the service", f"use the port number{lmtp_hint}")
     if not 0 < number < 65536:
         raise entry.error(f"listen=\"{listen}\" has no valid port", "write ADDRESS:PORT")
@@ -337,7 +347,7 @@ def _name(word: str) -> str:
 
 
 def _name_length(text: str) -> int:
-    """Return the number of ASCII alphanumeric characters at the start of a text."""
+    """Return the number of ASCII alphanumeric characters at the start of a string."""
     for number, character in enumerate(text):
         if not (character.isascii() and character.isalnum()):
             return number

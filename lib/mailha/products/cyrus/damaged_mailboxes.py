@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the mailboxes that a power cut has damaged, and report them from the agent.
+"""Find the mailboxes damaged by a power cut, so that the agent can report them.
 
-A unit repairs them (see index_repair.py). The agent starts the unit after Cyrus, stops it before
-Cyrus, and reports "degraded" while a mailbox stays damaged. The agents for Cyrus and for BlueMind 3
-and 4 share this code.
+A systemd unit repairs them (see index_repair.py). The agent starts the unit after Cyrus, stops it
+before Cyrus, and reports "degraded" as long as a mailbox remains damaged. The agents for Cyrus and
+for BlueMind 3 and 4 share this code.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from mailha.products.cyrus.group import NAME
 from mailha.services.service import SYSTEMD, Group, Service
 
 DIRECTORY = "/run/mailha/closed"
-"""Contains one file for each resource, with the mailboxes that could not be repaired."""
+"""Contains one file for each resource, listing the mailboxes that could not be repaired."""
 
 LARGEST = 1 << 28
-"""The most bytes in such a file. An upgrade may drop every mailbox."""
+"""Maximum size of such a file, in bytes. It is large because an upgrade may drop every mailbox."""
 
 STOP_TIMEOUT = 10.0
-"""Seconds for the repair unit to stop. The next start resumes the repair."""
+"""Timeout for stopping the repair unit, in seconds. The next start resumes the repair."""
 
 EXTRA_TIMEOUT = 5.0
 """Seconds that a disk may take to answer, in addition to the time for the search."""
@@ -40,18 +40,20 @@ def unit(resource: str) -> str:
 
 
 def start_repair(call: Call, machine: Machine, group: Group) -> None:
-    """Start the repair unit if the group has a Cyrus. Failures are only logged."""
+    """Start the repair unit if the group includes Cyrus. Failures are only logged."""
     if all(service.name != NAME for service in group.services):
         return
     try:
         # The results from before this start are outdated.
         machine.files.remove(resource_path(DIRECTORY, call.resource))
         if group.manager != SYSTEMD:
-            raise errors.Failed("the automatic repair needs systemd", remedy="after a failover or "
-                                f"an upgrade, run 'mailha mailboxes --repair {call.resource}'")
+            raise errors.Failed(
+                "the automatic repair needs systemd",
+                remedy="after a failover or an upgrade, run "
+                       f"'mailha mailboxes --repair {call.resource}'")
         machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.time_left() / 4))
     except errors.MailhaError as error:
-        call.log.warning(f"mailboxes that a power cut has damaged are not repaired: {error}")
+        call.log.warning(f"mailboxes damaged by a power cut will not be repaired: {error}")
 
 
 def with_repair_unit(group: Group) -> Group:
@@ -60,12 +62,13 @@ def with_repair_unit(group: Group) -> Group:
     return group._replace(services=[*group.services, repair])
 
 
-def find_damaged(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[list[str],
-                                                                                        int]:
+def find_damaged(machine: Machine, directories: Sequence[str], timeout: float
+                 ) -> tuple[list[str], int]:
     """Return the directories with a damaged mailbox, and how many directories were checked.
 
-    timeout: seconds, after which the partial result is returned. Raises paths.DiskSilent if the
-    disk does not answer at all.
+    timeout: the number of seconds after which a partial result is returned.
+
+    Raises paths.DiskSilent if the disk does not answer at all.
     """
     end = time.monotonic() + timeout
 
@@ -87,8 +90,9 @@ def find_damaged(machine: Machine, directories: Sequence[str], timeout: float) -
 def save_unrepaired(machine: Machine, resource: str, refused: Mapping[str, str]) -> None:
     """Save which mailboxes are still damaged after a check of all mailboxes, and why.
 
-    refused: the reason by directory, or by name for a mailbox without a directory. Raises
-    errors.Failed.
+    refused: the reasons, keyed by directory, or by name for a mailbox without a directory.
+
+    Raises errors.Failed.
     """
     machine.files.make_directory(DIRECTORY, 0o755)
     machine.files.write_atomic(resource_path(DIRECTORY, resource), pack(
@@ -107,9 +111,9 @@ def read_unrepaired(machine: Machine, resource: str) -> dict[str, str] | None:
 def require_undamaged(machine: Machine, group: Group, timeout: float) -> None:
     """Raise errors.Degraded if a mailbox that could not be repaired is still damaged.
 
-    A damaged mailbox bounces the mail of one user while all other checks pass. Only the mailboxes
-    that the last repair has left are checked, so nothing is reported during a repair. A failed
-    repair unit is reported, too.
+    Mail for a damaged mailbox bounces even though all other checks pass. Only the mailboxes that
+    the last repair run could not fix are checked, so nothing is reported during a repair. A failed
+    repair unit is also reported.
     """
     resource = group.resource
     if all(service.name != NAME for service in group.services):
@@ -129,9 +133,10 @@ def require_undamaged(machine: Machine, group: Group, timeout: float) -> None:
         return              # the disk has its own check
     if unusable:
         more = f" ({len(unusable) - 1} more cannot be opened)" if len(unusable) > 1 else ""
-        first = "" if unusable[0].startswith("/") else "restore it (see 'man mailha-cyrus'); "
+        restore_hint = "" if unusable[0].startswith("/") \
+            else "restore it (see 'man mailha-cyrus'); "
         raise errors.Degraded(f"Cyrus cannot open the mailbox {unrepaired[unusable[0]]}{more}",
-                              remedy=f"{first}then: mailha mailboxes --repair {resource}")
+                              remedy=f"{restore_hint}then: mailha mailboxes --repair {resource}")
 
 
 def _has_failed(machine: Machine, resource: str, timeout: float) -> bool:

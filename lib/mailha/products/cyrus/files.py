@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check for missing files that Cyrus needs but does not report at its start.
+"""Check for missing files that Cyrus needs but does not complain about at startup.
 
 Measured with 3.6:
 
-* The master exits if the program of a service is missing. A missing event program is ignored.
+* The master exits if the program for a service is missing. A missing event program is ignored.
 * A program that cannot read its TLS key exits at the first connection. Without the password file,
   no user can log in.
 * If the list of mailboxes is missing, Cyrus creates an empty one. Each user's mailbox then "does
@@ -29,7 +29,7 @@ from mailha.products.cyrus.profile import CONFIGURATION
 
 # Programs, certificates and passwords
 
-# Options of imapd.conf(5) from 2.4 to 3.10. Each may have the name of a service as a prefix.
+# imapd.conf(5) options in Cyrus 2.4 to 3.10. Each may be prefixed with a service name.
 _CERTIFICATES = ("tls_server_cert", "tls_cert_file")
 _KEYS = ("tls_server_key", "tls_key_file")
 _AUTHORITIES = ("tls_client_ca_file", "tls_client_ca_dir", "tls_ca_file", "tls_ca_path",
@@ -41,22 +41,27 @@ OFF = "disabled"
 MISSING, UNREADABLE = "missing", "hidden"
 
 Finding = tuple[ConfigurationUnusable, bool]
-"""A problem with a configured file, and True if it keeps users from their mail."""
+"""A problem with a configured file, and whether it prevents users from accessing their mail."""
 
 
-def missing_programs(machine: Machine, entries: Sequence[MasterEntry], homes: Sequence[str],
+def missing_programs(machine: Machine, entries: Sequence[MasterEntry], search_path: Sequence[str],
                      timeout: float) -> Iterator[Finding]:
     """Yield a finding for each entry of cyrus.conf whose program does not exist.
 
-    homes: where the master looks up a name without a directory. timeout: seconds for the disk. A
-    missing program in EVENTS is not fatal. Raises ChildFailed.
+    A missing program in EVENTS is not fatal.
+
+    search_path: the directories in which the master looks for a command given without a path.
+    timeout: the timeout for disk access, in seconds.
+
+    Raises ChildFailed.
     """
     programs = {entry.words[0] for entry in entries}
 
     def find_missing() -> bytes:
         missing = []
         for name in sorted(programs):
-            places = [name] if name.startswith("/") else [f"{home}/{name}" for home in homes]
+            places = [name] if name.startswith("/") \
+                else [f"{directory}/{name}" for directory in search_path]
             if not any(map(machine.files.exists, places)):
                 missing.append(os.fsencode(name))
         return b"\0".join(missing)
@@ -66,7 +71,7 @@ def missing_programs(machine: Machine, entries: Sequence[MasterEntry], homes: Se
     for entry in entries:
         name = entry.words[0]
         if name in missing:
-            place = "" if name.startswith("/") else f" in {' or '.join(homes[:3])}"
+            place = "" if name.startswith("/") else f" in {' or '.join(search_path[:3])}"
             is_fatal = entry.section != EVENTS
             effect = "Cyrus exits on this line" if is_fatal else "Cyrus continues without it"
             yield entry.error(f"its program '{name}' does not exist{place}, and {effect}",
@@ -77,27 +82,31 @@ def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[CyrusListe
                      timeout: float) -> Iterator[Finding]:
     """Yield a finding for each file in imapd.conf that Cyrus cannot read.
 
-    places: where the services listen. Certificate and key are essential only if a service uses
-    implicit TLS. user: the user that must read the files. Raises ChildFailed.
+    The certificate and key are essential only if a service uses implicit TLS.
+
+    places: where the services listen.
+    user: the user who must be able to read the files.
+
+    Raises ChildFailed.
     """
-    secure = [place.entry for place in places if place.speaks == TLS]
+    tls_services = [place.entry for place in places if place.speaks == TLS]
     certificates = [option for option in imapd.options if _is_one_of(option, _CERTIFICATES)]
     keys = [option for option in imapd.options if _is_one_of(option, _KEYS)]
-    for entry in secure[:1]:
+    for entry in tls_services[:1]:
         if all(option.value == OFF for option in certificates):
             yield entry.error(f"it uses TLS (-s), but {imapd.path} sets no certificate",
                               "set tls_server_cert and its key"), True
     passwords = [option for option in imapd.options if _is_one_of(option, (_PASSWORDS,))]
-    essential = [*(certificates + keys if secure else ()),
+    essential = [*(certificates + keys if tls_services else ()),
                  *(passwords if imapd.sasldb else ())]
     others = [option for option in imapd.options
               if option not in essential
               and _is_one_of(option, (*_CERTIFICATES, *_KEYS, *_AUTHORITIES))]
-    named = [option for option in essential + others if option.value.startswith("/")]
-    if not named:
+    file_options = [option for option in essential + others if option.value.startswith("/")]
+    if not file_options:
         return
-    problems = _unreadable(machine, [option.value for option in named], user, timeout)
-    for option in named:
+    problems = _unreadable(machine, [option.value for option in file_options], user, timeout)
+    for option in file_options:
         problem = problems.get(option.value, "")
         if problem == MISSING:
             yield option.error(f"'{option.value}' does not exist",
@@ -114,7 +123,7 @@ def _is_one_of(option: Option, names: Iterable[str]) -> bool:
 
 def _unreadable(machine: Machine, files: Sequence[str], user: str, timeout: float
                 ) -> dict[str, str]:
-    """Return MISSING or HIDDEN for files that a user cannot read. Raises ChildFailed."""
+    """Return MISSING or UNREADABLE for each file that a user cannot read. Raises ChildFailed."""
     places = {path: machine.root + path for path in files}
 
     def check_access() -> bytes:
@@ -129,7 +138,7 @@ def _unreadable(machine: Machine, files: Sequence[str], user: str, timeout: floa
 
 
 def switch_user(user: str) -> None:
-    """Switch to a user's uid and groups. Call it only in a child; it has no effect unless root."""
+    """Switch to a user's uid and groups, if running as root. Call this only in a child process."""
     try:
         entry = pwd.getpwnam(user)
         os.initgroups(user, entry.pw_gid)
@@ -144,9 +153,10 @@ def switch_user(user: str) -> None:
 def require_owner(machine: Machine, imapd: Imapd, user: str, timeout: float) -> None:
     """Raise an error unless Cyrus's user owns the configdirectory.
 
-    The data belongs to a uid, which may be that of another user on this node. Raises
-    errors.NotAllowedHere, and errors.Failed if the directory is missing or its disk does not
-    answer.
+    The data is owned by a numeric uid, which may belong to a different user on this node.
+
+    Raises errors.NotAllowedHere if the owner is wrong.
+    Raises errors.Failed if the directory is missing or its disk does not answer.
     """
     directory = imapd.directory
 
@@ -167,7 +177,7 @@ def require_owner(machine: Machine, imapd: Imapd, user: str, timeout: float) -> 
                             remedy="check that it exists and that its disk works") from None
     if answer == b"no user":
         raise errors.NotInstalled(f"the user '{user}' does not exist on this node",
-                                  remedy="install Cyrus, or set the parameter user")
+                                  remedy="install Cyrus, or set the 'user' parameter")
     if answer == b"missing":
         raise errors.Failed(
             f"{directory}, the configdirectory in {imapd.path}, does not exist",
@@ -177,7 +187,7 @@ def require_owner(machine: Machine, imapd: Imapd, user: str, timeout: float) -> 
     if uid != owner:
         remedy = f"give '{user}' the same uid on every node ('usermod -u')"
         if owner == "0":
-            remedy = f"if root has created it, run 'chown -R {shlex.join([user, directory])}'"
+            remedy = f"if it was created by root, run 'chown -R {shlex.join([user, directory])}'"
         raise errors.NotAllowedHere(
             f"{directory} belongs to uid {owner}, but '{user}' has uid {uid} on this node",
             remedy=remedy)
@@ -196,14 +206,16 @@ HEADER = "cyrus.header"
 """The file that every mailbox directory contains."""
 
 MAX_DIRECTORIES = 10000
-"""The most directories to search for a mailbox. If one exists, it is found after a few."""
+"""Maximum number of directories to search for a mailbox. If any exists, a few are enough."""
 
 
 def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) -> None:
     """Raise errors.NotAllowedHere if a server has mail but no list of mailboxes.
 
     The check passes if Cyrus has never run, if the partitions are empty, or if it is uncertain
-    whether the list is missing. timeout: seconds for the disks.
+    whether the list is missing.
+
+    timeout: the timeout for disk access, in seconds.
     """
     values = {option.key: option.value for option in imapd.options}
     if values.get(TYPE, IN_FILES[0]) not in IN_FILES \
@@ -226,11 +238,12 @@ def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) ->
     if mailbox:
         option = "" if imapd.path == CONFIGURATION else f" -C {imapd.path}"
         raise errors.NotAllowedHere(
-            # Short, so that the location of the backup fits into crm_mon's 128 characters.
+            # Kept short so that the backup location fits within crm_mon's 128 characters.
             f"{path} is missing, but mail exists",
             remedy=f"restore it from {imapd.directory}/db.backup1 or a backup: without it Cyrus "
-                   f"serves no mailbox, such as that in {mailbox[len(machine.root):]}; to start "
-                   f"with no mailboxes, run 'ctl_mboxlist{option} -u < /dev/null' as Cyrus's user")
+                   f"cannot serve any mailbox, such as the one in {mailbox[len(machine.root):]}; "
+                   f"to start with no mailboxes, run 'ctl_mboxlist{option} -u < /dev/null' as "
+                   "Cyrus's user")
 
 
 def _exists(path: str, *, may_be_empty: bool) -> bool:
@@ -245,10 +258,10 @@ def _exists(path: str, *, may_be_empty: bool) -> bool:
 
 
 def _find_mailbox(directories: list[str]) -> str:
-    """Return the directory of any mailbox at or below some directories, "" if none is found."""
-    left = MAX_DIRECTORIES
-    while directories and left:
-        left -= 1
+    """Return the directory of any mailbox at or below the given directories; "" if none."""
+    remaining = MAX_DIRECTORIES
+    while directories and remaining:
+        remaining -= 1
         directory = directories.pop()
         try:
             with os.scandir(directory) as entries:

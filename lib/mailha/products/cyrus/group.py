@@ -24,15 +24,16 @@ RUN_DIRECTORY = "/run/mailha/cyrus"
 PID_DIRECTORY = "/run/mailha/cyrus-pid"
 
 PORTS = ("/etc/services", "/usr/etc/services")
-"""The files with port names. openSUSE has the second, and only local additions in the first."""
+"""The files that define port names. openSUSE uses the second; its first holds local additions."""
 
 
 class CyrusInstance:
-    """The paths of one instance, from the parameters of the resource.
+    """The paths of one instance, derived from the resource's parameters.
 
-    configuration, services: its imapd.conf and cyrus.conf. program: its master with all links
-    resolved; "" until that is known. data: its data directory; "" if imapd.conf determines it.
-    alone: True if it is the only instance on its node, run by the distribution's unit.
+    configuration, services: its imapd.conf and cyrus.conf.
+    program: the path of its master, with all links resolved; "" until that is known.
+    data: its data directory; "" if imapd.conf determines it.
+    alone: True if it is the only instance on its node, and is run by the distribution's unit.
     """
 
     def __init__(self, call: Call) -> None:
@@ -52,7 +53,7 @@ class CyrusInstance:
     def pid_file(self) -> str:
         """The master's pid file in /run, named after the resource.
 
-        The distribution's unit uses another file.
+        The distribution's unit uses a different file.
         """
         return f"{PID_DIRECTORY}/{self.resource}"
 
@@ -70,37 +71,39 @@ class CyrusInstance:
     def homes(self) -> list[str]:
         """Return the directories in which the master looks up commands without a path.
 
-        These are the master's directory and the compiled-in ones: bin, sbin and libexec of a
-        prefix.
+        These are the master's own directory and the compiled-in ones: bin, sbin and libexec under
+        the installation prefix.
         """
         master_directory = self.program.rpartition("/")[0]
         prefix = master_directory.rpartition("/")[0]
         siblings = [f"{prefix}/{name}" for name in ("sbin", "libexec", "bin")] if prefix else []
         return list(dict.fromkeys([master_directory, *profile.PROGRAM_DIRECTORIES, *siblings,
-                                   "/usr/sbin",
-                                   "/usr/bin"]))
+                                   "/usr/sbin", "/usr/bin"]))
 
     def service(self, call: Call, places: Sequence[CyrusListener] = ()) -> Service:
-        """Return the instance as a service. places: where it listens, if cyrus.conf was read.
+        """Return the instance as a service.
 
-        If no parameter names the imapd.conf, its processes cannot be distinguished from those of
-        other instances, so the service claims none.
+        If no parameter specifies the imapd.conf, the instance's processes cannot be distinguished
+        from those of other instances, so the service claims none.
+
+        places: where the instance listens, if cyrus.conf has been read.
         """
         if not self.configuration:
             return Service(NAME, unit=self.unit, touches_data=True)
         # The master looks up commands without a path in a compiled-in directory, which may differ
-        # from the directory of the master.
+        # from the master's own directory.
         master_directories = [self.program.rpartition("/")[0]] if self.program \
             else self.directories(call)
-        homes = list(dict.fromkeys([*master_directories, *profile.PROGRAM_DIRECTORIES]))
-        helpers = [f"{home}/{name}" for home in homes for name in profile.DAEMONS]
+        search_path = list(dict.fromkeys([*master_directories, *profile.PROGRAM_DIRECTORIES]))
+        helpers = [f"{path}/{name}" for path in search_path for name in profile.DAEMONS]
         if not self.program:
-            helpers += [f"{home}/{name}" for home in homes for name in profile.MASTERS]
+            helpers += [f"{path}/{name}" for path in search_path for name in profile.MASTERS]
         return Service(
             NAME, unit=self.unit, program=self.program, configuration=self.configuration,
             default_configuration=profile.CONFIGURATION, option="-C",
             arguments=("-C", self.configuration, "-M", self.services, "-p", self.pid_file),
-            helpers=helpers, tools=[f"{home}/{name}" for home in homes for name in profile.TOOLS],
+            helpers=helpers,
+            tools=[f"{path}/{name}" for path in search_path for name in profile.TOOLS],
             listens=[Listening(place.speaks, ANY_ADDRESS if self.alone else canonical(place.host),
                                place.port) for place in places if place.stream and not place.path],
             pipes=[place.path for place in places if place.stream and place.path],
@@ -114,8 +117,10 @@ class CyrusInstance:
 class Configurations:
     """The current imapd.conf and cyrus.conf of an instance.
 
-    imapd: the parsed imapd.conf. entries: the entries of cyrus.conf. places: where its services
-    listen. warnings: the warnings about both files.
+    imapd: the parsed imapd.conf.
+    entries: the entries in cyrus.conf.
+    places: where the services listen.
+    warnings: the warnings about both files.
     """
 
     def __init__(self, call: Call, machine: Machine, instance: CyrusInstance) -> None:
@@ -128,7 +133,7 @@ class Configurations:
         self.warnings: list[str] = []
 
     def read(self) -> Imapd:
-        """Read both files. Raises ConfigurationUnusable, and paths.DiskSilent."""
+        """Read both files. Raises ConfigurationUnusable or paths.DiskSilent."""
         machine, instance = self._machine, self._instance
         self.imapd = config_reader.read_imapd(machine, instance.configuration,
                                               disk_timeout(self._call))

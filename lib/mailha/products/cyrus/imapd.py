@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Parse imapd.conf(5): its options with file and line, and the paths that Cyrus uses.
 
-The syntax is that of Cyrus (lib/libconfig.c, 2.4 to 3.10; compared with cyr_info of 3.6): "name:
-value" with case-insensitive names, "#" begins a comment, a backslash at the end of a line continues
-it (since 3.2), and "@include: /path" inserts another file. An error that keeps Cyrus from starting
-is reported with file and line, because the meaning of such a file is unknown. If an option occurs
-twice, all its values are kept, so that every path that may be meant is checked.
+The syntax follows Cyrus's parser (lib/libconfig.c, 2.4 to 3.10; verified against cyr_info 3.6):
+"name: value" with case-insensitive names, "#" begins a comment, a backslash at the end of a line
+continues it (since 3.2), and "@include: /path" inserts another file. An error that keeps Cyrus from
+starting is reported with file and line, because such a file has no defined meaning. If an option
+occurs twice, all its values are kept, so that every path that might be intended is checked.
 
-The path options are those of imapd.conf(5) from 2.4 to 3.10. By default their files are in
-`configdirectory`. A few default directories are listed separately, because administrators often
-move them with a mount or a link. An option with the name of a service as a prefix
-("imap_proc_path") applies only to that service.
+The path options are those documented in imapd.conf(5) for 2.4 to 3.10. By default their files are
+in `configdirectory`. A few default directories are listed separately, because administrators often
+relocate them with a mount or a link. An option prefixed with a service name ("imap_proc_path")
+applies only to that service.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from mailha.common import errors
 Load = Callable[[str], bytes]
 
 MAX_FILES = 64
-"""The most files in one configuration. Cyrus itself only requires that none is read twice."""
+"""Maximum number of files in one configuration. Cyrus itself only forbids reading one twice."""
 
 LARGEST = 1 << 20
-"""The most bytes in one file. BlueMind's list of partitions has about 200 for each domain."""
+"""Maximum size of one file, in bytes. BlueMind's partition list uses about 200 bytes per domain."""
 
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 
@@ -82,10 +82,10 @@ _STATISTICS = ("prometheus_enabled", "prometheus_stats_dir", _PREFIX + "/stats")
 
 
 SASLDB = "/etc/sasldb2"
-"""The default of sasl_sasldb_path, the password file."""
+"""The default for sasl_sasldb_path: the password file."""
 
 SASLAUTHD = "/var/run/saslauthd/mux"
-"""The default of sasl_saslauthd_path, the socket of saslauthd."""
+"""The default for sasl_saslauthd_path: saslauthd's socket."""
 
 
 class ConfigurationUnusable(errors.NotAllowedHere):
@@ -102,7 +102,7 @@ class ConfigurationMissing(ConfigurationUnusable):
 
 
 class ConfigurationForbidden(ConfigurationUnusable):
-    """The caller has no permission to read a configuration file."""
+    """The caller does not have permission to read a configuration file."""
 
 
 def combined(faults: list[ConfigurationUnusable]) -> ConfigurationUnusable:
@@ -113,7 +113,12 @@ def combined(faults: list[ConfigurationUnusable]) -> ConfigurationUnusable:
 
 
 class Option(NamedTuple):
-    """One option. key: in lower case. value: never empty. path, line: its location."""
+    """One option.
+
+    key: its name, in lower case.
+    value: its value, which is never empty.
+    path, line: its location.
+    """
 
     key: str
     value: str
@@ -133,8 +138,11 @@ class Option(NamedTuple):
 class PathUse(NamedTuple):
     """One path in which Cyrus stores something.
 
-    purpose: METADATA, DATA and so on. key: the option. path: absolute, without "..". partition: the
-    name of a mail partition, else "". is_default: True if no option sets the path.
+    purpose: METADATA, DATA and so on.
+    key: the name of the option.
+    path: an absolute path without "..".
+    partition: the name of the mail partition, if the path is one; otherwise "".
+    is_default: True if no option sets the path.
     """
 
     purpose: str
@@ -147,9 +155,12 @@ class PathUse(NamedTuple):
 class Imapd:
     """A parsed imapd.conf.
 
-    path: the main file. files: the main file and all included files. options: all options. uses:
-    all paths in file order, then the default paths. metadata_files: the values of
-    metapartition_files. warnings: messages for the log.
+    path: the main file.
+    files: the main file and all included files.
+    options: all options.
+    uses: all paths in file order, followed by the default paths.
+    metadata_files: the values of metapartition_files.
+    warnings: messages for the log.
 
     Raises ConfigurationUnusable if configdirectory is not set, or if a path is ambiguous.
     """
@@ -166,7 +177,7 @@ class Imapd:
         # A service may have its own configdirectory, which does not apply to the other services.
         directory = next((option for option in options if option.key == DIRECTORY), None)
         if directory is None:
-            raise ConfigurationUnusable(f"{path} has no {DIRECTORY}, so Cyrus does not start",
+            raise ConfigurationUnusable(f"{path} has no {DIRECTORY}, so Cyrus will not start",
                                         remedy="check that this file is Cyrus's imapd.conf")
         self.directory = _path(directory, directory.value)
         if self.directory == "/":
@@ -182,18 +193,18 @@ class Imapd:
         if not any(_is_one_of(key, (_ARCHIVING,)) and _is_on(option)
                    for key, option in by_key.items()):
             self.uses = [use for use in self.uses if use.purpose != ARCHIVE]
-        left_out = dict(_DEFAULTS)
+        defaults = dict(_DEFAULTS)
         switch, key, value = _STATISTICS
         if _is_on(by_key.get(switch)):
-            left_out[key] = value
-        for key, value in left_out.items():
+            defaults[key] = value
+        for key, value in defaults.items():
             if key not in by_key:
                 self.uses.append(PathUse(TRANSIENT, key, value.replace(_PREFIX, self.directory),
                                          is_default=True))
         if _is_on(by_key.get("sieveusehomedir")):
             self.uses = [use for use in self.uses if use.purpose != SCRIPTS]
         elif not any(use.purpose == SCRIPTS for use in self.uses):
-            # Only a warning, because a site without Sieve would be refused for an unused directory.
+            # Only a warning, or a site without Sieve would be refused over an unused directory.
             self.warnings.append(f"{path} has no sievedir: the users' Sieve scripts are stored in "
                                  f"Cyrus's default, {SIEVE_DEFAULT}, and do not move with the "
                                  "mail; set sievedir to a directory on the mail disk")
@@ -212,7 +223,7 @@ class Imapd:
 
     @property
     def saslauthd(self) -> str:
-        """The socket of saslauthd; "" if Cyrus does not use saslauthd."""
+        """The path of saslauthd's socket; "" if Cyrus does not use saslauthd."""
         if "saslauthd" in self.value("sasl_pwcheck_method").split():
             return self.value("sasl_saslauthd_path", SASLAUTHD)
         return ""
@@ -229,7 +240,7 @@ class Imapd:
         """Return the kinds of metadata that stay in a mail or archive partition.
 
         kinds: the values that this Cyrus version allows in metapartition_files, except "squat",
-        which is a search index that can be rebuilt.
+            which is a search index that can be rebuilt.
         """
         if use.purpose == ARCHIVE:
             kinds = tuple(kind for kind in kinds if kind == ARCHIVE_CACHE)
@@ -266,11 +277,12 @@ class Imapd:
 def read(load: Load, path: str, partitions: str = "") -> Imapd:
     """Read a configuration file and the files that it includes.
 
-    load: returns the bytes of a file, and raises ConfigurationUnusable. partitions: BlueMind's file
-    with more partitions, in the same format. It is read if it exists and is not included.
+    load: a function that returns the contents of a file, or raises ConfigurationUnusable.
+    partitions: BlueMind's file of additional partitions, in the same format. It is read if it
+        exists and has not already been included.
 
     Raises ConfigurationUnusable for a line without a name or a value, an unknown directive, a NUL
-    byte, and a file that is included twice (which also covers include loops).
+    byte, or a file that is included twice (which also covers include loops).
     """
     options: list[Option] = []
     files: list[str] = []
@@ -286,9 +298,13 @@ def read(load: Load, path: str, partitions: str = "") -> Imapd:
 
 
 def parse(content: bytes, path: str) -> list[Option]:
-    """Return the options of one file, including "@include" directives. path: for messages.
+    """Return the options in one file, including "@include" directives.
 
-    Bytes that are not UTF-8 are kept as in os.fsdecode, because a directory name may contain them.
+    Bytes that are not valid UTF-8 are preserved, as by os.fsdecode, because a directory name may
+    contain them.
+
+    path: the file name to use in messages.
+
     Raises ConfigurationUnusable.
     """
     require_text(content, path)
@@ -299,8 +315,8 @@ def parse(content: bytes, path: str) -> list[Option]:
         text = (pending + line).strip(_BLANKS)
         is_continued = line.endswith("\\")
         if text.startswith("#"):
-            # Since 3.2 a backslash continues the comment. Earlier versions read the next line,
-            # which may name a path. So that line is used if it is valid.
+            # Since 3.2, a backslash continues the comment. Earlier versions read the next line,
+            # which may name a path, so that line is used if it is valid.
             pending, may_be_comment = "", is_continued
             continue
         if is_continued:
@@ -322,9 +338,9 @@ def parse(content: bytes, path: str) -> list[Option]:
 def require_text(content: bytes, path: str) -> None:
     """Raise ConfigurationUnusable if a file contains a NUL byte or a byte-order mark."""
     if b"\0" in content:
-        raise ConfigurationUnusable(f"{path} contains a NUL byte, so it is not a text file",
-                                    remedy="restore it from a backup, or save it as UTF-8 if it is "
-                                           "UTF-16")
+        raise ConfigurationUnusable(
+            f"{path} contains a NUL byte, so it is not a text file",
+            remedy="restore it from a backup, or save it as UTF-8 if it is UTF-16")
     if content.startswith(BYTE_ORDER_MARK):
         raise ConfigurationUnusable(
             f"{path} begins with an invisible byte-order mark (BOM), so Cyrus cannot parse line 1",
@@ -361,7 +377,7 @@ def _read(content: bytes, load: Load, path: str, options: list[Option], files: l
 
 
 def _option(text: str, path: str, line: int) -> Option:
-    """Parse one line. text: stripped, and not a comment."""
+    """Parse one line, which must already be stripped and must not be a comment."""
     key, colon, value = text.partition(":")
     key = key.lower()
     option = Option(key, value.strip(_BLANKS), path, line)
@@ -370,8 +386,8 @@ def _option(text: str, path: str, line: int) -> Option:
         raise ConfigurationUnusable(f"{option.place} is not of the form 'name: value'",
                                     remedy="correct it; Cyrus refuses to start with it")
     if not option.value:
-        raise option.error("it has no value", "set a value or remove the line; Cyrus refuses to "
-                                              "start with it")
+        raise option.error("it has no value",
+                           "set a value or remove the line; Cyrus refuses to start with it")
     if key.startswith("@") and key != "@include":
         raise option.error("unknown directive", "correct it; the only directive is @include")
     return option
@@ -389,7 +405,7 @@ def _purpose(key: str) -> str:
 
 
 def _path(option: Option, value: str) -> str:
-    """Return the path that an option names, without empty and "." parts."""
+    """Return the path that an option names, without empty or "." components."""
     if not value.startswith("/"):
         raise option.error(f"'{value}' is not an absolute path, so it depends on where Cyrus was "
                            "started", "use an absolute path")

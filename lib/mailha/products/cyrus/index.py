@@ -2,10 +2,10 @@
 """Detect and repair a cyrus.index that a power cut has damaged.
 
 A delivery appends a record and increments the count in the header. After a power cut, the disk may
-have the new header but not the new file length. Cyrus then refuses the whole mailbox permanently
-("Mailbox has an invalid format"). The message without a record was never acknowledged, so its
-sender retries. This was seen after 12 of 140 power cuts with ext4, and after none of 140 with
-data=journal.
+contain the new header but not the new file length. Cyrus then permanently refuses to open the
+mailbox ("Mailbox has an invalid format"). The message whose record is missing was never
+acknowledged, so its sender will retry. This damage occurred in 12 of 140 power cuts with ext4, and
+in none of 140 with data=journal.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _BEGIN = struct.Struct(">8x4I")
 """Minor version, offset of the first record, record size, number of records."""
 
 _COUNT = 20
-"""The offset of the number of records."""
+"""The offset of the record count in the header."""
 
 _RECORD = struct.Struct(">I28xI")
 """The UID of a message and its flags."""
@@ -41,11 +41,11 @@ _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
 
 class IndexUnknown(errors.Failed):
-    """The index has another kind of damage, or an unknown version."""
+    """The index is damaged in some other way, or its version is unknown."""
 
 
 class RecordCounts(NamedTuple):
-    """The layout of an index, and the number of records in its header and in the file."""
+    """The layout of an index, with the record counts from its header and from its actual length."""
 
     version: int
     start: int
@@ -55,16 +55,16 @@ class RecordCounts(NamedTuple):
 
     @property
     def damaged(self) -> bool:
-        """True if the header counts more records than the file has. Cyrus refuses such an index."""
+        """True if the header counts more records than the file contains. Cyrus rejects that."""
         return self.counted > self.present
 
 
 def count(descriptor: int) -> RecordCounts | None:
     """Return the record counts of an open index; None if it has no header. Raises OSError."""
-    begin = os.pread(descriptor, _BEGIN.size, 0)
-    if len(begin) < _BEGIN.size:
+    header_start = os.pread(descriptor, _BEGIN.size, 0)
+    if len(header_start) < _BEGIN.size:
         return None
-    version, start, size, counted = _BEGIN.unpack(begin)
+    version, start, size, counted = _BEGIN.unpack(header_start)
     if not size:
         return None
     return RecordCounts(version, start, size, counted,
@@ -72,7 +72,7 @@ def count(descriptor: int) -> RecordCounts | None:
 
 
 def is_damaged(path: str) -> bool:
-    """Return True if an index counts more records than it has; False if it is missing."""
+    """Return True if an index counts more records than it contains; False if it is missing."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
@@ -97,16 +97,16 @@ def _has_valid_header(descriptor: int, counts: RecordCounts) -> bool:
     """Return True if the header of an index of a known version is complete and valid."""
     header = os.pread(descriptor, HEADER_SIZES[counts.version], 0)
     return len(header) == HEADER_SIZES[counts.version] and counts.start >= len(header) \
-        and counts.size >= _RECORD.size and zlib.crc32(header[:-4]) == int.from_bytes(header[-4:],
-                                                                                      "big")
+        and counts.size >= _RECORD.size \
+        and zlib.crc32(header[:-4]) == int.from_bytes(header[-4:], "big")
 
 
 class LockedIndex:
     """A context manager that locks an index against all Cyrus programs. Raises OSError.
 
-    Cyrus locks with fcntl(2) or with flock(2), depending on its build, so both locks are taken. The
-    fcntl lock is an OFD lock, so that it survives when this process opens the index again to copy
-    it.
+    Cyrus uses either fcntl(2) or flock(2), depending on how it was built, so both locks are taken.
+    The fcntl lock is an OFD lock, so that it is not lost when this process reopens the index to
+    copy it.
     """
 
     def __init__(self, path: str) -> None:
@@ -121,7 +121,7 @@ class LockedIndex:
         os.close(self._descriptor)
 
     def is_damaged(self) -> bool:
-        """Return True if the index still counts more records than it has."""
+        """Return True if the index still counts more records than it contains."""
         counts = count(self._descriptor)
         return counts is not None and counts.damaged
 
@@ -137,7 +137,10 @@ class LockedIndex:
         return [uid for uid, flags in entries if uid and not flags & _EXPUNGED]
 
     def correct(self) -> None:
-        """Set the header's count to the records present. Raises IndexUnknown before any change."""
+        """Set the count in the header to the number of records actually present.
+
+        Raises IndexUnknown, in which case nothing has been changed.
+        """
         counts = self._require_valid()
         header = bytearray(os.pread(self._descriptor, HEADER_SIZES[counts.version], 0))
         struct.pack_into(">I", header, _COUNT, counts.present)
@@ -151,7 +154,7 @@ class LockedIndex:
         counts = count(self._descriptor)
         if counts is None or counts.version not in HEADER_SIZES:
             version = counts.version if counts else "none"
-            raise IndexUnknown(f"its {NAME} has version {version}, which mailha does not know",
+            raise IndexUnknown(f"its {NAME} has version {version}, which mailha does not support",
                                remedy="update mailha")
         if not _has_valid_header(self._descriptor, counts):
             raise IndexUnknown(f"the header of its {NAME} is damaged",

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Repair the mailboxes that a power cut has damaged (see index.py), while Cyrus serves the others.
+"""Repair the mailboxes damaged by a power cut (see index.py), while Cyrus serves the others.
 
-First the index header is corrected under Cyrus's lock. Then reconstruct corrects the counters of
-this one mailbox. Flags, UIDs and UIDVALIDITY are kept. Without the first step, reconstruct creates
-a new index: every message becomes unread, and every client downloads everything again.
+First the index header is corrected under Cyrus's lock. Then reconstruct is run on that mailbox to
+correct its counters. Flags, UIDs and UIDVALIDITY are kept. Without the first step, reconstruct
+would create a new index: every message would become unread, and every client would download
+everything again.
 
-reconstruct drops each message whose file it does not find, for example on an unmounted archive
-disk. A mailbox is therefore repaired only if all disks are mounted and every message has its file.
-A copy is made first: hard links to the messages, and copies of the other files.
+reconstruct drops any message whose file it cannot find, for example one on an unmounted archive
+disk. A mailbox is therefore repaired only if all disks are mounted and every message file exists.
+A copy is made first, consisting of hard links to the messages and real copies of the other files.
 """
 
 from __future__ import annotations
@@ -33,21 +34,24 @@ from mailha.services import contents, managers
 from mailha.services.service import Service
 
 COPIES = ".mailha-mended"
-"""The directory for the copies. Each partition has one, because of the hard links."""
+"""The directory for the copies. Each partition needs its own, because hard links are used."""
 
 KEPT_FOR = 14 * 86400.0
-"""Promise: seconds for which the copy of a mailbox is kept."""
+"""Promise: the copy of a mailbox is kept for this many seconds."""
 
 CIB_TIMEOUT = 3.0
-"""Seconds for reading the cluster configuration."""
+"""Timeout for reading the cluster configuration, in seconds."""
 
 CHECK_TIMEOUT = 8.0
-"""Seconds for 'mailha check'. 20,000 mailboxes take 1.5 s of CPU, and longer if not cached."""
+"""Time limit for 'mailha check', in seconds. Checking 20,000 mailboxes takes 1.5 s of CPU time,
+and longer if they are not cached.
+"""
 
 REPORTS = 5.0
 RECENT = 300.0
-"""Seconds between two searches of the log for mailboxes that users cannot open, and how many
-seconds back they reach."""
+"""The log is searched every REPORTS seconds for mailboxes that users cannot open. The search goes
+back to RECENT seconds before the repair began.
+"""
 
 _TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 _BEGUN = ".begun"
@@ -60,9 +64,10 @@ class NotRepairable(errors.Failed):
 
 
 class RepairCopy(NamedTuple):
-    """The copy of a mailbox from before its repair.
+    """A copy of a mailbox, made before it was repaired.
 
-    when: seconds since 1970. begun: True if the repair was interrupted.
+    when: the time of the copy, in seconds since 1970.
+    begun: True if the repair was interrupted.
     """
 
     name: str
@@ -72,10 +77,10 @@ class RepairCopy(NamedTuple):
 
 
 class MailboxRepair:
-    """One repair run over all mailboxes of a Cyrus that runs on this node.
+    """One repair run over all mailboxes of a Cyrus instance running on this node.
 
-    service: that Cyrus, as recorded by the start of the resource. report: prints a line for the
-    administrator.
+    service: that instance, as recorded when the resource was started.
+    report: a function that prints a line for the administrator.
     """
 
     def __init__(self, machine: Machine, resource: str, service: Service, mailbox_list: MailboxList,
@@ -90,10 +95,11 @@ class MailboxRepair:
         self._mount_points: list[str] | None = None
 
     def run(self) -> dict[str, str]:
-        """Repair the damaged mailboxes. Return the reason for each that stays unusable.
+        """Repair the damaged mailboxes. Return the reason for each one that remains unusable.
 
-        The key is the directory, or the name for a mailbox that an upgrade has dropped. Raises
-        errors.Failed if the list of mailboxes cannot be read.
+        The key is the directory, or the name if an upgrade has dropped the mailbox.
+
+        Raises errors.Failed if the list of mailboxes cannot be read.
         """
         listed = self._list.listed()
         refused = self._dropped(listed)
@@ -105,7 +111,7 @@ class MailboxRepair:
         for directory in self._in_order(self._list.indexes(names)):
             if directory not in refused and index.is_damaged(f"{directory}/{index.NAME}"):
                 mailbox = self._list.mailbox(directory, names)
-                if mailbox is not None:       # else it was deleted or renamed meanwhile
+                if mailbox is not None:       # otherwise it has since been deleted or renamed
                     self._try_repair(mailbox, refused)
         damaged_mailboxes.save_unrepaired(self._machine, self._resource, refused)
         return refused
@@ -124,7 +130,7 @@ class MailboxRepair:
         return reasons
 
     def _in_order(self, directories: Sequence[str]) -> Iterator[str]:
-        """Yield all directories: those in Cyrus's error log first, then the latest changed."""
+        """Yield all directories: those in Cyrus's error log first, then most recently changed."""
         changed = []
         for directory in directories:
             yield from self._reported()
@@ -146,7 +152,7 @@ class MailboxRepair:
 
     def _try_repair(self, mailbox: Mailbox, refused: dict[str, str], copy: RepairCopy | None = None
                     ) -> None:
-        """Repair one mailbox. If that fails, add the reason to refused."""
+        """Repair one mailbox. If that fails, add the reason to `refused`."""
         try:
             self._repair(mailbox, copy)
         except (errors.MailhaError, OSError) as error:
@@ -156,12 +162,12 @@ class MailboxRepair:
     def _repair(self, mailbox: Mailbox, copy: RepairCopy | None) -> None:
         """Repair a mailbox that is damaged, or whose repair was interrupted.
 
-        Raises errors.MailhaError and OSError, and then leaves the mailbox as it is.
+        Raises errors.MailhaError or OSError, in which case the mailbox is left as it is.
         """
         if set(mailbox.name) & set("*%"):
-            raise NotRepairable("its name contains a wildcard, so reconstruct would match others, "
-                                "too",
-                                remedy="rename it, or restore it from a backup")
+            raise NotRepairable(
+                "its name contains a wildcard, so reconstruct would also match other mailboxes",
+                remedy="rename it, or restore it from a backup")
         with LockedIndex(f"{mailbox.directory}/{index.NAME}") as locked:
             is_damaged = locked.is_damaged()
             if not is_damaged and copy is None:
@@ -180,11 +186,11 @@ class MailboxRepair:
                 self._report(f"reconstruct: {line}")
         kept = copy.path[:-len(_BEGUN)]
         os.rename(copy.path, kept)
-        self._report(f"{mailbox.name} was damaged by a power cut, and is repaired; a copy from "
-                     f"before the repair is kept for 14 days in {kept}")
+        self._report(f"{mailbox.name} was damaged by a power cut, and has been repaired; a copy "
+                     f"from before the repair is kept for 14 days in {kept}")
 
     def _require_disks(self) -> None:
-        """Raise NotRepairable unless all disks of the partitions are mounted."""
+        """Raise NotRepairable unless every disk that holds a partition is mounted."""
         if self._mount_points is None:
             self._mount_points = _mount_points(self._machine)
         table = mounts.mounts(self._machine)
@@ -196,7 +202,7 @@ class MailboxRepair:
                                     remedy="mount it")
 
     def _message_directories(self, mailbox: Mailbox) -> list[str]:
-        """Return the directories with the messages of a mailbox. Raises errors.Failed.
+        """Return the directories that hold a mailbox's messages. Raises errors.Failed.
 
         The archive directory exists only after a message has been archived.
         """
@@ -234,7 +240,7 @@ class MailboxRepair:
 
 
 def _require_messages(uids: Sequence[int], places: Sequence[str]) -> None:
-    """Raise NotRepairable unless each message has its file in one of the directories."""
+    """Raise NotRepairable unless every message has a file in one of the directories."""
     present = set()
     for directory in places:
         present |= {int(match[1])
@@ -266,7 +272,7 @@ def _mount_points(machine: Machine) -> list[str]:
 
 
 def _changed(directory: str) -> float:
-    """Return when the index in a directory was changed last, 0 if there is none."""
+    """Return when the index in a directory was last changed; 0 if there is no index."""
     try:
         return os.stat(f"{directory}/{index.NAME}").st_mtime
     except OSError:
@@ -293,9 +299,9 @@ def report_unusable(machine: Machine, mailbox_list: MailboxList, report: Callabl
 
 def states(machine: Machine, configuration: cib.Cib, agent: str, unknown: list[str]
            ) -> dict[str, MailboxState]:
-    """Return the state of the mailboxes for each resource of an agent that runs a Cyrus here.
+    """Return the mailbox state for each resource of the given agent that is running Cyrus here.
 
-    unknown: a list to which the checks that could not be made are appended.
+    unknown: a list to which any checks that could not be made are appended.
     """
     by_resource: dict[str, MailboxState] = {}
     for name in (resource.identifier
@@ -311,10 +317,12 @@ def states(machine: Machine, configuration: cib.Cib, agent: str, unknown: list[s
 
 
 def _state(machine: Machine, resource: str) -> MailboxState | None:
-    """Return the damaged, repaired and dropped mailboxes; None if Cyrus does not run here.
+    """Return the damaged, repaired and dropped mailboxes; None if Cyrus is not running here.
 
-    If there is no time to check all mailboxes, the result of the last repair run counts for the
-    rest. Raises errors.Failed, also if there was no such run.
+    If there is not enough time to check all mailboxes, the result of the last repair run is used
+    for the rest.
+
+    Raises errors.Failed on errors, and if time runs out and there is no such result.
     """
     service = mailboxes.running(machine, resource)
     if service is None:
@@ -325,10 +333,9 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
     listed = mailbox_list.listed()
     names = [mailbox_list.external(name) for name in listed]
     directories = mailbox_list.indexes(names)
-    damaged, checked = damaged_mailboxes.find_damaged(machine,
-                                                      [*filter(os.path.isabs, unrepaired or ()),
-                                                       *directories],
-                                                      max(1.0, end - machine.clock.monotonic()))
+    damaged, checked = damaged_mailboxes.find_damaged(
+        machine, [*filter(os.path.isabs, unrepaired or ()), *directories],
+        max(1.0, end - machine.clock.monotonic()))
     if checked < len(directories) and unrepaired is None:
         raise errors.Failed(f"timed out after {checked} of {len(directories)} mailboxes",
                             remedy=f"mailha mailboxes {resource}")
@@ -358,7 +365,7 @@ def forget_dropped(machine: Machine, resource: str, mailbox_list: MailboxList) -
 # The copies
 
 def copies(machine: Machine, partitions: Sequence[str]) -> list[RepairCopy]:
-    """Return the kept copies, the newest first. A copy on several partitions counts once."""
+    """Return the saved copies, newest first. A copy that spans several partitions counts once."""
     by_name: dict[str, RepairCopy] = {}
     for partition in partitions:
         directory = f"{partition}/{COPIES}"

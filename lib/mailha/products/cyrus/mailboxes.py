@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Query a running Cyrus for the names and directories of its mailboxes, with its commands."""
+"""Use Cyrus's own commands to get the names and directories of a running server's mailboxes."""
 
 from __future__ import annotations
 
@@ -19,34 +19,42 @@ from mailha.services import records
 from mailha.services.service import Service
 
 DISK_TIMEOUT = 10.0
-"""Seconds for reading the configuration."""
+"""Timeout for reading the configuration, in seconds."""
 
 PAUSE = 1.0
-"""Seconds between two checks of a Cyrus that is still starting."""
+"""Pause between checks while Cyrus is still starting, in seconds."""
 
 BATCH_SIZE = 2000
-"""The most mailboxes in one command. A name has at most 490 bytes, and Linux allows a command line
-of 2 MB."""
+"""Maximum number of mailboxes in one command. A name is at most 490 bytes long, and Linux allows a
+command line of 2 MB.
+"""
 
 
 class Mailbox(NamedTuple):
-    """A mailbox. name: as Cyrus's commands expect it, "user/anna/Sent". directory: of its index."""
+    """A mailbox.
+
+    name: its name in the form that Cyrus's commands expect, such as "user/anna/Sent".
+    directory: the directory that contains its index.
+    """
 
     name: str
     directory: str
 
 
 class MailboxList:
-    """The list of mailboxes of the Cyrus that a resource runs on this node.
+    """The mailbox list of the Cyrus instance that a resource is running on this node.
 
-    service: as recorded by the start of the resource. seconds: the time for all queries together.
-    Raises errors.Failed if the configuration cannot be read, and as require_started().
+    service: the instance, as recorded when the resource was started.
+    seconds: the total time allowed for all queries.
+
+    Raises errors.Failed if the configuration cannot be read, and the same errors as
+    require_started().
     """
 
     def __init__(self, machine: Machine, service: Service, seconds: float) -> None:
         require_started(machine, service)
         self._machine = machine
-        self._home = service.program.rpartition("/")[0]
+        self._master_directory = service.program.rpartition("/")[0]
         self.configuration = service.configuration
         self.imapd: Imapd = config_reader.read_imapd(machine, self.configuration, DISK_TIMEOUT)
         self._deadline = machine.clock.monotonic() + seconds
@@ -67,15 +75,16 @@ class MailboxList:
     def directories(self, mailboxes: Sequence[str], kind: str = "-m") -> list[str]:
         """Return the directories of these mailboxes. Mailboxes that no longer exist are skipped.
 
-        kind: "-m" for the indexes, "-D" for the messages, "-A" for the archived messages. Raises
-        errors.Failed.
+        kind: "-m" for the indexes, "-D" for the messages, "-A" for the archived messages.
+
+        Raises errors.Failed.
         """
         # The message directory needs no option, and before 3.2 mbpath prints nothing for -D.
         options = [] if kind == "-D" else [kind]
         directories: list[str] = []
         for first in range(0, len(mailboxes), BATCH_SIZE):
             batch = mailboxes[first:first + BATCH_SIZE]
-            # Since 3.6 mbpath expects UTF-8 names. With -7 it accepts the encoding of the list.
+            # Since 3.6, mbpath expects UTF-8 names. With -7 it accepts the list's own encoding.
             output = self.run("mbpath", "-7", *options, "--", *batch, may_refuse=True) \
                 or self.run("mbpath", *options, "--", *batch, may_refuse=True)
             directories += output.splitlines()
@@ -84,7 +93,8 @@ class MailboxList:
     def indexes(self, mailboxes: Sequence[str]) -> list[str]:
         """Return the index directories of the mailboxes.
 
-        Raises errors.Failed, also if none is found, because "no mailbox is damaged" would be false.
+        Raises errors.Failed on errors, and if no directory is found, because the caller would
+        otherwise wrongly conclude that no mailbox is damaged.
         """
         directories = self.directories(mailboxes)
         if mailboxes and not directories:
@@ -96,7 +106,9 @@ class MailboxList:
     def mailbox(self, directory: str, among: Sequence[str]) -> Mailbox | None:
         """Return the mailbox whose index is in a directory; None if it is not among the names.
 
-        No Cyrus command maps a directory to a name in every release, so this is a binary search.
+        No command that maps a directory to a name exists in every Cyrus release, so a binary search
+        is used.
+
         Raises errors.Failed.
         """
         candidates = list(among)
@@ -130,8 +142,9 @@ class MailboxList:
     def run(self, name: str, *arguments: str, may_refuse: bool = False) -> str:
         """Run a Cyrus command as the owner of the data, and return its output.
 
-        may_refuse: True to return the output even if the command exits with an error. Raises
-        errors.Failed if it fails.
+        may_refuse: if True, return the output even if the command exits with an error.
+
+        Raises errors.Failed if the command fails.
         """
         environment = {**ENVIRONMENT, "CYRUS_USER": _owner(self._machine, self.imapd.directory)}
         try:
@@ -144,15 +157,16 @@ class MailboxList:
             raise errors.Failed(error.reason, remedy=error.remedy or "see Cyrus's log") from None
 
     def _program(self, name: str) -> str:
-        """Return the path of a command: next to the master, or in a directory of the packages."""
-        prefix = self._home.rpartition("/")[0]
-        homes = [self._home, *profile.PROGRAM_DIRECTORIES, f"{prefix}/sbin", "/usr/sbin"]
-        return next((path for path in (f"{home}/{name}" for home in homes)
+        """Return the path of a command: next to the master, or where the packages install it."""
+        prefix = self._master_directory.rpartition("/")[0]
+        search_path = [self._master_directory, *profile.PROGRAM_DIRECTORIES, f"{prefix}/sbin",
+                       "/usr/sbin"]
+        return next((path for path in (f"{directory}/{name}" for directory in search_path)
                      if self._machine.files.exists(path)), name)
 
 
 def _owner(machine: Machine, directory: str) -> str:
-    """Return the owner of a directory. A Cyrus command that root runs switches to that user."""
+    """Return the owner of a directory. A Cyrus command run by root switches to that user."""
     try:
         return pwd.getpwuid(os.stat(machine.root + directory).st_uid).pw_name
     except (OSError, KeyError):
@@ -162,7 +176,7 @@ def _owner(machine: Machine, directory: str) -> str:
 def names(output: str) -> list[str]:
     """Return the names in the output of 'ctl_mboxlist -d'.
 
-    The output is JSON since 3.6, and one line for each mailbox before that.
+    Since 3.6 the output is JSON. Earlier versions print one line per mailbox.
     """
     if output.startswith("{"):
         return list(json.loads(output))
@@ -170,7 +184,7 @@ def names(output: str) -> list[str]:
 
 
 def running(machine: Machine, resource: str) -> Service | None:
-    """Return the Cyrus that a resource runs on this node, None if it runs none here.
+    """Return the Cyrus instance that a resource is running on this node; None if there is none.
 
     Raises errors.Failed.
     """
@@ -186,12 +200,12 @@ def running(machine: Machine, resource: str) -> Service | None:
 
 
 def require_running(machine: Machine, resource: str) -> Service:
-    """Return the Cyrus that a resource runs on this node. Raises errors.Failed if there is none."""
+    """Return the Cyrus instance that a resource is running here, or raise errors.Failed."""
     service = running(machine, resource)
     if service is None:
         candidates = [name for name, candidate in records.services_of_others(machine, resource)
                       if candidate.name == NAME]
-        raise errors.Failed(f"'{resource}' does not run Cyrus on this node",
+        raise errors.Failed(f"'{resource}' is not running Cyrus on this node",
                             remedy=f"specify {' or '.join(candidates)}" if candidates else
                             "run this on the active node, where 'mailha here' exits with 0")
     return service
@@ -202,13 +216,15 @@ class StillStarting(errors.Failed):
 
 
 def require_started(machine: Machine, service: Service) -> None:
-    """Raise StillStarting while Cyrus recovers or upgrades its list, errors.Failed if it is down.
+    """Raise StillStarting while Cyrus is recovering or upgrading its list of mailboxes.
 
-    During that time the list is not reliable, and no mailbox may be changed.
+    During that time the list is not reliable, and mailboxes must not be changed.
+
+    Raises errors.Failed if Cyrus is not running.
     """
     process = master.find(machine, service.configuration, DISK_TIMEOUT)
     if process is None:
-        raise errors.Failed(f"the Cyrus of {service.configuration} does not run",
+        raise errors.Failed(f"the Cyrus instance that uses {service.configuration} is not running",
                             remedy="run this again when the cluster has started it")
     if not master.listens(machine, process):
         raise StillStarting("Cyrus is still starting", remedy="run this again when it has started")

@@ -27,10 +27,12 @@ from mailha.services.service import DIRECT, SYSTEMD, Group, Service
 from mailha.services.start import SHARE_OF_LOCK
 
 SOCKETS_MODE = 0o750
-"""The mode of a new socket directory: access for Cyrus's user and group, as in Debian."""
+"""The mode of a new socket directory: accessible to Cyrus's user and group, as in Debian."""
 
 PARENT_MODE = 0o755
-"""The mode of its parents in /run, like Debian's /run/cyrus. Postfix must traverse them."""
+"""The mode of its parent directories in /run, as for Debian's /run/cyrus. Postfix must be able to
+traverse them.
+"""
 
 
 class Cyrus(MailServer):
@@ -45,12 +47,12 @@ class Cyrus(MailServer):
     def bare_group(self) -> Group:
         """Return the group as the parameters and the profile define it.
 
-        That is enough to find its processes, for a probe and for a stop without a record.
+        This is enough to find its processes, for a probe or for a stop without a start record.
         """
         return self._group(CyrusInstance(self.call).service(self.call))
 
     def unrecorded_group(self) -> Group:
-        """Return the group as far as it is known without the record of a start.
+        """Return as much of the group as can be determined without a start record.
 
         A probe needs only the programs. A recurring monitor also needs the addresses. If the
         configuration cannot be read, only the processes are checked, because a broken file does not
@@ -67,7 +69,7 @@ class Cyrus(MailServer):
         return self._group(instance.service(self.call, configurations.places))
 
     def _group(self, service: Service) -> Group:
-        """Return the group of the one service. Without systemd, only processes can be checked."""
+        """Return a group with just this service. Without systemd, only processes are checked."""
         by_systemd = self.call.parameters["manager"] == SYSTEMD and self.machine.systemd.running()
         return Group(self.call.resource, SYSTEMD if by_systemd else DIRECT, [service])
 
@@ -80,18 +82,19 @@ class Cyrus(MailServer):
     def is_still_starting(self, group: Group) -> bool:
         """Return True if the master is still running the START section of cyrus.conf.
 
-        START recovers the databases. An interrupted recovery would begin again, on either node.
+        START recovers the databases. An interrupted recovery would start over on either node.
         """
-        return bool(self._preparing())
+        return bool(self._running_start_command())
 
     def tolerate_outage(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
         """Return a finding if the master is still running the START section, else None."""
-        command = self._preparing()
-        return errors.Degraded(f"Cyrus is still starting, and serves no client yet: {command}",
-                               remedy="wait for this command of the START section in cyrus.conf") \
-            if command else None
+        command = self._running_start_command()
+        return errors.Degraded(
+            f"Cyrus is still starting, and is not serving clients yet: {command}",
+            remedy="wait for this command in the START section of cyrus.conf to finish"
+        ) if command else None
 
-    def _preparing(self) -> str:
+    def _running_start_command(self) -> str:
         """Return the START command that is running, "" if none is."""
         process = master.find(self.machine, CyrusInstance(self.call).configuration,
                               disk_timeout(self.call))
@@ -108,7 +111,7 @@ class Cyrus(MailServer):
     def clean_up(self, group: Group) -> None:
         """Remove the files that a start has left in /run.
 
-        The master locks its pid file, and never trusts the content.
+        The master locks its pid file, and never relies on its contents.
         """
         instance = CyrusInstance(self.call)
         for path in (instance.variables, instance.pid_file):
@@ -123,7 +126,7 @@ class Cyrus(MailServer):
     def validate(self) -> Group:
         """Validate this node, keep the configuration that was read, and return the group.
 
-        Two instances that share a path by mistake may start in the same second. A lock makes the
+        Two instances that share a path by mistake may start at the same time. A lock makes the
         second one wait until the first one has written its record or has failed.
         """
         if self._common_lock is None:
@@ -187,8 +190,8 @@ class Cyrus(MailServer):
     def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last two errors that the master logged before it exited; "" if none.
 
-        The master logs to syslog with a severity, and its exit code is meaningless. The last line
-        usually reports the exit, and the line before it the cause.
+        The master logs to syslog with severity levels; its exit code is meaningless. The last line
+        usually reports the exit, and the line before it gives the cause.
         """
         if self.call.parameters["manager"] == DIRECT:
             output = managers.output_path(self.call.resource, service)
@@ -202,7 +205,7 @@ class Cyrus(MailServer):
         return "; ".join(dict.fromkeys(messages[-2:]))
 
     def _provide_logins(self) -> None:
-        """Start saslauthd if Cyrus uses it and it does not run.
+        """Start saslauthd if Cyrus uses it and it is not running.
 
         Raises errors.Degraded if it cannot be started, because failing logins must not stop
         deliveries.
@@ -220,8 +223,9 @@ class Cyrus(MailServer):
     def _make_directories(self) -> None:
         """Create the missing directories for the master's sockets. Raises errors.Failed.
 
-        Without its directory, the master skips a service and only logs that. Directories in /run
-        are gone after each boot, and a new instance has none in configdirectory.
+        If a socket's directory is missing, the master skips the service and merely logs the fact.
+        Directories in /run disappear at every boot, and a new instance does not yet have the ones
+        in configdirectory.
         """
         machine, user = self.machine, self.call.parameters["user"]
         configurations = self._validation.configurations
@@ -230,7 +234,7 @@ class Cyrus(MailServer):
                        for place in configurations.places if place.path}
         sockets = set(directories)
         if imapd is not None:
-            # For the timestamps of the databases, and for the sockets of idled and other daemons.
+            # These hold the database timestamps, and the sockets of idled and other daemons.
             directories |= {imapd.directory + "/db", imapd.directory + "/socket"}
             # Cyrus creates only the last component of a path, which is not enough in /run.
             directories |= {use.path.rpartition("/")[0] for use in imapd.uses
@@ -249,9 +253,9 @@ class Cyrus(MailServer):
         try:
             machine.children.bounded(make, timeout=disk_timeout(self.call))
         except ChildFailed as error:
-            raise errors.Failed(f"cannot create the directories {', '.join(sorted(directories))}: "
-                                f"{error.reason}", remedy="check whether the disk is full or "
-                                "read-only") from None
+            raise errors.Failed(
+                f"cannot create the directories {', '.join(sorted(directories))}: {error.reason}",
+                remedy="check whether the disk is full or read-only") from None
 
 
 def _with_parents(directory: str) -> list[str]:

@@ -18,10 +18,10 @@ from mailha.node.processes import Process, configuration_of
 from mailha.products.cyrus.profile import CONFIGURATION, MASTERS, PROGRAM_DIRECTORIES
 
 PACKAGES = ("cyrus-common", "cyrus-imapd")
-"""The package that contains the master: in Debian, and in Red Hat and SUSE."""
+"""The package that contains the master: first in Debian, then in Red Hat and SUSE."""
 
 REFUSED = 78
-"""EX_CONFIG of <sysexits.h>: the exit code of Cyrus for an invalid configuration."""
+"""EX_CONFIG from <sysexits.h>: Cyrus's exit code for an invalid configuration."""
 
 SIMILAR = 0.9
 """How similar an unknown option must be to a known one to count as misspelt, from 0 to 1."""
@@ -34,10 +34,14 @@ _PRINTED = re.compile(r"(?:cyrus-imapd |v)([0-9][0-9A-Za-z.+~^_-]*)")
 def installed(machine: Machine, directories: Sequence[str], timeout: float) -> str:
     """Return the path of the first master in the directories, with all links resolved.
 
-    The kernel shows this path for the process, and Debian's cyrmaster is a link. timeout: seconds
-    for the disk. Raises errors.NotInstalled, and errors.Failed.
+    Links are resolved because the kernel shows the real path for the process, and Debian's
+    cyrmaster is a link.
+
+    timeout: the timeout for disk access, in seconds.
+
+    Raises errors.NotInstalled or errors.Failed.
     """
-    def first() -> bytes:
+    def find_first() -> bytes:
         for directory in directories:
             for name in MASTERS:
                 path = f"{directory}/{name}"
@@ -46,10 +50,11 @@ def installed(machine: Machine, directories: Sequence[str], timeout: float) -> s
         return b""
 
     try:
-        master_path = os.fsdecode(machine.children.bounded(first, timeout=timeout))
+        master_path = os.fsdecode(machine.children.bounded(find_first, timeout=timeout))
     except ChildFailed as error:
-        raise errors.Failed(f"cannot look for Cyrus's master in {directories[0]}: {error.reason}",
-                            remedy="check whether the disk of this directory has failed") from None
+        raise errors.Failed(
+            f"cannot look for Cyrus's master in {directories[0]}: {error.reason}",
+            remedy="check whether the disk that holds this directory has failed") from None
     if not master_path:
         raise errors.NotInstalled(f"cannot find Cyrus's master in {' or '.join(directories)}",
                                   remedy="install Cyrus on this node, or set binary_dir")
@@ -59,36 +64,39 @@ def installed(machine: Machine, directories: Sequence[str], timeout: float) -> s
 def version(machine: Machine, program: str, configuration: str, timeout: float) -> Version:
     """Return the version of the Cyrus installation that a master belongs to.
 
-    The first source is cyr_info next to the master, which prints the version since 3.2. The second
-    is the master itself. A 2.4 master does not know -V and would start, so it gets a configuration
-    that makes it exit at once. The last source is the package database, for the distribution's
-    master.
+    The first source is the cyr_info next to the master, which can print the version since 3.2. The
+    second is the master itself. A 2.4 master does not support -V and would start normally, so it is
+    given a configuration that makes it exit at once. The last source, used only for the
+    distribution's master, is the package database.
 
-    configuration: the instance's imapd.conf. timeout: seconds in total. Raises errors.Failed if no
-    source reports a version.
+    configuration: the instance's imapd.conf.
+    timeout: the total time allowed, in seconds.
+
+    Raises errors.Failed if no source reports a version.
     """
-    home = program.rpartition("/")[0]
-    share = timeout / (len(PACKAGES) + 2)
-    for command in ([f"{home}/cyr_info", "-C", configuration, "version"],
+    directory = program.rpartition("/")[0]
+    attempt_timeout = timeout / (len(PACKAGES) + 2)
+    for command in ([f"{directory}/cyr_info", "-C", configuration, "version"],
                     [program, "-V", "-C", "/dev/null", "-M", "/dev/null"]):
-        printed = _PRINTED.search(_output_of(machine, command, share))
+        printed = _PRINTED.search(_output_of(machine, command, attempt_timeout))
         if printed:
             return Version(printed.group(1))
-    for package in PACKAGES if home in PROGRAM_DIRECTORIES else ():
+    for package in PACKAGES if directory in PROGRAM_DIRECTORIES else ():
         try:
-            packaged = packages.version(machine, package, share)
+            packaged = packages.version(machine, package, attempt_timeout)
         except errors.MailhaError:
             continue
         if packaged is not None:
             return packaged
-    raise errors.Failed(f"cannot determine the version of {program}: '{home}/cyr_info version' "
-                        "does not print it", remedy="run it by hand; libraries may be missing")
+    raise errors.Failed(
+        f"cannot determine the version of {program}: '{directory}/cyr_info version' does not "
+        "print it", remedy="run it by hand; libraries may be missing")
 
 
 def configuration_error(machine: Machine, program: str, configuration: str, timeout: float) -> str:
     """Return why Cyrus refuses an imapd.conf; "" if it accepts it or cannot be queried.
 
-    cyr_info reads the file like every Cyrus program, and exits with 78 and the reason.
+    cyr_info reads the file like any Cyrus program. On an error it prints the reason and exits 78.
     """
     command = [program.rpartition("/")[0] + "/cyr_info", "-C", configuration, "conf"]
     try:
@@ -102,11 +110,13 @@ def configuration_error(machine: Machine, program: str, configuration: str, time
 
 def misspelt(machine: Machine, program: str, configuration: str, services: str, timeout: float
              ) -> dict[str, str]:
-    """Return the misspelt options of an imapd.conf, each with the option that is probably meant.
+    """Return the misspelt options in an imapd.conf, each with the name that was probably intended.
 
     'cyr_info conf-lint' also prints valid options: those for another server or service, and
-    newsspool in Debian's file. So a name counts only if it is very similar to a known one. Values
-    are not returned, because they may be passwords. services: the cyrus.conf.
+    newsspool in Debian's file. A name is therefore reported only if it is very similar to a known
+    one. Values are not returned, because they may be passwords.
+
+    services: the path of the cyrus.conf.
     """
     def names(*arguments: str) -> list[str]:
         command = [program.rpartition("/")[0] + "/cyr_info", "-C", configuration, *arguments]
@@ -134,9 +144,11 @@ def _output_of(machine: Machine, command: Sequence[str], timeout: float) -> str:
 # The running process
 
 def find(machine: Machine, configuration: str, timeout: float) -> Process | None:
-    """Return the master that runs with this imapd.conf, None if none does.
+    """Return the master process that uses this imapd.conf; None if there is none.
 
-    A node may run several masters after a failover. timeout: seconds for resolving links to a file.
+    A node may be running several masters after a failover.
+
+    timeout: the timeout for resolving the symbolic links in one path, in seconds.
     """
     for process in machine.processes.find_named(MASTERS):
         if is_program(process.executable) and _reads(machine, process, configuration, timeout):
@@ -150,11 +162,11 @@ def is_program(executable: str) -> bool:
 
 
 def sees_other_mounts(machine: Machine, process: Process) -> bool:
-    """Return True if a process runs in another mount namespace.
+    """Return True if a process is running in a different mount namespace from ours.
 
     A unit with PrivateTmp=, ProtectSystem= or ReadWritePaths= gives Cyrus a private namespace, in
-    which a path may lead to another disk. Mounts and unmounts after its start may not be visible
-    there.
+    which a path may lead to a different disk. Mounts and unmounts made after Cyrus has started
+    might not be visible there.
     """
     try:
         ours = machine.files.link("/proc/self/ns/mnt")
@@ -186,7 +198,7 @@ def listens(machine: Machine, process: Process) -> bool:
 
 
 def running_start_command(machine: Machine, process: Process) -> str:
-    """Return the START command that a master waits for; "" if START has finished."""
+    """Return the START command that a master is waiting for; "" if START has finished."""
     if listens(machine, process):
         return ""
     return next((" ".join(child.arguments) or child.command for child in machine.processes.all()

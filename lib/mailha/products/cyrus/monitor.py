@@ -3,8 +3,8 @@
 
 A banner comes from a process that has read imapd.conf and opened the list of mailboxes, so it
 proves more than an open port. A healthy service sends no banner while all its maxchild processes
-are in use, because the next client must wait. A restart would disconnect all clients, so this is
-only "degraded".
+are in use, because the next client must wait. A restart would disconnect all clients, so this state
+is only reported as "degraded".
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mailha.services.service import Group, Service
 
 RETRY_TIME = 5.0
 RETRY_PAUSE = 0.5
-"""Seconds for which a bad banner is retried, and seconds between two attempts."""
+"""How long to keep retrying after a bad banner, and the pause between attempts, in seconds."""
 
 
 def check_banners(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
@@ -38,7 +38,7 @@ def check_banners(call: Call, machine: Machine, group: Group, states: list[Healt
 
 
 def _check_service(call: Call, machine: Machine, service: Service) -> None:
-    """Read the banners of one service. Raises as check_banners()."""
+    """Read the banners of one service. Raises the same errors as check_banners()."""
     bad_banner = _read_banners(call, machine, service)
     end = machine.clock.monotonic() + min(RETRY_TIME, call.time_left() / 2)
     while bad_banner is not None and machine.clock.monotonic() < end:
@@ -79,7 +79,7 @@ def _busy(call: Call, machine: Machine, service: Service) -> str:
 
 
 def full_services(places: Sequence[CyrusListener], programs: Sequence[str]) -> list[CyrusListener]:
-    """Return the services that run as many processes as cyrus.conf allows.
+    """Return the services that are running as many processes as cyrus.conf allows.
 
     programs: the program name of each process of the instance.
     """

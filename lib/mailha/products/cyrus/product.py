@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of Cyrus for the administrator's commands."""
+"""Cyrus support for the administrator's commands."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ POSTFIX_SASL = ("/etc/postfix/sasl/smtpd.conf", "/etc/sasl2/smtpd.conf")
 """The files that configure how Postfix verifies passwords."""
 
 DISK_TIMEOUT = 10.0
-"""Seconds for a disk to answer."""
+"""Timeout for disk access, in seconds."""
 
 
 class CyrusProduct(Product):
@@ -49,13 +49,13 @@ class CyrusProduct(Product):
         return master.version(machine, program, files[0], timeout / 2)
 
     def caution(self, before: Version | None, installed: Version) -> str:
-        """Return which release must have run before 3.6."""
+        """Return a warning if an intermediate release must run before the upgrade to 3.6."""
         return upgrade.caution(before, installed)
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
-        """Return data_dir, or the directory of the instance on which a disk is mounted.
+        """Return data_dir, or else the directory where the instance's disk is mounted.
 
-        For the only Cyrus of a node, read the directory from its imapd.conf.
+        If this is the node's only Cyrus instance, the directory is read from its imapd.conf.
         """
         directories = _values(resource, "data_dir") \
             or [f"{root}/data" if mounts.is_mountpoint(machine, f"{root}/data") else root
@@ -74,7 +74,7 @@ class CyrusProduct(Product):
         return {NAME: machine.systemd.units([name], timeout=timeout)[name]}
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Return the password sources that imapd.conf sets."""
+        """Return the password sources configured in imapd.conf."""
         if not machine.files.exists(CONFIGURATION):
             return Accounts()
         imapd = config_reader.read_imapd(machine, CONFIGURATION, timeout)
@@ -86,7 +86,7 @@ class CyrusProduct(Product):
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
         """Return the settings of each instance that the next start would refuse or ignore.
 
-        A running Cyrus does not notice them, and the other node has the same files.
+        A running Cyrus does not notice these settings, and the other node has the same files.
         """
         settings = []
         for resource in all_resources(cib) if cib is not None else ():
@@ -99,7 +99,7 @@ class CyrusProduct(Product):
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
-        """Return the damaged and the repaired mailboxes of each Cyrus that runs on this node."""
+        """Return the damaged and repaired mailboxes of each Cyrus instance running on this node."""
         return index_repair.states(machine, cib, self.type, unknown)
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
@@ -116,7 +116,7 @@ class _NoLog(Output):
 
 
 def _validation(machine: Machine, resource: Resource) -> Call:
-    """Return a call of validate-all with the parameters of a resource."""
+    """Return a validate-all call with the parameters of a resource."""
     environment = {f"OCF_RESKEY_{parameter.name}": resource.value(parameter.name)
                    for parameter in AGENT.parameters}
     call = Call(AGENT, "validate-all", {"OCF_RESOURCE_INSTANCE": resource.identifier,
@@ -126,7 +126,10 @@ def _validation(machine: Machine, resource: Resource) -> Call:
 
 
 def _postfix_reads_it(machine: Machine) -> bool:
-    """Return True if Postfix reads passwords in SASLDB. It cannot read them on Cyrus's disk."""
+    """Return True if Postfix reads its passwords from SASLDB.
+
+    Postfix cannot read a password file on Cyrus's disk.
+    """
     for path in POSTFIX_SASL:
         try:
             text = machine.files.read(path)
@@ -151,7 +154,7 @@ def _values(resource: ManagedResource, parameter: str) -> list[str]:
 
 
 def _address(resource: ManagedResource) -> str:
-    """Return the address of an instance, "" for the only Cyrus of a node.
+    """Return the address of an instance; "" if it is the node's only Cyrus instance.
 
     If the cluster cannot be queried, the instance is treated as one of several.
     """
@@ -163,9 +166,8 @@ PRODUCT = CyrusProduct(
     units=("cyrus.service", "cyrus-imapd.service", "cyrus-imap.service", "cyrus-master.service"),
     users=(USER,), files=(CONFIGURATION, SERVICES),
     directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd",
-    version_service=NAME,
-    package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
+    version_service=NAME, package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
     certificate_options=(r"\w*tls_server_cert", r"\w*tls_cert_file"),
-    new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then make the mailbox, "
-             "as before. 'man mailha-cyrus' has more, also on system accounts, under 'A user, a "
-             "password'.")
+    new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then create the mailbox "
+             "as before. For details, including system accounts, see 'A user, a password' in "
+             "'man mailha-cyrus'.")

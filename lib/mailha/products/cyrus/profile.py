@@ -6,10 +6,10 @@ from __future__ import annotations
 SOFTWARE = "cyrus"
 
 CONFIGURATION = "/etc/imapd.conf"
-"""The file that Cyrus programs read without the option -C."""
+"""The file that Cyrus programs read unless the -C option is given."""
 
 SERVICES = "/etc/cyrus.conf"
-"""The file that the master reads without the option -M."""
+"""The file that the master reads unless the -M option is given."""
 
 PARTITIONS = "/etc/cyrus-partitions"
 """Written by BlueMind: the partitions of each domain."""
@@ -21,18 +21,18 @@ MEMORY = ("/run/", "/var/run/", "/dev/shm/")
 
 PROGRAM_DIRECTORIES = ("/usr/lib/cyrus/bin", "/usr/libexec/cyrus-imapd", "/usr/lib/cyrus-imapd",
                        "/usr/libexec/cyrus", "/usr/cyrus/libexec", "/usr/cyrus/bin")
-"""The directories of Debian, of Red Hat and SUSE (new, old), and of upstream (new, old)."""
+"""The program directories: Debian's, Red Hat's and SUSE's (new, old), and upstream's (new, old)."""
 
 MASTERS = ("master", "cyrus-master", "cyrmaster")
-"""The master's name upstream and in BlueMind, in Red Hat and SUSE, and Debian's link to it."""
+"""The master's names: upstream's and BlueMind's, Red Hat's and SUSE's, and Debian's link to it."""
 
 STOP_TIMEOUT = 90.0
-"""Seconds for Cyrus's processes to exit. systemd allows Debian's unit the same time."""
+"""Time allowed for Cyrus's processes to exit, in seconds. Debian's unit allows the same time."""
 
 DAEMONS = ("imapd", "pop3d", "lmtpd", "timsieved", "httpd", "nntpd", "idled", "notifyd", "smmapd",
            "sync_server", "backupd", "calalarmd", "mupdate", "ptloader", "fud", "promstatsd",
            "proxyd", "pop3proxyd", "lmtpproxyd", "saslperfd")
-"""The programs that only the master starts, permanently or for a connection."""
+"""The programs that only the master starts, either as permanent daemons or per connection."""
 
 TOOLS = ("squatter", "sync_client", "ctl_cyrusdb", "ctl_conversationsdb", "ctl_deliver",
          "ctl_mboxlist", "ctl_zoneinfo", "ctl_backups", "cyr_expire", "cyr_backup", "cyr_dbtool",
@@ -47,9 +47,11 @@ PROGRAMS = frozenset((*DAEMONS, *TOOLS))
 
 
 def unit(resource: str, ip: str) -> str:
-    """Return the unit that runs the instance of a resource. ip: the resource's parameter.
+    """Return the unit that runs a resource's instance.
 
     With several instances, each uses the template unit in units/. A single instance uses the
     distribution's unit, which administrators already know.
+
+    ip: the resource's 'ip' parameter.
     """
     return f"mailha-cyrus@{resource}.service" if ip else "cyrus-imapd.service"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Start saslauthd, which checks Cyrus's passwords against PAM or a directory.
+"""Start saslauthd, which checks Cyrus's passwords against PAM or a directory service.
 
 Without it Cyrus accepts mail and sends its banners, but refuses every login. saslauthd uses no
 shared data, so it may run on all nodes at any time.
@@ -14,10 +14,10 @@ from mailha.node.sockets import ConnectionFailed
 UNIT = "saslauthd.service"
 
 CONNECT = 1.0
-"""Seconds for a connection to its socket."""
+"""Timeout for connecting to saslauthd's socket, in seconds."""
 
 START = 5.0
-"""The most seconds that a start of Cyrus waits for saslauthd."""
+"""Maximum time to wait for saslauthd when Cyrus is started, in seconds."""
 
 PAUSE = 0.1
 
@@ -25,7 +25,7 @@ SETTINGS = ("/etc/default/saslauthd", "/etc/sysconfig/saslauthd")
 
 
 def listens(machine: Machine, path: str) -> bool:
-    """Return True if a process listens on a socket, even if it is too busy to answer."""
+    """Return True if a process is listening on a socket, even if it is too busy to answer."""
     try:
         machine.sockets.connect(path, CONNECT).close()
     except ConnectionFailed as error:
@@ -34,9 +34,11 @@ def listens(machine: Machine, path: str) -> bool:
 
 
 def provide(machine: Machine, path: str, timeout: float) -> None:
-    """Start saslauthd if no process listens on its socket. timeout: seconds for the start.
+    """Start saslauthd if no process is listening on its socket.
 
-    Raises errors.Degraded if still no process listens afterwards.
+    timeout: the timeout for starting it, in seconds.
+
+    Raises errors.Degraded if there is still no listener afterwards.
     """
     if listens(machine, path):
         return
@@ -44,14 +46,15 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
     try:
         unit = machine.systemd.units([UNIT], timeout=timeout)[UNIT]
         if unit.load == "not-found":
-            raise _no_logins("saslauthd is not installed on this node", "install sasl2-bin on "
-                             "Debian, or cyrus-sasl on other distributions")
+            raise _no_logins("saslauthd is not installed on this node",
+                             "install sasl2-bin on Debian, or cyrus-sasl on other distributions")
         if unit.active == "active" and unit.sub == "running":
             # It is not restarted, because other services may use its current socket.
-            raise _no_logins(f"saslauthd does not listen at {path}", "set the same directory in "
-                             f"{' or '.join(SETTINGS)} (-m) and in imapd.conf "
-                             "(sasl_saslauthd_path), then: systemctl restart saslauthd")
-        # Not "start": an init script counts as active when its daemon is gone.
+            raise _no_logins(
+                f"saslauthd is not listening on {path}",
+                f"set the same directory in {' or '.join(SETTINGS)} (-m) and in imapd.conf "
+                "(sasl_saslauthd_path), then: systemctl restart saslauthd")
+        # Use "restart", because an init script still counts as active after its daemon has died.
         job = machine.systemd.restart(UNIT, timeout=timeout)
         while machine.systemd.job_state(job, timeout=timeout):
             if machine.clock.monotonic() >= deadline:
@@ -59,8 +62,10 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
                                  "see 'systemctl status saslauthd'")
             machine.clock.sleep(PAUSE)
         if not listens(machine, path):
-            raise _no_logins("saslauthd does not start", "see 'journalctl -u saslauthd'; Debian 12 "
-                             f"needs START=yes in {SETTINGS[0]}; then: systemctl restart saslauthd")
+            raise _no_logins(
+                "saslauthd failed to start",
+                f"see 'journalctl -u saslauthd'; Debian 12 needs START=yes in {SETTINGS[0]}; "
+                "then: systemctl restart saslauthd")
     except errors.Degraded:
         raise
     except errors.MailhaError as error:

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:cyrus-storage: Cyrus starts only on suitable storage.
+"""The ocf:mailha:cyrus-storage agent, which lets Cyrus start only on suitable storage.
 
-Its place in the group is between Filesystem and the mail service. start checks every path and
-writes to every disk, and only then creates a marker in /run. monitor checks that these paths are
-still fit, for this node and for the running Cyrus. All parameters can be changed while Cyrus runs,
-because every action reads them again.
+It belongs in the group between Filesystem and the mail service. A path that meets its storage rule
+is called "fit". The start action checks every path and writes to every disk, and only then creates
+a marker in /run. The monitor action checks that these paths are still fit, as seen both by this
+node and by the running Cyrus. All parameters can be changed while Cyrus is running, because every
+action reads them again.
 """
 
 from __future__ import annotations
@@ -33,53 +34,53 @@ PARAMETERS = (
               short="what may be on NFS: nothing, or all but the metadata",
               long="""\
 strict: all persistent data must be on block devices, as BlueMind's English documentation requires
-for /var/spool/cyrus and /var/lib/cyrus. split: only Cyrus's metadata (metapartition-*) must be, as
-the French documentation allows; messages, archive and configdirectory may be on NFS. A partition
-counts as free of metadata only if it has a metapartition and metapartition_files in imapd.conf
-lists all kinds of metadata. Otherwise it must be on a block device, too. Cyrus itself advises
-against NFS for all of these paths."""),
+for /var/spool/cyrus and /var/lib/cyrus. split: only Cyrus's metadata (metapartition-*) must be on
+block devices, as the French documentation allows; messages, the archive and configdirectory may be
+on NFS. A partition counts as free of metadata only if it has a metapartition and
+metapartition_files in imapd.conf lists all kinds of metadata. Otherwise it must also be on a block
+device. The Cyrus project advises against NFS for all of these paths."""),
     Parameter("imapd_conf", Path(), default=CONFIGURATION, reloadable=True,
               short="Cyrus's configuration file",
               long="""\
 The imapd.conf from which the paths are read: configdirectory, every partition, metapartition,
 archive and search partition, every *_db_path, sievedir, and the directories for locks, proc and
-temporary files. Use the same path as in the option -C of Cyrus's master."""),
+temporary files. Use the same path as in the -C option of Cyrus's master."""),
     Parameter("partitions_file", Path(), default=PARTITIONS, reloadable=True,
-              short="BlueMind's file with more partitions",
+              short="BlueMind's file of additional partitions",
               long="""\
-A file in the format of imapd.conf in which BlueMind defines more partitions. It is read if it
-exists and imapd_conf does not include it."""),
+A file in imapd.conf format in which BlueMind defines additional partitions. It is read if it exists
+and imapd_conf does not include it."""),
     Parameter("profile", Choice(*PRODUCTS), default="cyrus", reloadable=True,
               short="the product that Cyrus is part of",
               long="""\
 cyrus: only the paths in imapd.conf are checked. bluemind3, bluemind4: the directories from
-BlueMind's documentation are also checked, unless imapd.conf names paths in them: /var/spool/cyrus
-and /var/lib/cyrus (strict), or /var/spool/cyrus/meta (split). The archive may be on NFS under any
-policy. bluemind4 also checks /var/spool/bm-elasticsearch and /var/lib/postgresql, for which
-BlueMind's table of services requires block devices. bluemind3 uses the shorter list of
-metapartition_files of Cyrus 2.4."""),
+BlueMind's documentation are also checked, unless imapd.conf names paths inside them:
+/var/spool/cyrus and /var/lib/cyrus (strict), or /var/spool/cyrus/meta (split). The archive may be
+on NFS under any policy. bluemind4 also checks /var/spool/bm-elasticsearch and /var/lib/postgresql,
+for which BlueMind's table of services requires block devices. bluemind3 uses the shorter list of
+metapartition_files values that Cyrus 2.4 supports."""),
     Parameter("paths", Paths(), reloadable=True,
-              short="further paths that must be on block devices",
+              short="additional paths that must be on block devices",
               long="""\
 Absolute paths that must be on block devices, in addition to those in imapd.conf. Separate them with
-blanks or commas."""),
+spaces or commas."""),
     Parameter("device", Devices(), reloadable=True,
               short="the device that must be mounted",
               long="""\
-The expected disk, so that the disk of another server is refused. A path in /dev or UUID=... applies
-to all paths of imapd.conf that must be on a block device. LABEL=, PARTUUID= and PARTLABEL= also
-work. For a path on NFS, use SERVER:/EXPORT. With several disks, PATH=DEVICE applies to everything
-at or below PATH. The longest PATH counts, and a PATH that matches nothing is refused. Separate the
-entries with blanks or commas. If not set, any suitable device except the system disk is accepted.
-Set it if the mail disk is mounted below another data disk, because the empty mount point on that
-disk would be accepted, too."""),
+The expected disk. This prevents another server's disk from being used by mistake. A path in /dev or
+UUID=... applies to all paths in imapd.conf that must be on a block device. LABEL=, PARTUUID= and
+PARTLABEL= also work. For a path on NFS, use SERVER:/EXPORT. With several disks, PATH=DEVICE applies
+to everything at or below PATH. The longest matching PATH wins, and a PATH that matches nothing is
+rejected. Separate the entries with spaces or commas. If this parameter is not set, any suitable
+device except the system disk is accepted. Set it if the mail disk is mounted below another data
+disk, because the empty mount point on that disk would otherwise be accepted."""),
     Parameter("require_mount", Boolean(), default="true", reloadable=True,
               short="require a separately mounted disk",
               long="""\
-If true, all persistent data must be on a separately mounted disk. Without a mount, a path is a
-directory on the system disk, and the mail is missing after a failover. Set it to false only if the
-data really is on the system disk. A path that does not exist is then refused, because nothing else
-would show that the data is missing."""),
+If true, all persistent data must be on a separately mounted disk. If the disk is not mounted, the
+path is just a directory on the system disk, and the mail will be missing after a failover. Set this
+to false only if the data really is on the system disk. A path that does not exist is then rejected,
+because nothing else would reveal that the data is missing."""),
 )
 
 DIRECTORY = "/run/mailha/cyrus-storage"
@@ -87,12 +88,13 @@ DIRECTORY = "/run/mailha/cyrus-storage"
 _OWN, _ANY = "mounted", "anywhere"
 
 SHARE_OF_PROBE = 0.5
-"""The share of the remaining timeout for the write probe of one disk. A probe takes 3 ms, but a
-healthy disk can be slow for a long time during a backup. The rest is needed to report a dead
-disk."""
+"""The fraction of the remaining timeout allowed for the write probe of one disk. A probe takes
+3 ms, but a healthy disk can be slow for a long time during a backup. The rest of the time is needed
+to report a dead disk.
+"""
 
 SHARE_OF_READING = 0.2
-"""The share of the remaining timeout for each file or directory that may be on a slow disk."""
+"""The fraction of the remaining timeout for each file or directory that may be on a slow disk."""
 
 RELOAD = "reload-agent"
 
@@ -103,11 +105,12 @@ REFUSED = "the next start will be refused"
 
 
 class Marker(StateFile):
-    """The file that start creates in /run. It means that the storage was fit since this boot.
+    """The file that start creates in /run. It records that the storage was found fit since boot.
 
     It also lists the checked paths and their rules. The monitor uses that list if the configuration
-    is unreadable, so that editing imapd.conf does not stop a running service. Raises errors.Failed
-    for an invalid resource name.
+    is unreadable, so that editing imapd.conf does not stop a running service.
+
+    Raises errors.Failed for an invalid resource name.
     """
 
     def __init__(self, machine: Machine, resource: str) -> None:
@@ -125,7 +128,7 @@ class Marker(StateFile):
         self._checked = None
 
     def targets(self) -> list[StoragePath]:
-        """Return the paths that the last start has checked; [] if the marker is damaged.
+        """Return the paths that the last start checked; [] if the marker is damaged.
 
         Raises errors.Failed if it cannot be read.
         """
@@ -144,7 +147,10 @@ class Marker(StateFile):
         return targets
 
     def has(self, target: StoragePath) -> bool:
-        """Return True if the last start has checked this path and rule. Raises as targets()."""
+        """Return True if the last start checked this path with this rule.
+
+        Raises the same errors as targets().
+        """
         if self._checked is None:
             self._checked = set(map(_key, self.targets()))
         return _key(target) in self._checked
@@ -160,8 +166,8 @@ def _key(target: StoragePath) -> tuple[str, str, bool]:
 def start(call: Call, machine: Machine) -> None:
     """Create the marker if every path is fit.
 
-    Raises errors.NotAllowedHere if a path is unfit or the configuration is invalid. Raises
-    errors.Failed if the check cannot be made or the marker cannot be written.
+    Raises errors.NotAllowedHere if a path is unfit or the configuration is invalid.
+    Raises errors.Failed if the check cannot be made or the marker cannot be written.
     """
     marker = Marker(machine, call.resource)
     requirements = Requirements(call.parameters)
@@ -177,12 +183,12 @@ def start(call: Call, machine: Machine) -> None:
     for warning in dict.fromkeys(messages):
         call.log.warning(warning)
     marker.save(verdict.target for verdict in verdicts)
-    call.log.info(f"{len(verdicts)} paths of {requirements.configuration} are fit (policy "
+    call.log.info(f"{len(verdicts)} paths in {requirements.configuration} are fit (policy "
                   f"{requirements.policy})")
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield the reasons for which start would refuse this node. Nothing is written.
+    """Yield the reasons why a start would be refused on this node. Nothing is written.
 
     A configuration that only root can read is not a finding for other users.
     """
@@ -210,10 +216,9 @@ def _require_fit(call: Call, machine: Machine, requirements: Requirements
         # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
         # check twice, because a refusal bans the node until a cleanup or failure-timeout.
         survey = Survey(machine, timeout=call.time_left() * SHARE_OF_READING)
-        imapd = config_reader.read_imapd(machine, requirements.configuration,
-                                         call.time_left() * SHARE_OF_READING,
-                                         requirements.partitions,
-                                         survey.own_table)
+        imapd = config_reader.read_imapd(
+            machine, requirements.configuration, call.time_left() * SHARE_OF_READING,
+            requirements.partitions, survey.own_table)
         targets = requirements.targets(imapd)
         requirements.refuse_unknown_paths(targets)
         verdicts = _check_paths(survey, requirements, targets)
@@ -246,9 +251,9 @@ def _raise_errors(verdicts: Iterable[Verdict]) -> None:
 # monitor
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Return if the storage is still fit. Raises as _require_still_fit().
+    """Check that the storage is still fit. Raises the same errors as _require_still_fit().
 
-    A disk that does not answer is "degraded" for as long as the storage may take to recover.
+    An unresponsive disk is reported as "degraded" for as long as it could still recover.
     """
     begin = machine.clock.monotonic()
     try:
@@ -261,16 +266,17 @@ def monitor(call: Call, machine: Machine) -> None:
 
 
 def _require_still_fit(call: Call, machine: Machine) -> None:
-    """Return if start has created its marker since the boot and every path is still fit.
+    """Check that start has created its marker since boot, and that every path is still fit.
 
-    Without the marker nothing else is checked. With it, the checks of start are repeated with the
+    Without the marker, nothing else is checked. With it, the start checks are repeated with the
     current configuration. Only a path that start has checked can fail the monitor, because an
     administrator may add a partition before its disk is mounted. If the configuration is
     unreadable, the paths in the marker are used. If Cyrus's master has a private mount namespace,
-    the paths are also checked there. Depth 10 also writes to the disks.
+    the paths are also checked there. The depth 10 monitor also writes to the disks.
 
-    Raises errors.NotRunning without the marker, errors.Failed for a path that has become unfit
-    since the start, and errors.Degraded for a problem that does not stop the mail.
+    Raises errors.NotRunning if the marker is missing.
+    Raises errors.Failed for a path that has become unfit since the start.
+    Raises errors.Degraded for a problem that does not stop the mail service.
     """
     marker = Marker(machine, call.resource)
     if not marker.is_set():
@@ -291,16 +297,16 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     _remember_added(call, marker, verdicts)
     # The running Cyrus does not depend on requirements that were added after the start.
     checked_at_start = [verdict for verdict in verdicts if marker.has(verdict.target)]
-    reason, remedy = storage_check.unfit(verdict
-                                         for verdict in checked_at_start if not verdict.mild)
+    reason, remedy = storage_check.unfit(
+        verdict for verdict in checked_at_start if not verdict.mild)
     if reason:
         raise errors.Failed(reason, remedy=remedy)
     _require_fit_for_cyrus(call, survey, requirements, checked_at_start)
-    silence = disk_hang.unresponsive_timer(call, machine)
-    if call.check_level >= PROBE_LEVEL or silence.is_running():
+    hang_timer = disk_hang.unresponsive_timer(call, machine)
+    if call.check_level >= PROBE_LEVEL or hang_timer.is_running():
         for warning in _probe_disks(call, machine, checked_at_start, errors.Failed):
             call.log.warning(warning)
-        silence.reset()
+        hang_timer.reset()
         full = data.full_disk(call, machine, _mail_mount_points(checked_at_start),
                               call.time_left() * SHARE_OF_READING)
         if full is not None:
@@ -315,7 +321,7 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
 
 def _targets_now(call: Call, survey: Survey, requirements: Requirements, marker: Marker
                  ) -> list[StoragePath]:
-    """Return the paths of the current configuration; if it is unreadable, those of the marker."""
+    """Return the paths in the current configuration or, if that is unreadable, in the marker."""
     try:
         return requirements.targets(config_reader.read_imapd(
             survey.machine, requirements.configuration, call.time_left() * SHARE_OF_READING,
@@ -326,7 +332,7 @@ def _targets_now(call: Call, survey: Survey, requirements: Requirements, marker:
 
 
 def _remember_added(call: Call, marker: Marker, verdicts: Sequence[Verdict]) -> None:
-    """Add the paths that are new in the configuration and fit to the marker."""
+    """Add to the marker any paths that are new in the configuration and are fit."""
     if any(verdict.fit and not marker.has(verdict.target)
            for verdict in verdicts) and marker.is_set():
         try:
@@ -343,13 +349,13 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
     process = master.find(machine, requirements.configuration, call.time_left() * SHARE_OF_READING)
     if process is None or not master.sees_other_mounts(machine, process):
         return
-    # Links are not followed in another namespace, so the paths as resolved in ours are used. Only
+    # Links cannot be followed in another namespace, so the paths are used as resolved in ours. Only
     # Cyrus's paths are checked, because its unit may hide the directories of other services.
     targets = [StoragePath(verdict.real, verdict.target.rule, verdict.target.names)
                for verdict in verdicts if verdict.target.of_cyrus]
     unfit: list[Verdict] = []
     try:
-        # Twice, because this mount table can also change while it is read.
+        # Check twice, because this mount table can also change while it is read.
         for _ in range(2):
             cyrus_view = survey.seen_by(str(process.pid))
             unfit = [verdict for verdict in _check_paths(cyrus_view, requirements, targets)
@@ -358,7 +364,7 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
                 return
     except errors.MailhaError:
         if not machine.processes.is_same(process):
-            return      # Cyrus has exited meanwhile, which is not a storage failure
+            return      # Cyrus has exited in the meantime, which is not a storage failure
         raise
     if not machine.processes.is_same(process):
         return
@@ -392,9 +398,10 @@ def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
                  failure: type[errors.MailhaError]) -> list[str]:
     """Write to each disk once. Return warnings for full disks, which are not a failure.
 
-    Only paths that must be on a block device are probed. Raises `failure` if a write fails,
-    paths.DiskSilent at the timeout, and errors.Failed if this machine is out of memory or other
-    resources.
+    Only paths that must be on a block device are probed.
+
+    Raises `failure` if a write fails, paths.DiskSilent on timeout, or errors.Failed if this machine
+    is out of memory or other resources.
     """
     disks: dict[tuple[str, str], Verdict] = {}
     for verdict in verdicts:
@@ -430,29 +437,30 @@ AGENT = Agent(
     "cyrus-storage",
     short="Allows Cyrus to start only on suitable storage",
     long="""
-Cyrus loses mail on a network file system. On an unmounted directory it is an empty mail server. It
-starts in both cases. This resource prevents that: put it into the group after the Filesystem
-resources and before Cyrus (or BlueMind).
+Cyrus loses mail on a network file system, and if its disk is not mounted, it runs as an empty mail
+server. Cyrus itself starts in both cases. This resource prevents that: put it in the group after
+the Filesystem resources and before Cyrus (or BlueMind).
 
-start checks every path in Cyrus's configuration, including @include files and BlueMind's
+The start action checks every path in Cyrus's configuration, including @include files and BlueMind's
 /etc/cyrus-partitions, and the paths in the parameters. Each path must be mounted, writable and free
-of errors. Allowed are ext4, xfs, btrfs and similar file systems on local disks, LVM, md, multipath,
-Fibre Channel, iSCSI or DRBD, and also GFS2 and OCFS2. start refuses NFS and other network file
-systems, FUSE, overlays, automounters, read-only file systems, loop devices whose file is on a
-server, and any disk other than that in the parameter device. Locks, temporary files and caches may
-be in memory.
+of errors. It accepts ext4, xfs, btrfs and similar file systems on local disks, LVM, md, multipath,
+Fibre Channel, iSCSI or DRBD, and also GFS2 and OCFS2. It rejects NFS and other network file
+systems, FUSE, overlays, automounters, read-only file systems, loop devices whose backing file is on
+a server, and any disk other than the one in the 'device' parameter. Locks, temporary files and
+caches may be in memory. The start is also refused if the server has mail but no list of mailboxes,
+because Cyrus would create an empty list.
 
-For an unfit path, start fails with "not installed" (5) and the reason, so that the other node can
-try. This node is banned until a cleanup, or until failure-timeout expires. A dead NFS server cannot
-delay the result.
+If a path is unfit, the start fails with "not installed" (5) and reports the reason, so that the
+other node can try. This node is then banned until a cleanup, or until failure-timeout expires. A
+dead NFS server cannot delay the result.
 
-monitor repeats these checks (depth 0), also in the mount namespace of the running Cyrus. It fails
-if a path has become unfit since the start. It reports "degraded" for a new path that would fail the
-next start, and for errors that ext4 has recorded. Depth 10 writes a temporary file to each disk. A
-full disk is "degraded". A disk that does not answer is "degraded" for two minutes, and then fails
-the monitor; iSCSI and multipath may get more time. Without a start since the boot, monitor reports
-"not running", whatever is mounted. start also refuses a server that has mail but no list of
-mailboxes, because Cyrus would create an empty list. stop changes no data and always succeeds.
+The monitor action repeats these checks (depth 0), including in the mount namespace of the running
+Cyrus. It fails if a path has become unfit since the start. It reports "degraded" for a new path
+that would make the next start fail, and for errors that ext4 has recorded. At depth 10, it writes a
+temporary file to each disk. A full disk is reported as "degraded". An unresponsive disk is reported
+as "degraded" for two minutes, and then makes the monitor fail; iSCSI and multipath may be given
+more time. If the resource has not been started since the node booted, the monitor reports "not
+running", regardless of what is mounted. The stop action changes no data and always succeeds.
 
 'mailha storage' shows the same verdicts as a table, and works without a cluster.
 """,

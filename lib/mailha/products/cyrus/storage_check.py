@@ -29,11 +29,12 @@ from mailha.products.cyrus import imapd
 from mailha.products.cyrus.storage_rules import LASTING, Requirements, StoragePath, StorageRule
 
 SYSTEM = ("/", "/var", "/var/lib", "/var/spool")
-"""A file system that is mounted at one of these counts as a system disk, with all its subvolumes.
-If the mail disk is not mounted, its mount point is a directory on a system disk."""
+"""A file system mounted at one of these paths counts as a system disk, with all its subvolumes. If
+the mail disk is not mounted, its mount point is just a directory on a system disk.
+"""
 
 TIMEOUT = 5.0
-"""Seconds for following symbolic links on a disk that answers slowly."""
+"""Timeout for following symbolic links on a slow disk, in seconds."""
 
 WRITABLE = "it must be writable"
 """The rule that a read-only mount breaks."""
@@ -62,8 +63,8 @@ class Verdict:
     mount_point, type, source: the mount that the path is on.
     chain: the names of the devices under the mount, down to the disks.
     fit: True if the rule is met. If not, reason and remedy describe the problem and what to do.
-    mild: True if a running mail server still works, because only a mount below the path has the
-    wrong type, or the device is not the configured one.
+    mild: True if a running mail server can keep working, because the only problem is a mount of the
+        wrong type below the path, or a device other than the configured one.
     damage: the errors that the file system has recorded, "" for none.
     warnings: settings that are allowed but not recommended.
     exists: True if the path exists; None until :func:`check_existence` has found out.
@@ -95,8 +96,11 @@ class Verdict:
 class Survey:
     """The data that the checks of several paths share: mount tables, links and devices.
 
-    own_table: this process's mounts. table: the mounts that are checked. timeout: seconds for
-    following the links on one disk. Raises mounts.MountTableDamaged.
+    own_table: this process's mounts.
+    table: the mounts that are checked.
+    timeout: the timeout for following the links on one disk, in seconds.
+
+    Raises mounts.MountTableDamaged.
     """
 
     def __init__(self, machine: Machine, timeout: float = TIMEOUT) -> None:
@@ -109,8 +113,9 @@ class Survey:
     def seen_by(self, process: str) -> Survey:
         """Return a survey of the mount namespace of a process, given by its pid.
 
-        Symbolic links and the files of loop devices are still resolved in our namespace. Raises
-        mounts.MountTableDamaged.
+        Symbolic links and the backing files of loop devices are still resolved in our namespace.
+
+        Raises mounts.MountTableDamaged.
         """
         survey = copy.copy(self)
         survey.table = mounts.mounts(self.machine, process)
@@ -140,7 +145,7 @@ class Survey:
                 accept=lambda mount: mount.identifier == root or mounts.is_local(mount)))
 
     def real(self, path: str) -> str:
-        """Return a path without symbolic links. Raises as :func:`paths.resolve`."""
+        """Return a path with symbolic links resolved. Raises the same errors as paths.resolve()."""
         self.follow([path])
         result = self._real[path]
         if isinstance(result, errors.MailhaError):
@@ -148,7 +153,7 @@ class Survey:
         return result
 
     def chain(self, mount: Mount, rule: StorageRule) -> Chain:
-        """Return the devices under a mount. Raises as disks.follow()."""
+        """Return the devices under a mount. Raises the same errors as disks.follow()."""
         key = (mount.device, mount.source, rule.name)
         if key not in self._chains:
             self._chains[key] = disks.follow(self.machine, self.own_table, mount, rule.kinds)
@@ -159,51 +164,52 @@ def check_paths(survey: Survey, requirements: Requirements, targets: Sequence[St
                 ) -> list[Verdict]:
     """Return a verdict for each path, in order. A path that cannot be checked has an error."""
     survey.follow(target.path for target in targets)
-    inside = _inside(targets)
+    nested = _nested_paths(targets)
     verdicts = []
     for target in targets:
         # In a partition any name can be a mailbox. configdirectory has a fixed set of names.
-        used = imapd.is_state if target.names == (imapd.DIRECTORY,) else _anything
+        used = imapd.is_state if target.names == (imapd.DIRECTORY,) else _any_name
         try:
             verdicts.append(check_path(survey, target, device=requirements.device(target),
-                                       apart=inside[target.path], used=used))
+                                       apart=nested[target.path], used=used))
         except errors.MailhaError as error:
             verdicts.append(Verdict(target, error))
     return verdicts
 
 
-def _inside(targets: Sequence[StoragePath]) -> dict[str, list[str]]:
-    """Return for each path the other paths that are below it.
+def _nested_paths(targets: Sequence[StoragePath]) -> dict[str, list[str]]:
+    """Map each path to the other paths that are below it.
 
-    It walks up from each path. BlueMind has two paths for each of thousands of domains, and
-    comparing all pairs would exceed the timeout of a monitor.
+    This walks up from each path instead of comparing all pairs. BlueMind has two paths for each of
+    thousands of domains, so comparing all pairs would exceed the monitor timeout.
     """
-    below: dict[str, list[str]] = {target.path: [] for target in targets}
+    nested: dict[str, list[str]] = {target.path: [] for target in targets}
     for target in targets:
         parent = target.path
         while parent not in ("", "/"):
             parent = parent.rpartition("/")[0] or "/"
-            if parent in below:
-                below[parent].append(target.path)
-    return below
+            if parent in nested:
+                nested[parent].append(target.path)
+    return nested
 
 
-def _anything(name: str) -> bool:
+def _any_name(name: str) -> bool:
     """Return True. Used for a directory in which any name can be a mailbox."""
     return True
 
 
 def check_path(survey: Survey, target: StoragePath, *, device: str = "", apart: Sequence[str] = (),
-               used: Callable[[str], bool] = _anything) -> Verdict:
+               used: Callable[[str], bool] = _any_name) -> Verdict:
     """Check one path against its rule.
 
-    device: the required device: "/dev/...", "UUID=..." or, for NFS, "server:/export"; "" for any.
-    apart: paths below this one that have their own rule, so their mounts are ignored here. used:
-    returns True if a name directly below the path can hold persistent data.
+    Any problem with the path is reported in the verdict.
 
-    The verdict contains any problem with the path. Raises errors.Failed (MountTableDamaged,
-    DiskSilent...) only if the check cannot be made, or if the path is not absolute or contains
-    "..".
+    device: the required device: "/dev/...", "UUID=..." or, for NFS, "server:/export"; "" for any.
+    apart: paths below this one that have their own rule, so their mounts are ignored here.
+    used: a function that returns True if a name directly below the path can hold persistent data.
+
+    Raises errors.Failed (such as MountTableDamaged or DiskSilent) only if the check cannot be made,
+    or if the path is not absolute or contains "..".
     """
     return _PathCheck(survey, target, device, apart, used).verdict
 
@@ -215,8 +221,10 @@ def check_existence(machine: Machine, verdicts: Iterable[Verdict], timeout: floa
     separate mount it is a warning: Cyrus may not have created it yet, or the disk may be the wrong
     one.
 
-    Only local paths are checked, in one child process for each disk. timeout: seconds for each
-    disk. If a disk does not answer, the verdicts of its paths get the error.
+    Only local paths are checked, in one child process for each disk. If a disk does not answer, the
+    error is recorded in the verdicts for its paths.
+
+    timeout: the timeout for each disk, in seconds.
     """
     by_disk: dict[str, list[Verdict]] = {}
     for verdict in verdicts:
@@ -245,7 +253,7 @@ def check_existence(machine: Machine, verdicts: Iterable[Verdict], timeout: floa
 
 
 def _required_path(verdict: Verdict) -> str:
-    """Return the path that must exist. Cyrus creates databases, so for them it is the directory."""
+    """Return the path that must exist. For a database, which Cyrus creates, that is its parent."""
     if all(name.endswith("_db_path") for name in verdict.target.names):
         return verdict.real.rpartition("/")[0] or "/"
     return verdict.real
@@ -319,8 +327,8 @@ class _PathCheck:
                 broken: str = "") -> bool:
         """Mark the verdict as unfit, and return False.
 
-        inside: True if the mount is below the path. broken: the broken rule, if it is not the rule
-        about the kind of file system.
+        inside: True if the mount is below the path.
+        broken: the rule that is broken, unless it is the rule about the kind of file system.
         """
         verdict = self.verdict
         subject = f"'{verdict.path}'" if verdict.real == verdict.path else \
@@ -346,10 +354,10 @@ class _PathCheck:
         """Check that the mount is not a system disk, as it is when the mail disk is unmounted."""
         if not self._rule.own_mount or not self._survey.is_system_disk(mount):
             return True
-        return self._refuse(mount, "that is this node's system disk, so the mail disk is not "
-                            "mounted", "mount it; in a cluster, use an ocf:heartbeat:Filesystem "
-                            "resource earlier in the group", inside=inside,
-                            broken="it must be on a separate mount")
+        return self._refuse(
+            mount, "that is this node's system disk, so the mail disk is not mounted",
+            "mount it; in a cluster, use an ocf:heartbeat:Filesystem resource earlier in the group",
+            inside=inside, broken="it must be on a separate mount")
 
     def _is_writable(self, mount: Mount, inside: bool = False) -> bool:
         """Check that the mount is writable and that its directory still exists."""
@@ -358,9 +366,10 @@ class _PathCheck:
                                 "unmount it and mount the disk again", inside=inside,
                                 broken=WRITABLE)
         if mount.read_only:
-            return self._refuse(mount, "it is read-only", "find the cause in the kernel log, check "
-                                "the file system, and mount it again", inside=inside,
-                                broken=WRITABLE)
+            return self._refuse(
+                mount, "it is read-only",
+                "find the cause in the kernel log, check the file system, and mount it again",
+                inside=inside, broken=WRITABLE)
         for option in mount.super_options.split(","):
             if option in ("emergency_ro", "shutdown"):
                 return self._refuse(mount, f"the file system has stopped after errors ({option})",
@@ -416,7 +425,7 @@ class _PathCheck:
                         f"'{point}' is mounted read-only: no mail can be stored there")
                 else:
                     submounts.append(mount)
-        # Report broken mounts first, because they make mail fail now.
+        # Report broken mounts first, because they are already causing mail to fail.
         for mount in submounts:
             if not (self._is_writable(mount, True) and self._devices_are_allowed(mount, True)):
                 return
@@ -461,8 +470,10 @@ def _existence(path: str) -> bytes:
 def _can_hold_mail(mount: Mount, names: Sequence[str]) -> bool:
     """Return True if a mail server may store files on a mount below its directory.
 
-    names: the path components from that directory to the mount. Hidden directories do not count,
-    because file systems show their snapshots there (.zfs, .snapshots).
+    Hidden directories do not count, because file systems show their snapshots there (.zfs,
+    .snapshots).
+
+    names: the path components from that directory to the mount.
     """
     return not any(name.startswith(".") for name in names) \
         and mounts.kind_of(mount.fstype) not in (mounts.KERNEL, mounts.IMAGE)

@@ -17,10 +17,10 @@ from mailha.products.cyrus.storage_rules import Requirements
 from mailha.sync.peers import node_name
 
 DISK_TIMEOUT = 5.0
-"""Seconds for each access to a local disk, which may be slow or dead."""
+"""Timeout for each access to a local disk, which may be slow or dead, in seconds."""
 
 CLUSTER_TIMEOUT = 2.0
-"""Seconds for each query of the cluster. The check also works without an answer."""
+"""Timeout for each cluster query, in seconds. The check also works if there is no answer."""
 
 
 def check_storage(machine: Machine, requirements: Requirements) -> tuple[Imapd, list[Verdict]]:
@@ -37,10 +37,10 @@ def check_storage(machine: Machine, requirements: Requirements) -> tuple[Imapd, 
 
 
 def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
-    """Mark the paths as unfit whose disk the cluster has mounted on another node.
+    """Mark a path as unfit if the cluster has mounted its disk on another node.
 
-    Such a disk was mounted here by hand, and a file system that two nodes mount is destroyed. The
-    check is skipped if the cluster does not answer at once.
+    Such a disk must have been mounted here by hand, and mounting a file system on two nodes
+    destroys it. The check is skipped if the cluster does not answer at once.
     """
     if not machine.files.exists(cib.QUERY[0]):
         return
@@ -57,8 +57,8 @@ def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
             for verdict in affected if node else ():
                 verdict.fit = False
                 verdict.reason = (f"{verdict.source}, mounted here at '{verdict.mount_point}', is "
-                                  f"in use on {node} ({resource.identifier}): a file system that "
-                                  "two nodes mount is destroyed")
+                                  f"in use on {node} ({resource.identifier}): mounting a file "
+                                  "system on two nodes destroys it")
                 verdict.remedy = ("unmount it here at once: umount "
                                   + shlex.quote(verdict.mount_point))
     except errors.MailhaError:
@@ -66,7 +66,7 @@ def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
 
 
 def _other_node(machine: Machine, resource: str) -> str:
-    """Return the node on which a resource runs; "" if it runs on this node or nowhere."""
+    """Return the node on which a resource is running; "" if it is running here or not at all."""
     output = machine.children.run(["crm_resource", "--locate", "--quiet", "--resource", resource],
                                   timeout=CLUSTER_TIMEOUT, accept=range(256)).stdout
     nodes = output.decode("utf-8", "replace").split()

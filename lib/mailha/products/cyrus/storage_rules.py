@@ -22,9 +22,10 @@ _DISKS = (mounts.DISK, mounts.CLUSTER, mounts.POOL)
 class StorageRule(NamedTuple):
     """The requirements for a path.
 
-    name: for tables and JSON. words: the rule as a sentence that begins with "it". kinds: the
-    allowed kinds of file systems. own_mount: True if the path must be on a separate mount, not on
-    the system disk.
+    name: the name used in tables and JSON.
+    words: the rule as a sentence that begins with "it".
+    kinds: the allowed kinds of file systems.
+    own_mount: True if the path must be on a separate mount, not on the system disk.
     """
 
     name: str
@@ -45,8 +46,10 @@ EPHEMERAL = StorageRule("ephemeral",
 WITH_STATE = StorageRule("with-state",
                          "it may be in memory, or on NFS if configdirectory is",
                          (*EPHEMERAL.kinds, mounts.NFS), own_mount=False)
-"""For locks and similar files at their default location. They may be on NFS if configdirectory may.
-If an option sets their path, they must not be on a network file system."""
+"""The rule for locks and similar files at their default location. They may be on NFS if that is
+allowed for configdirectory. If an option sets their path, they must not be on a network file
+system.
+"""
 
 BY_NAME = {rule.name: rule for rule in (WITH_STATE, EPHEMERAL, ANY_LASTING, BLOCK)}
 """All rules, the strictest last."""
@@ -67,9 +70,10 @@ RULES = {
 """The rule for each purpose of a path, by policy.
 
 BlueMind's documents disagree. The English ones for 3.5 and 4 require block devices for all of
-/var/spool/cyrus and /var/lib/cyrus: that is the policy "strict". The French ones require them only
-for /var/spool/cyrus/meta and allow NFS for the rest: "split". Cyrus's documentation advises against
-NFS for all paths, so the verdict has a warning where a rule allows NFS.
+/var/spool/cyrus and /var/lib/cyrus: that is the "strict" policy. The French ones require block
+devices only for /var/spool/cyrus/meta and allow NFS for the rest: that is "split". Cyrus's
+documentation advises against NFS for all paths, so the verdict includes a warning even where a rule
+allows NFS.
 """
 
 
@@ -79,8 +83,9 @@ class StorageProfile(NamedTuple):
     """The storage requirements in a product's documentation.
 
     metadata_files: the values that the product's Cyrus version allows in metapartition_files.
-    documented: by policy, directories that must be on a block device even if imapd.conf names
-    nothing in them yet. further: directories of other services that must be on a block device.
+    documented: for each policy, the directories that must be on a block device even if imapd.conf
+        does not name any path in them yet.
+    further: directories of other services that must be on a block device.
     archive_anywhere: True if old messages may be on NFS under any policy.
     """
 
@@ -105,7 +110,7 @@ PRODUCTS = {
                                 ("/var/spool/bm-elasticsearch", "/var/lib/postgresql"),
                                 archive_anywhere=True),
 }
-"""The profiles, by the value of the parameter "profile"."""
+"""The profiles, keyed by the value of the 'profile' parameter."""
 
 
 # The paths of one server
@@ -116,7 +121,11 @@ PROFILE = "profile"
 
 
 class StoragePath(NamedTuple):
-    """One path to check. names: the options that set it. rule: the strictest of their rules."""
+    """One path to check.
+
+    rule: the strictest of the rules that apply to it.
+    names: the options that set it.
+    """
 
     path: str
     rule: StorageRule
@@ -124,7 +133,7 @@ class StoragePath(NamedTuple):
 
     @property
     def of_cyrus(self) -> bool:
-        """True if imapd.conf names the path, and not only a parameter or a profile."""
+        """True if the path comes from imapd.conf, not just from a parameter or a profile."""
         return not {PARAMETER, PROFILE}.issuperset(self.names)
 
 
@@ -161,7 +170,7 @@ class Requirements:
         return [target._replace(rule=anywhere(target.rule)) for target in by_path.values()]
 
     def _rule(self, imapd: Imapd, use: PathUse) -> StorageRule:
-        """Return the rule for one path of imapd.conf."""
+        """Return the rule for one path in imapd.conf."""
         if use.is_default and self.policy == SPLIT and is_at_or_below(use.path, imapd.directory):
             return WITH_STATE
         rule = RULES[self.policy][use.purpose]
@@ -169,21 +178,21 @@ class Requirements:
             rule = ANY_LASTING
         if use.purpose not in (DATA, ARCHIVE) or rule is BLOCK:
             return rule
-        # A partition that also holds metadata has the rule for metadata. So a configuration
-        # without metapartitions is valid as long as none of its partitions is on NFS.
-        staying = imapd.remaining_metadata(use, self._product.metadata_files)
-        if not staying:
+        # A partition that also holds metadata is subject to the metadata rule. A configuration
+        # without metapartitions is therefore valid as long as none of its partitions is on NFS.
+        remaining = imapd.remaining_metadata(use, self._product.metadata_files)
+        if not remaining:
             return rule
         why = "metapartition_files does not name them" if imapd.has_metapartition(use) \
             else f"there is no metapartition-{use.partition}"
-        return BLOCK._replace(words=f"{BLOCK.words}, because metadata stay in it "
-                              f"({', '.join(staying)}: {why})")
+        return BLOCK._replace(words=f"{BLOCK.words}, because it also holds metadata "
+                                    f"({', '.join(remaining)}: {why})")
 
     def device(self, target: StoragePath) -> str:
         """Return the device that must be mounted at a path; "" for any device.
 
-        The entry of the parameter "device" with the longest matching PATH counts. An entry without
-        PATH applies only to paths of imapd.conf that must be on a block device.
+        The entry in the 'device' parameter with the longest matching PATH wins. An entry without a
+        PATH applies only to paths in imapd.conf that must be on a block device.
         """
         best, length = "", -1
         for path, device in self._devices:
@@ -196,7 +205,7 @@ class Requirements:
         return best
 
     def refuse_unknown_paths(self, targets: Iterable[StoragePath]) -> None:
-        """Raise errors.NotAllowedHere if a PATH in the parameter "device" matches no target.
+        """Raise errors.NotAllowedHere if a PATH in the 'device' parameter matches no target.
 
         Otherwise the entry would be ignored, and the disk of another server would be accepted.
         """
@@ -204,7 +213,7 @@ class Requirements:
         for path, device in self._devices:
             if path and not any(is_at_or_below(known_path, path) for known_path in known_paths):
                 raise errors.NotAllowedHere(
-                    f"device: {path}={device} matches no path of {self.configuration}",
+                    f"device: {path}={device} matches no path in {self.configuration}",
                     remedy=f"its paths are {', '.join(known_paths)}")
 
     def warnings(self, imapd: Imapd) -> list[str]:
@@ -212,7 +221,7 @@ class Requirements:
         warnings = list(imapd.warnings)
         if self.policy == SPLIT and not any(use.purpose == METADATA for use in imapd.uses):
             warnings.append(f"policy=split, but {imapd.path} has no metapartition: all metadata "
-                            "stay next to the mail, so everything must be on block devices")
+                            "stays next to the mail, so everything must be on block devices")
         return warnings
 
 

@@ -6,8 +6,8 @@ missing id from the mailbox, and drops any mailbox that it cannot open. LMTP the
 unknown", and mail bounces at once (seen from 3.2.6 to 3.6.1).
 
 Such mailboxes are detected before the upgrade, while the old release can still start. The names of
-all mailboxes are also saved with the data. After the start, the mailbox repair checks that all
-still exist. The missing names stay in the file, so that every node reports them.
+all mailboxes are also saved with the data. After the start, the mailbox repair checks that they all
+still exist. The names of any missing mailboxes stay in the file, so that every node reports them.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PREPARING_RELEASES = (Version("3.2.10"), Version("3.4.4"))
 run before an upgrade from an older release."""
 
 DEBIAN = "3.2.6-2+deb11u"
-"""Debian 11 prepares the list since the second update of its 3.2.6."""
+"""Debian 11's 3.2.6 package prepares the list from its second update onwards."""
 
 NAME = ".mailha-before-upgrade"
 """The file in configdirectory that names the mailboxes that must exist after the upgrade."""
@@ -47,24 +47,25 @@ HEADER = "cyrus.header"
 MAX_NAMES = 3
 
 DISK_TIMEOUT = 10.0
-"""Seconds for reading or writing the file with the names."""
+"""Timeout for reading or writing the file of mailbox names, in seconds."""
 
 _MAGIC = b"\xa1\x02\x8b\rCyrus mailbox header\n"
 _HEADER_LINES = 6
-"""Three constant lines, then id, flags and ACL. Since 3.6 the last three are one line that begins
-with "%("."""
+"""The number of lines in cyrus.header: three constant lines, then the id, flags and ACL. Since 3.6,
+the last three are combined into one line that begins with "%(".
+"""
 
 _MISSING = "is missing"
 
 _ENTRY = re.compile(r"(?:(\d+) (\S+) |%\((?!.*\bT ).*\bP (\S+))")
-"""Matches the type and the partition of a mailbox in a list from before 3.6."""
+"""Matches the type and the partition of a mailbox in a pre-3.6 list."""
 
 _NOT_HERE = 1 | 2 | 16 | 256
 """The mailbox types without local messages: remote, reserved, deleted and intermediate."""
 
 
 def upgrades_list(before: Version, installed: Version) -> bool:
-    """Return True if the list is upgraded when `installed` starts on the data of `before`."""
+    """Return True if running `installed` on data last used by `before` upgrades the list."""
     return before.release < RELEASE <= installed.release
 
 
@@ -96,7 +97,10 @@ def _prepares_list(release: Version) -> bool:
 
 
 class MailboxRecord:
-    """A mailbox in a list from before 3.6. identified: True if the list has its unique id."""
+    """A mailbox in a pre-3.6 list.
+
+    identified: True if the list contains its unique id.
+    """
 
     def __init__(self, name: str, partition: str, *, identified: bool) -> None:
         self.name = name
@@ -105,7 +109,7 @@ class MailboxRecord:
 
 
 def parse(output: str) -> Iterator[MailboxRecord]:
-    """Yield the mailboxes in the output of `cyr_dbtool show` for a list from before 3.6."""
+    """Yield the mailboxes in the output of `cyr_dbtool show` for a pre-3.6 list."""
     for line in output.splitlines():
         name, _, value = line.partition("\t")
         entry = _ENTRY.match(value)
@@ -118,11 +122,15 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
                   ) -> None:
     """Save the names of all mailboxes, and refuse an upgrade that would drop one.
 
-    command: cyr_dbtool for this instance. user: Cyrus's user. timeout: seconds. Raises
-    errors.NotAllowedHere with the names, and errors.Failed if the list cannot be read.
+    A mailbox whose location is uncertain passes the check. A deleted mailbox is ignored, because it
+    receives no mail and is only waiting for cyr_expire.
 
-    A mailbox whose location is uncertain passes. A deleted mailbox is ignored, because it only
-    waits for cyr_expire and receives no mail.
+    command: the cyr_dbtool command for this instance.
+    user: Cyrus's user.
+    timeout: in seconds.
+
+    Raises errors.NotAllowedHere, naming the mailboxes that would be dropped.
+    Raises errors.Failed if the list cannot be read.
     """
     path = next((use.path for use in imapd.uses if use.key == "mboxlist_db_path"),
                 f"{imapd.directory}/mailboxes.db")
@@ -142,10 +150,10 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
             timeout=timeout / 2).stdout.decode("utf-8", "replace")
         mailboxes = [mailbox for mailbox in parse(output)
                      if not mailbox.name.rpartition("!")[2].startswith(deleted)]
-        # Save the names first, so that they are compared later even if the rest times out.
+        # Save the names first, so that they can be compared later even if the rest times out.
         expect(machine, imapd, [mailbox.name for mailbox in mailboxes])
-        lost: dict[str, str] = pickle.loads(paths.access_in_child(machine, path, check_mailboxes,
-                                                                  timeout))
+        lost: dict[str, str] = pickle.loads(
+            paths.access_in_child(machine, path, check_mailboxes, timeout))
     except ChildFailed as error:
         raise errors.Failed(f"cannot read {path}: {error.reason}") from None
     if lost:
@@ -155,9 +163,10 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
         more = f" and {len(lost) - MAX_NAMES} more" if len(lost) > MAX_NAMES else ""
         raise errors.NotAllowedHere(
             f"the upgrade would drop the mailbox {', '.join(names[:MAX_NAMES])}{more}: Cyrus "
-            f"cannot open it ({lost[names[0]]})", remedy="start the previous release, on the "
-            "other node or after a downgrade of this one; then correct the mailbox's owner, run "
-            "'reconstruct' for it or delete it, and try again")
+            f"cannot open it ({lost[names[0]]})",
+            remedy="start the previous release, on the other node or after downgrading this one; "
+                   "then correct the mailbox's owner, run 'reconstruct' on it, or delete it, and "
+                   "try again")
 
 
 # The names from before the upgrade
@@ -203,8 +212,9 @@ def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
 def _lost(root: str, imapd: Imapd, mailboxes: Sequence[MailboxRecord], user: str) -> dict[str, str]:
     """Return the mailboxes that the upgrade would drop, each with the reason.
 
-    Call it in a child, because it switches to Cyrus's user. A directory counts as missing only if
-    that of a similar mailbox was found. Otherwise the spool may use a layout that is unknown here.
+    Call this in a child process, because it switches to Cyrus's user. A directory counts as missing
+    only if the directory of a similar mailbox was found. Otherwise the spool may use a layout that
+    this module does not recognise.
     """
     places = {mailbox: _directories(root, imapd, mailbox) for mailbox in mailboxes}
     known_layouts = {(mailbox.partition, "!" in mailbox.name)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The users of Cyrus: the owners of mailboxes, the entries of sasldb2, and saslauthd's source."""
+"""Cyrus's users: the mailbox owners, the sasldb2 entries, and where saslauthd looks them up."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 from mailha.products.cyrus import saslauthd
 
 _OWNER = re.compile(r'([^\s("]+)"?[\t ]lrswip')
-"""A user with all rights in cyrus.header. The first one is the owner."""
+"""Matches a user with all rights in cyrus.header. The first match is the owner."""
 
 _MECHANISM = re.compile(r"""^\s*(?:MECHANISMS|MECH|SASLAUTHD_AUTHMECH)=["']?([\w ]*)""",
                         re.MULTILINE)
@@ -23,7 +23,9 @@ _SYSTEM_MECHANISMS = {"pam", "shadow", "getpwent"}
 
 
 def mailbox_owners(directories: Iterable[tuple[str, list[str]]]) -> list[str]:
-    """Return up to ten users. Since Cyrus 3.6, the path of a mailbox does not contain its user.
+    """Return up to ten mailbox owners, as named in the cyrus.header files.
+
+    Since Cyrus 3.6, the path of a mailbox no longer contains the user name.
 
     directories: each directory of the spool, with the names of its files.
     """
@@ -60,7 +62,7 @@ def list_sasldb(machine: Machine, path: str, timeout: float) -> list[str] | None
 
 
 def password_realms(entries: Iterable[str]) -> list[str]:
-    """Return the realm of each password among the entries of list_sasldb()."""
+    """Return the realm of each password among the entries returned by list_sasldb()."""
     return [entry.rpartition(":")[0].rpartition("@")[2] for entry in entries
             if entry.endswith(": userPassword")]
 

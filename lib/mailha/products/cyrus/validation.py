@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Validate that this node can run a Cyrus instance next to those that already run here."""
+"""Validate that this node can run a Cyrus instance alongside those already running here."""
 
 from __future__ import annotations
 
@@ -46,18 +46,19 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
     validation = CyrusValidation(call, machine)
     fault = _refusal(validation, is_active=records.is_active(machine, call.resource))
     if fault is not None:
-        return [(f"a configuration that its next start refuses ({fault.reason})",
-                 f"after a restart or a failover '{call.resource}' does not start, and no user "
-                 "gets mail", fault.remedy)]
+        return [(f"a configuration that its next start will reject ({fault.reason})",
+                 f"after a restart or a failover '{call.resource}' will not start, and no user "
+                 "will get mail", fault.remedy)]
     return [(f"an unknown option {name} in {validation.instance.configuration}",
-             "it is ignored", f"write {suggestion} if you mean that")
+             "it is ignored", f"change it to {suggestion} if that is what you meant")
             for name, suggestion in validation.misspelt().items()]
 
 
 def _refusal(validation: CyrusValidation, *, is_active: bool) -> ConfigurationUnusable | None:
-    """Return the configuration error that would fail the next start; None if none is known.
+    """Return the configuration error that would make the next start fail; None if none is known.
 
-    On a standby only the text of the files is checked, because all else may be on the shared disk.
+    On a standby node, only the text of the files is checked, because everything else may be on the
+    shared disk.
     """
     problems: Iterable[errors.MailhaError]
     if is_active:
@@ -77,7 +78,8 @@ def _refusal(validation: CyrusValidation, *, is_active: bool) -> ConfigurationUn
 class CyrusValidation(Validation):
     """One check of whether this node can run the instance.
 
-    instance: its paths, including the master once it is found. configurations: its parsed files.
+    instance: the instance's paths, including the master once it has been found.
+    configurations: its parsed configuration files.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -88,8 +90,7 @@ class CyrusValidation(Validation):
     def findings(self) -> Iterator[errors.MailhaError]:
         """Yield the problems that keep the instance from running here, the most serious first.
 
-        The disk is checked before the files on it, so that an unmounted file is not reported as
-        missing.
+        The disk is checked first, so that a file on an unmounted disk is not reported as missing.
         """
         yield from self.software()
         if self.instance.data:
@@ -188,7 +189,7 @@ class CyrusValidation(Validation):
         yield from self._missing_files(imapd)
 
     def misspelt(self) -> dict[str, str]:
-        """Return the misspelt options of the imapd.conf, each with the option probably meant.
+        """Return the misspelt options in imapd.conf, each with the name probably intended.
 
         A misspelt option never prevents a start.
         """
@@ -196,11 +197,10 @@ class CyrusValidation(Validation):
         if not instance.program or self.configurations.imapd is None:
             return {}
         return master.misspelt(self._machine, instance.program, instance.configuration,
-                               instance.services,
-                               disk_timeout(self._call))
+                               instance.services, disk_timeout(self._call))
 
     def entries(self, imapd: Imapd) -> Iterator[ConfigurationUnusable]:
-        """Find the errors that the text of the two parsed files shows."""
+        """Find the errors that are evident from the text of the two parsed files."""
         parsed, instance = self.configurations, self.instance
         yield from conflicts.findings(parsed.entries, parsed.places, path=instance.services,
                                       configuration=instance.configuration,
@@ -213,8 +213,7 @@ class CyrusValidation(Validation):
         timeout = disk_timeout(call)
         try:
             problems = [*files.missing_programs(machine, self.configurations.entries,
-                                                instance.homes(),
-                                                timeout),
+                                                instance.homes(), timeout),
                         *files.unreadable_files(machine, imapd, self.configurations.places,
                                                 call.parameters["user"], timeout)]
         except ChildFailed as error:
@@ -228,7 +227,7 @@ class CyrusValidation(Validation):
                 call.log.warning(str(finding))
 
     def _own_disks(self) -> Iterator[errors.MailhaError]:
-        """Find paths of imapd.conf that are outside the data directory and on a system disk."""
+        """Find paths in imapd.conf that are outside the data directory and on a system disk."""
         if not self._call.parameters["require_mount"]:
             return
         try:
@@ -247,10 +246,10 @@ class CyrusValidation(Validation):
             if service.name != NAME or service.option != "-C" \
                     or not (records.is_running(self._machine, service)
                             or records.is_locked(self._machine, resource)):
-                continue        # it neither runs nor is starting
+                continue        # it is neither running nor starting
             if service.configuration == self.instance.configuration:
                 yield errors.NotAllowedHere(
-                    f"'{resource}' runs on this node with the same {service.configuration}",
+                    f"'{resource}' is running on this node with the same {service.configuration}",
                     remedy="configure only one resource for each instance")
                 continue
             finding = conflicts.conflict(own, self._claims_of(service), resource)
@@ -258,13 +257,13 @@ class CyrusValidation(Validation):
                 yield finding
         if self.instance.root:
             name = self.instance.root.rpartition("/")[2]
-            # The other instance may run on another node now, and come here after a failover.
+            # The other instance may be running on another node now, and move here in a failover.
             for claim in conflicts.outside(own, self.instance.root):
                 if name not in claim.path and self._call.resource not in claim.path:
                     self._call.log.warning(
                         f"{claim.place}: '{claim.path}' is not in {self.instance.root} and does "
-                        "not contain the instance's name; if another instance uses it, too, the "
-                        "two cannot run on one node")
+                        "not contain the instance's name; if another instance also uses it, the "
+                        "two cannot run on the same node")
 
     def _claims_of(self, service: Service) -> list[PathClaim]:
         """Return the paths of another instance; its sockets are known from its record."""
@@ -308,5 +307,5 @@ class CyrusValidation(Validation):
             return errors.Failed(
                 f"{endpoint} is in use by {process.executable or process.command} (process "
                 f"{process.pid}, {process.cgroup() or 'control group unknown'})", remedy=remedy)
-        return errors.Failed(f"another process already listens on {endpoint}",
+        return errors.Failed(f"another process is already listening on {endpoint}",
                              remedy="find it with 'ss -ltnp', and stop it")
