@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Dovecot 2.3 and 2.4.
 
-agent        the agent ocf:mailha:dovecot: its parameters and description
+agent        the ocf:mailha:dovecot agent: its parameters and description
 mailserver   the Dovecot-specific parts of start, stop and monitor
 validation   checks that this node can run Dovecot
 doveconf     reads the settings
 places       finds the mail directories in the settings and the user database
 userdb       queries the user database as LMTP does
+doveadm      lists users and their messages
 profile      the unit and the programs
 product      data for the administrator's commands
 config_sync  what config-sync replicates

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:dovecot: its parameters and actions."""
+"""The ocf:mailha:dovecot agent: its parameters and actions."""
 
 from __future__ import annotations
 
@@ -12,38 +12,40 @@ from mailha.services.parameters import MANUAL_NODE, require_stonith
 
 AGENT = Agent(
     "dovecot",
-    short="Runs the Dovecot of a node",
+    short="Runs the Dovecot server on a node",
     long="""\
 Runs the distribution's Dovecot 2.3 or 2.4. It needs no parameters: it reads the mail location, the
 listen addresses and the users from doveconf and from the user database. Put it last in a group,
-after ocf:mailha:fencing-guard, the Filesystem resources of the mail and the IPaddr2 with the
-floating address. Postfix is a separate resource, ocf:mailha:postfix.
+after ocf:mailha:fencing-guard, the Filesystem resources for the mail, and the IPaddr2 resource for
+the floating address. Postfix is a separate resource, ocf:mailha:postfix.
 
-start returns when Dovecot sends its banners and finds its users. Dovecot permanently rejects mail
-for a user that it does not find, and Postfix bounces that mail. So start refuses an empty user
-file, and stops a Dovecot that does not find the users that its database lists. start also refuses
-if STONITH does not work, if mail is on a system disk, if a certificate does not match its key, or
-if the software is older than the release that last ran on the data. A newer release waits for
+The start action returns when Dovecot sends its banners and can look up its users. Dovecot
+permanently rejects mail for a user that it cannot find, and Postfix bounces that mail. The start
+action therefore rejects an empty user file, and stops Dovecot if it cannot look up the users that
+its database lists. The start is also refused if STONITH is not working, if mail is on a system
+disk, if a certificate does not match its key, or if the software is older than the release that
+last ran on the data. A newer release does not start until you run
 'mailha accept-version RESOURCE'.
 
-monitor checks the unit, its main process and its listeners (depth 0). At depth 10 it also reads the
-banners of IMAP, POP3, LMTP and sieve, and looks up users. It does not connect to a listener with
-TLS or with haproxy = yes. A user database that does not answer is only "degraded", because Dovecot
-reconnects automatically.
+The monitor action checks the unit, its main process and its listeners (depth 0). At depth 10 it
+also reads the IMAP, POP3, LMTP and sieve banners, and looks up users. It does not connect to
+listeners that use TLS or haproxy = yes. An unresponsive user database is only reported as
+"degraded", because Dovecot reconnects automatically.
 
-stop ends every Dovecot process, including those whose master has died, and verifies that no process
-still uses the disk.
+The stop action terminates every Dovecot process, including those whose master has died, and
+verifies that no process is still using the disk.
 
-systemd runs the unit, and a drop-in prevents any start outside the cluster. The drop-in also gives
-Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does not wait for the locks
-of a dead node.""",
+Dovecot runs as a systemd unit, and a drop-in prevents it from being started outside the cluster.
+The drop-in also gives Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does
+not wait for locks held by a dead node.""",
     parameters=(
         Parameter("require_mount", Boolean(), default="true", reloadable=True,
                   short="require that the mail is on a mounted disk",
                   long="""\
-If true, start requires that mail, indexes and attachments are on separately mounted disks. Set it
-to false only if they are meant to be on the node's system disk."""),
-        require_stonith("Two Dovecots on the same\ndisk lose mail that they have acknowledged."),
+If true, the start action requires mail, indexes and attachments to be on separately mounted disks.
+Set this to false only if they are meant to be on the node's system disk."""),
+        require_stonith("Two Dovecot servers using the\nsame disk lose mail that they have "
+                        "acknowledged."),
         MANUAL_NODE,
     ),
     actions=actions(Dovecot, to_start=180, to_stop=180),

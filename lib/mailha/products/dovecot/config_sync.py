@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The config-sync profile for Dovecot and the mail filters that most of its sites run."""
+"""The config-sync profile for Dovecot and the mail filters that most Dovecot sites run."""
 
 from __future__ import annotations
 

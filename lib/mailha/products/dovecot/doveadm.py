@@ -10,16 +10,16 @@ from typing import Sequence
 from mailha.node.machine import Machine
 
 TIMEOUT = 1800.0
-"""Seconds for Dovecot to count all messages. It may need to build its indexes first."""
+"""Timeout for counting all messages, in seconds. Dovecot may need to build its indexes first."""
 
 
 def list_users(machine: Machine) -> list[str]:
-    """Return all users, or none if the user database cannot list them."""
+    """Return all users; [] if the user database cannot list them."""
     return _run(machine, "user", "*").split()
 
 
 def count_messages(machine: Machine, users: Sequence[str]) -> dict[str, int]:
-    """Return the number of messages of each user."""
+    """Return each user's message count."""
     counts = dict.fromkeys(users, 0)
     for line in _run(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*").splitlines():
         user, *_, number = line.split("\t")
@@ -29,12 +29,15 @@ def count_messages(machine: Machine, users: Sequence[str]) -> dict[str, int]:
 
 
 def fetch_headers(machine: Machine, user: str, subject: str) -> list[str]:
-    """Return the header of each message with a subject that a user has received in two days."""
+    """Return the headers of a user's messages from the last two days with the given subject."""
     output = _run(machine, "fetch", "-u", user, "hdr", "savedsince", "2d", "subject", subject)
     return re.split(r"^\f?hdr:\n", output, flags=re.MULTILINE)[1:]
 
 
 def _run(machine: Machine, *arguments: str) -> str:
-    """Return the output of doveadm. It also exits with an error if only one user has no home."""
+    """Return the output of doveadm, ignoring its exit code.
+
+    doveadm reports failure even if just one user has no home directory.
+    """
     return os.fsdecode(machine.children.run(["doveadm", *arguments], timeout=TIMEOUT,
                                             accept=range(256)).stdout)

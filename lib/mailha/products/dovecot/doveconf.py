@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Parse the output of `doveconf` for Dovecot 2.3 and for 2.4, which has renamed most settings.
+"""Parse the output of `doveconf` for Dovecot 2.3 and for 2.4, in which most settings were renamed.
 
 The configuration files are never read directly, because they include other files and only doveconf
 knows the defaults.
@@ -29,7 +29,10 @@ _PORTS = {"imap": 143, "imaps": 993, "pop3": 110, "pop3s": 995, "submission": 58
 
 
 class Certificate(NamedTuple):
-    """A certificate and its key; password: of the key, "" for none."""
+    """A certificate and its key.
+
+    password: the key's password; "" if it has none.
+    """
 
     file: str
     key: str
@@ -39,7 +42,8 @@ class Certificate(NamedTuple):
 class Block:
     """The settings between two braces, or the whole configuration.
 
-    kind, name: as in "service lmtp {". blocks: the nested blocks.
+    kind, name: the two words before the brace, as in "service lmtp {".
+    blocks: the nested blocks.
     """
 
     def __init__(self, kind: str = "", name: str = "") -> None:
@@ -60,7 +64,7 @@ class Block:
             yield from block.below(kind)
 
     def every(self, key: str) -> Iterator[str]:
-        """Yield each value that a setting has, here and in the blocks."""
+        """Yield every value of a setting, in this block and in all nested blocks."""
         if self[key]:
             yield self[key]
         for block in self.blocks:
@@ -93,7 +97,7 @@ def _unquoted(value: str) -> str:
 
 
 class Settings:
-    """All settings of a node's Dovecot, with one interface for both releases."""
+    """All Dovecot settings on a node, with one interface for both releases."""
 
     def __init__(self, text: str) -> None:
         self.all = parse(text)
@@ -111,7 +115,7 @@ class Settings:
         return names
 
     def listens(self) -> list[Listening]:
-        """Return the TCP listeners. One that sends no banner has the protocol "tls" or "tcp"."""
+        """Return the TCP listeners. Those that send no banner get the protocol "tls" or "tcp"."""
         listens = []
         protocols = self.protocols()
         for service in self.all.below("service"):
@@ -140,7 +144,7 @@ class Settings:
                 if path.startswith("/")]
 
     def lmtp_sockets(self) -> list[str]:
-        """Return the unix sockets of the service lmtp."""
+        """Return the unix sockets of the lmtp service."""
         return [path if path.startswith("/") else self.socket(path)
                 for service in self.all.below("service")
                 if service.name == "lmtp" and "lmtp" in self.protocols()
@@ -154,7 +158,7 @@ class Settings:
         for block in [self.all, *self.all.below("local_name"), *self.all.below("local"),
                       *self.all.below("protocol")]:
             for certificate, key in ("cert", "key"), ("alt_cert", "alt_key"):
-                # 2.3 has "ssl_cert = </FILE", 2.4 "ssl_server { cert_file = FILE }".
+                # 2.3 uses "ssl_cert = </FILE"; 2.4 uses "ssl_server { cert_file = FILE }".
                 for file, key_file, password in [
                         (block[f"ssl_{certificate}"], block[f"ssl_{key}"],
                          block["ssl_key_password"]),
@@ -168,10 +172,10 @@ class Settings:
         return list(dict.fromkeys(certificates))
 
     def user_files(self) -> list[str]:
-        """Return the files that contain all users.
+        """Return the user files, provided that together they contain all users.
 
-        The result is [] if another database has some of the users, or if each domain has its own
-        file, as in "/etc/vmail/%d/users".
+        The result is [] if some users are in another database, or if each domain has its own file,
+        as in "/etc/vmail/%d/users".
         """
         files = [_file_of(block) for block in self.all.below("userdb")]
         return [*dict.fromkeys(files)] if all(files) and "%" not in "".join(files) else []
@@ -197,7 +201,7 @@ def _paths(service: Block, kind: str) -> list[str]:
 
 
 def _hosts(text: str) -> list[str]:
-    """Return the addresses in a list; ANYWHERE for a host name, which only Dovecot resolves.
+    """Return the addresses in a list; ANY_ADDRESS for a host name, which only Dovecot resolves.
 
     "::" counts only if it is the only address, because Dovecot skips it on a machine without IPv6.
     """
@@ -209,13 +213,14 @@ def _hosts(text: str) -> list[str]:
 def read(machine: Machine, timeout: float) -> Settings:
     """Return the settings. They contain secrets, so they must never be logged.
 
-    Raises errors.NotInstalled, and errors.NotAllowedHere with the file and line of an error.
+    Raises errors.NotInstalled if Dovecot is not installed.
+    Raises errors.NotAllowedHere, with the file and line, if the configuration contains an error.
     """
     try:
         result = machine.children.run(["doveconf", "-aP"], timeout=timeout, accept=range(256))
     except ChildMissing:
         raise errors.NotInstalled("Dovecot is not installed on this node",
-                                  remedy="install the release of the other node") from None
+                                  remedy="install the same release as on the other node") from None
     if result.code:
         messages = _FATAL.findall(result.stderr.decode("utf-8", "replace"))
         reason = errors.one_line(messages[-1] if messages else "?")
@@ -225,13 +230,13 @@ def read(machine: Machine, timeout: float) -> Settings:
 
 
 def version(machine: Machine, timeout: float) -> Version:
-    """Return the installed version of Dovecot. Raises errors.NotInstalled, and errors.Failed."""
+    """Return the installed version of Dovecot. Raises errors.NotInstalled or errors.Failed."""
     try:
         # "2.3.19.1 (9b53102964)"
         output = machine.children.run(["dovecot", "--version"], timeout=timeout).stdout
     except ChildMissing:
         raise errors.NotInstalled("Dovecot is not installed on this node",
-                                  remedy="install the release of the other node") from None
+                                  remedy="install the same release as on the other node") from None
     except ChildFailed as error:
         raise errors.Failed(f"cannot determine the version of Dovecot: {error.reason}",
                             remedy="run 'dovecot --version' by hand") from None

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The Dovecot-specific parts of start, stop and monitor. Dovecot serves if it finds its users."""
+"""The Dovecot-specific parts of start, stop and monitor.
+
+Dovecot counts as working only if it can look up its users.
+"""
 
 from __future__ import annotations
 
@@ -25,17 +28,17 @@ from mailha.services.release import VersionCheck
 from mailha.services.service import SYSTEMD, Group, Service
 
 KNOWN_DIRECTORY = "/run/mailha/dovecot-users"
-"""Contains one file for each resource, with a few users that start has found, for the monitor."""
+"""Contains one file for each resource, listing a few users found at startup for the monitor."""
 KNOWN = 5
 
 USER_TIMEOUT = 10.0
-"""Seconds for one query of the user database, which may be on a remote server."""
+"""Timeout for one query of the user database, which may be on a remote server, in seconds."""
 
 FATAL = "Fatal: "
 """The prefix of the message that a Dovecot program logs before it exits."""
 
 CIB_TIMEOUT = 10.0
-"""Seconds for reading the cluster configuration."""
+"""Timeout for reading the cluster configuration, in seconds."""
 
 
 class Dovecot(MailServer):
@@ -47,7 +50,7 @@ class Dovecot(MailServer):
         self._users: dict[str, dict[str, str]] = {}
 
     def bare_group(self) -> Group:
-        """Return the group of the one service, with the defaults of the package."""
+        """Return a group containing just Dovecot, with the package defaults."""
         return Group(self.call.resource, SYSTEMD, [SERVICE])
 
     def validate(self) -> Group:
@@ -74,10 +77,10 @@ class Dovecot(MailServer):
     # start
 
     def prepare_start(self, group: Group) -> None:
-        """Make sure that each socket has its directory, because Dovecot exits otherwise.
+        """Make sure that each socket's directory exists, because Dovecot exits otherwise.
 
-        Most sockets are in Postfix's queue directory, which Postfix creates only at its first
-        start.
+        Most sockets are in Postfix's queue directory, which Postfix does not create until it is
+        first started.
         """
         machine = self.machine
         directories = {os.path.dirname(path) for path in self._validation.settings.unix_listeners()}
@@ -113,9 +116,9 @@ class Dovecot(MailServer):
             raise errors.Failed(f"{error.reason}; Dovecot logged: {logged}") from None
 
     def _find_users(self, socket: str) -> dict[str, dict[str, str]]:
-        """Return some users, each with its fields from the user database.
+        """Return a sample of users, each with its fields from the user database.
 
-        Raises userdb.Unavailable, and errors.NotAllowedHere if LMTP rejects all listed users.
+        Raises userdb.UserdbUnavailable, or errors.NotAllowedHere if LMTP rejects all listed users.
         """
         machine, timeout = self.machine, min(USER_TIMEOUT, max(1.0, self.call.time_left() / 4))
         # If the user file is missing, the first reply is still "not found", so it is discarded.
@@ -130,9 +133,9 @@ class Dovecot(MailServer):
         if refused and not users:
             raise errors.NotAllowedHere(
                 f"Dovecot rejects mail for {errors.join_names(refused)}, although its user "
-                "database lists them, so that mail would bounce", remedy="check "
-                "auth_username_format in 'doveconf -n', also in 'protocol lmtp', where Debian 13 "
-                "strips the domain")
+                "database lists them, so that mail would bounce",
+                remedy="check auth_username_format in 'doveconf -n', including under 'protocol "
+                       "lmtp', where Debian 13 strips the domain")
         if refused:
             self.call.log.warning(f"Dovecot rejects mail for {errors.join_names(refused)}, "
                                   "although its user database lists them")
@@ -151,15 +154,15 @@ class Dovecot(MailServer):
     def after_start(self, group: Group) -> None:
         """Raise NotMounted if the user database puts mail on a system disk.
 
-        Also record these users and the disks with their mail for the monitor.
+        Also record, for the monitor, the users that were found and the disks that hold their mail.
         """
         settings = self._validation.settings
         users = self._users.values()
         try:
-            mount_points = mounted(self.call, self.machine,
-                                   [path for user in users
-                                    for path in places.of_user(settings, user)],
-                                   places.mailboxes(settings, users))
+            mount_points = mounted(
+                self.call, self.machine,
+                [path for user in users for path in places.of_user(settings, user)],
+                places.mailboxes(settings, users))
         except errors.MailhaError:
             self._stop_now(group.services[0])
             raise
@@ -175,8 +178,9 @@ class Dovecot(MailServer):
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Read the banners, and look up users.
 
-        Dovecot still sends banners without its user database. That database is a separate server or
-        an edited file, so a restart of Dovecot would not help, and would end all sessions.
+        Dovecot still sends banners when its user database is unavailable. The cause is then a
+        separate server or an edited file, so restarting Dovecot would not help, and would end all
+        sessions.
         """
         super().check_responses(group, states)
         socket = _socket_of(group.services[0])
@@ -187,16 +191,17 @@ class Dovecot(MailServer):
         try:
             users = [userdb.find(self.machine, socket, name, timeout) for name in names]
         except userdb.UserdbUnavailable as error:
-            raise errors.Degraded(f"{error.reason}: no user can log in, and mail is deferred",
-                                  remedy="check the database server; Dovecot recovers "
-                                         "automatically when it is back") from None
+            raise errors.Degraded(
+                f"{error.reason}: no user can log in, and mail is deferred",
+                remedy="check the database server; Dovecot recovers automatically when it is back"
+            ) from None
         if names != [userdb.UNKNOWN_USER] and not any(user is not None for user in users):
             raise errors.Degraded(
                 f"Dovecot no longer finds {errors.join_names(names)}, and rejects their mail",
-                remedy="check its user database; their mail bounces meanwhile")
+                remedy="check its user database; their mail will bounce until this is fixed")
 
     def _saved_users(self) -> list[str]:
-        """Return the users that start has saved."""
+        """Return the users that the start action saved."""
         try:
             return self.machine.files.read(
                 resource_path(KNOWN_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
@@ -223,5 +228,4 @@ def disk_of(configuration: Cib, resource: str) -> str:
     colocated = on_same_node(configuration, resource)
     return next((disk.value("directory").rstrip("/") for disk in filesystems(configuration)
                  if disk.identifier in colocated
-                 and resource in started_after(configuration, disk.identifier)),
-                "")
+                 and resource in started_after(configuration, disk.identifier)), "")

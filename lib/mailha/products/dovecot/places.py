@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the directories with mail. No single Dovecot setting names them.
+"""Find the directories that contain mail. No single Dovecot setting lists them.
 
-Usually the user database gives each user a home, and the settings locate the mail in that home.
-Indexes, archived mail and attachments may be elsewhere. A path is used up to its first variable:
-"/srv/index/%d/%n" becomes /srv/index.
+Usually the user database gives each user a home directory, and the settings place the mail inside
+it. Indexes, archived mail and attachments may be elsewhere. Each path is cut off at its first
+variable: "/srv/index/%d/%n" becomes /srv/index.
 """
 
 from __future__ import annotations
@@ -19,11 +19,12 @@ from mailha.products.dovecot.doveconf import Settings
 
 _PATHS = ("mail_path", "mail_inbox_path", "mail_index_path", "mail_index_private_path",
           "mail_control_path", "mail_alt_path", "mail_ext_attachment_path")
-"""The settings of Dovecot 2.4."""
+"""The mail path settings in Dovecot 2.4."""
 
 _LOCATIONS = ("mail_location", "location")
-"""The settings of 2.3, such as "maildir:~/Maildir:INDEX=/srv/index/%u". "location" belongs to a
-namespace."""
+"""The corresponding settings in 2.3, with values such as "maildir:~/Maildir:INDEX=/srv/index/%u".
+"location" is a namespace setting.
+"""
 
 SYSTEM = ("/", "/home", "/srv", "/mnt", "/var", "/var/lib", "/var/spool", "/opt", "/usr", "/etc",
           "/root", "/run")
@@ -37,18 +38,21 @@ _NAMED_HOME = re.compile(r"(?:^|\s)home=(/\S*)")
 
 
 def of_settings(settings: Settings, home: str = "") -> list[str]:
-    """Return the directories in the settings, including those below home if it is given."""
+    """Return the directories in the settings, including those below `home` if it is given."""
     return _absolute(_configured(settings), home)
 
 
 def of_user(settings: Settings, user: Mapping[str, str]) -> list[str]:
-    """Return where a user's mail is or will be. user: the fields from the user database."""
+    """Return the directories where a user's mail is, or will be, stored.
+
+    user: the user's fields from the user database.
+    """
     home = user.get("home") or _literal(settings.all["mail_home"])
     # The database may override the location for some users.
     user_paths = [*_of_location(user.get("mail", "")), *(user.get(key, "") for key in _PATHS)]
     # Without a setting, Dovecot 2.3 detects the location automatically.
-    return _absolute([*user_paths, *_configured(settings)],
-                     home) or _absolute(["~/Maildir", "~/mail"], home)
+    return (_absolute([*user_paths, *_configured(settings)], home)
+            or _absolute(["~/Maildir", "~/mail"], home))
 
 
 def mailboxes(settings: Settings, users: Iterable[Mapping[str, str]]) -> list[str]:
@@ -58,7 +62,10 @@ def mailboxes(settings: Settings, users: Iterable[Mapping[str, str]]) -> list[st
 
 
 class ResolvedPath(NamedTuple):
-    """A resolved path. real: its longest existing part, with symbolic links resolved."""
+    """A resolved path.
+
+    real: its longest existing prefix, with symbolic links resolved.
+    """
 
     path: str
     real: str
@@ -81,8 +88,8 @@ def resolve_paths(machine: Machine, paths: Iterable[str], timeout: float) -> lis
 
     if not unique:
         return []
-    lines = os.fsdecode(access_in_child(machine, ", ".join(unique), resolve_all,
-                                        timeout)).split("\0")
+    lines = os.fsdecode(
+        access_in_child(machine, ", ".join(unique), resolve_all, timeout)).split("\0")
     return [ResolvedPath(path, line[1:], line[0] == "+") for path, line in zip(unique, lines)]
 
 
@@ -96,9 +103,9 @@ def _configured(settings: Settings) -> list[str]:
 
 
 def homes(settings: Settings) -> list[str]:
-    """Return the parent directories of the homes that the userdb settings define.
+    """Return the parents of the home directories that the userdb settings define.
 
-    The settings do not have them if the homes are stored for each user, or in SQL or LDAP.
+    The settings do not reveal them if home directories are stored per user, or in SQL or LDAP.
     """
     paths = []
     for block in settings.all.below("userdb"):
@@ -112,7 +119,7 @@ def homes(settings: Settings) -> list[str]:
 
 
 def _of_location(value: str) -> Iterator[str]:
-    """Yield the paths in "maildir:~/Maildir:INDEX=/srv/index"."""
+    """Yield the paths in a location such as "maildir:~/Maildir:INDEX=/srv/index"."""
     for part in value.split(":")[1:]:
         name, equals, path = part.partition("=")
         if not equals:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The description of Dovecot for the administrator's commands."""
+"""Dovecot support for the administrator's commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.product import Accounts, ManagedResource, Product
 
 TIMEOUT = 10.0
-"""Seconds for doveconf."""
+"""Timeout for doveconf, in seconds."""
 
 LOCAL = ("localhost", "127.0.0.1", "::1")
 
@@ -44,7 +44,7 @@ class DovecotProduct(Product):
         return Accounts(system=bool(drivers & {"pam", "passwd", "shadow"}))
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return the settings that lose mail."""
+        """Return the settings that can cause mail to be lost."""
         return [(setting, damage, "remove it from Dovecot's configuration")
                 for setting, damage in dangers(_settings(machine, TIMEOUT))]
 
@@ -60,7 +60,7 @@ class DovecotProduct(Product):
 
 
 def _settings(machine: Machine, timeout: float) -> Settings:
-    """Return Dovecot's settings, none if it is not installed. Raises errors.NotAllowedHere."""
+    """Return Dovecot's settings; empty if it is not installed. Raises errors.NotAllowedHere."""
     try:
         return doveconf.read(machine, timeout)
     except errors.NotInstalled:

@@ -9,8 +9,8 @@ NAME = "dovecot"
 
 CONFIGURATION = "/etc/dovecot/dovecot.conf"
 
-_HOMES = ("/usr/lib/dovecot", "/usr/libexec/dovecot")
-"""The program directory in Debian and SUSE, and in Red Hat."""
+_PROGRAM_DIRECTORIES = ("/usr/lib/dovecot", "/usr/libexec/dovecot")
+"""The program directory: first in Debian and SUSE, then in Red Hat."""
 
 _DAEMONS = ("imap", "pop3", "lmtp", "submission", "managesieve", "indexer-worker",
             "doveadm-server")
@@ -21,8 +21,9 @@ _TOOLS = ("dovecot-lda", "deliver")
 SERVICE = Service(
     NAME, "dovecot.service", touches_data=True, ready_when_active=True, program="/usr/sbin/dovecot",
     configuration=CONFIGURATION, default_configuration=CONFIGURATION,
-    helpers=[f"{home}/{name}" for home in _HOMES for name in _DAEMONS],
-    tools=["/usr/bin/doveadm", *(f"{home}/{name}" for home in _HOMES for name in _TOOLS)],
-    # Dovecot waits two minutes for a Maildir lock of a process on another host. With the same host
-    # name on all nodes, the node that takes over sees at once that the process is dead.
+    helpers=[f"{path}/{name}" for path in _PROGRAM_DIRECTORIES for name in _DAEMONS],
+    tools=["/usr/bin/doveadm",
+           *(f"{path}/{name}" for path in _PROGRAM_DIRECTORIES for name in _TOOLS)],
+    # Dovecot waits two minutes for a Maildir lock held by a process on another host. With the same
+    # host name on all nodes, the node that takes over sees at once that the process is dead.
     environment="DOVECOT_HOSTNAME=mailha")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Query Dovecot's user database as its LMTP server does.
 
-If LMTP does not find a user, it replies 550, and Postfix bounces the message. All other checks pass
-meanwhile: the unit is active, the banners are correct, and doveadm answers.
+If LMTP cannot find a user, it replies 550, and Postfix bounces the message. All other checks still
+pass: the unit is active, the banners are correct, and doveadm answers.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ SOCKET = "auth-userdb"
 """The name of the socket in Dovecot's base_dir."""
 
 SERVICE = "service=lmtp"
-"""Settings may differ by protocol, such as auth_username_format in Debian 13."""
+"""Queries name the service because settings can differ by protocol, as auth_username_format does
+in Debian 13.
+"""
 
 UNKNOWN_USER = "no-such-user"
 
@@ -23,7 +25,7 @@ SYSTEM_USER_FIELD = "system_groups_user"
 """A field that only system users have."""
 
 MAX_LINES = 20
-"""The most lines that are read of a user list. Most users have the same settings."""
+"""Maximum number of lines to read from a user list. Most users have the same settings."""
 
 
 class UserdbUnavailable(errors.Failed):
@@ -33,7 +35,10 @@ class UserdbUnavailable(errors.Failed):
 def find(machine: Machine, path: str, name: str, timeout: float) -> dict[str, str] | None:
     """Return the fields of a user; None if the user does not exist.
 
-    path: the socket. timeout: seconds. Raises Unavailable.
+    path: the path of the socket.
+    timeout: in seconds.
+
+    Raises UserdbUnavailable.
     """
     answer = _query(machine, path, f"USER\t1\t{name}\t{SERVICE}", timeout)[-1]
     if answer[0] == "NOTFOUND":
@@ -42,7 +47,10 @@ def find(machine: Machine, path: str, name: str, timeout: float) -> dict[str, st
 
 
 def names(machine: Machine, path: str, timeout: float) -> list[str]:
-    """Return some user names; [] if the database cannot list users. Raises Unavailable."""
+    """Return a sample of user names; [] if the database cannot list users.
+
+    Raises UserdbUnavailable.
+    """
     # Without "user=*" Dovecot 2.4 lists no users.
     answers = _query(machine, path, f"LIST\t1\t{SERVICE}\tuser=*", timeout)
     return [answer[2] for answer in answers if answer[0] == "LIST"]
@@ -51,19 +59,19 @@ def names(machine: Machine, path: str, timeout: float) -> list[str]:
 def _query(machine: Machine, path: str, request: str, timeout: float) -> list[list[str]]:
     """Send a request, and return the reply as lines of fields. A long list is truncated.
 
-    Raises Unavailable.
+    Raises UserdbUnavailable.
     """
     deadline = machine.clock.monotonic() + timeout
 
-    def left() -> float:
+    def time_left() -> float:
         return max(0.1, deadline - machine.clock.monotonic())
 
     answers: list[list[str]] = []
     try:
         with machine.sockets.connect(path, timeout) as connection:
-            connection.send(f"VERSION\t1\t0\n{request}\n".encode(), left())
+            connection.send(f"VERSION\t1\t0\n{request}\n".encode(), time_left())
             while not answers or answers[-1][0] not in ("USER", "NOTFOUND", "DONE"):
-                line = connection.receive_line(left()).decode("utf-8", "replace")
+                line = connection.receive_line(time_left()).decode("utf-8", "replace")
                 answers.append(line.split("\t"))
                 if answers[-1][0] == "FAIL":
                     raise UserdbUnavailable("Dovecot's user database does not answer")

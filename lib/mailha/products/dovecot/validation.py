@@ -28,11 +28,11 @@ SYSTEM_DISKS = ("/", "/var")
 """The mount points of a node's system disks."""
 
 OPENSSL = 5.0
-"""Seconds for openssl, which normally takes 0.01 s."""
+"""Timeout for openssl, in seconds. It normally takes 0.01 s."""
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield the problems that would fail a start on this node, the most serious first.
+    """Yield the problems that would make a start fail on this node, the most serious first.
 
     Only root can read the settings.
     """
@@ -62,7 +62,7 @@ class DovecotValidation(Validation):
             Listening("connect", settings.socket(SOCKET), 0)])
 
     def package(self, name: str) -> str:
-        """Return the package with Dovecot's unit."""
+        """Return the name of the package that contains Dovecot's unit."""
         return "dovecot-core (dovecot on Red Hat and SUSE)"
 
     def configuration(self) -> Iterator[errors.MailhaError]:
@@ -80,7 +80,7 @@ class DovecotValidation(Validation):
             if finding:
                 yield errors.NotAllowedHere(
                     f"{finding}, so Dovecot would drop every TLS connection",
-                    remedy="copy the certificate and key from the node where Dovecot ran")
+                    remedy="copy the certificate and key from the node where Dovecot last ran")
 
     def _check_user_files(self) -> Iterator[errors.MailhaError]:
         """Yield an error if all user files are missing or empty.
@@ -97,7 +97,7 @@ class DovecotValidation(Validation):
                                                disk_timeout(self._call)):
             yield errors.NotAllowedHere(
                 f"{' and '.join(files)} has no users, so every message would bounce",
-                remedy="copy it from the node where Dovecot ran, or add a user")
+                remedy="copy it from the node where Dovecot last ran, or add a user")
 
     def _certificate_problem(self, pair: Certificate) -> str:
         """Return what is wrong with a certificate or its key; "" if they match."""
@@ -114,7 +114,7 @@ class DovecotValidation(Validation):
                     return ""
                 kind = "certificate" if path == pair.file else "key"
                 return f"{path} contains no readable {kind}"
-        return "" if keys[0] == keys[1] else f"{pair.file} is not the certificate of {pair.key}"
+        return "" if keys[0] == keys[1] else f"{pair.file} does not match the key {pair.key}"
 
     def data(self) -> Iterator[errors.MailhaError]:
         """Yield an error if a mail directory is on a system disk."""
@@ -131,8 +131,10 @@ def mounted(call: Call, machine: Machine, directories: Iterable[str],
 
     A directory that does not exist is ignored, because system accounts are users without mail. But
     if none of the directories exists, the mail disk may be unmounted, so their nearest existing
-    parents are checked. The parents are always checked for mailboxes, which the first delivery
-    creates.
+    parents are checked.
+
+    mailboxes: directories that the first delivery will create. Their nearest existing parents are
+        always checked.
 
     Raises NotMounted for mail on a system disk, unless require_mount is false.
     """
@@ -149,9 +151,10 @@ def mounted(call: Call, machine: Machine, directories: Iterable[str],
         if mount.mount_point in SYSTEM_DISKS:
             on_system_disk.append(NotMounted(
                 f"mail is stored in {place.path}, on a system disk of this node ({mount.source} at "
-                f"{mount.mount_point})", remedy="let the cluster mount the mail disk there first "
-                "(ocf:heartbeat:Filesystem, earlier in the group), or set require_mount=false if "
-                "the mail should stay on this node"))
+                f"{mount.mount_point})",
+                remedy="let the cluster mount the mail disk there first (ocf:heartbeat:Filesystem, "
+                       "earlier in the group), or set require_mount=false if the mail should stay "
+                       "on this node"))
         elif mount.mount_point not in mount_points:
             mount_points.append(require(machine, mount.mount_point, timeout=disk_timeout(call)))
     if on_system_disk and (any(entry.exists for entry in resolved) or not mount_points):
