@@ -31,7 +31,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     verbs = parser.add_subparsers(metavar="on|off|show", dest="verb", required=True)
     on = verbs.add_parser("on", help="guard the units of a resource",
                           description="Guard the units of RESOURCE on this node, and check that "
-                          "the guards are in force.")
+                          "the guards are in effect.")
     on.add_argument("resource", metavar="RESOURCE", help="name of the resource in the cluster")
     arguments.add_product_option(on, PRODUCTS)
     on.add_argument("--services", nargs="+", metavar="SERVICE",
@@ -47,7 +47,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                      help="remove them even while the resource is active on this node")
     show = verbs.add_parser(
         "show", help="show every guard on this node",
-        description="Show every guard on this node, and whether it is in force.")
+        description="Show every guard on this node, and whether it is in effect.")
     on.set_defaults(act=_on)
     off.set_defaults(act=_off, usage=off)
     show.set_defaults(act=_show)
@@ -66,12 +66,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 # show
 
 def _show(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Print the table of guards, with the reason below each one that is not in force."""
+    """Print the table of guards, with the reason below each one that is not in effect."""
     states = guards.states(machine)
     if not states:
         terminal.say("No unit on this node has a guard.")
         return
-    rows = [(state.unit, state.owner, "not in force" if state.problem else "in force",
+    rows = [(state.unit, state.owner, "not in effect" if state.problem else "in effect",
              state.at_boot, "-" if state.owner == FOREIGN else "yes" if state.is_active else "no")
             for state in states]
     terminal.table([HEADING, *rows], ["", *(state.problem for state in states)])

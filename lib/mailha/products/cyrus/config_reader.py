@@ -29,7 +29,7 @@ def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = ""
     partitions: see imapd.read().
     table: the mount table, if it has already been read.
 
-    Raises ConfigurationUnusable, or paths.DiskSilent if a disk does not answer.
+    Raises ConfigurationUnusable, or paths.DiskTimedOut if a disk does not answer.
     """
     mount_table = table or mounts.mounts(machine)
     try:

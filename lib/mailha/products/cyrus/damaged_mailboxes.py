@@ -68,7 +68,7 @@ def find_damaged(machine: Machine, directories: Sequence[str], timeout: float
 
     timeout: the number of seconds after which a partial result is returned.
 
-    Raises paths.DiskSilent if the disk does not answer at all.
+    Raises paths.DiskTimedOut if the disk does not answer at all.
     """
     end = time.monotonic() + timeout
 

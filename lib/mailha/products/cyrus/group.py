@@ -133,7 +133,7 @@ class Configurations:
         self.warnings: list[str] = []
 
     def read(self) -> Imapd:
-        """Read both files. Raises ConfigurationUnusable or paths.DiskSilent."""
+        """Read both files. Raises ConfigurationUnusable or paths.DiskTimedOut."""
         machine, instance = self._machine, self._instance
         self.imapd = config_reader.read_imapd(machine, instance.configuration,
                                               disk_timeout(self._call))

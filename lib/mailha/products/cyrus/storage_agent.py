@@ -400,7 +400,7 @@ def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
 
     Only paths that must be on a block device are probed.
 
-    Raises `failure` if a write fails, paths.DiskSilent on timeout, or errors.Failed if this machine
+    Raises `failure` if a write fails, paths.DiskTimedOut on timeout, or errors.Failed if this machine
     is out of memory or other resources.
     """
     disks: dict[tuple[str, str], Verdict] = {}

@@ -208,7 +208,7 @@ def check_path(survey: Survey, target: StoragePath, *, device: str = "", apart: 
     apart: paths below this one that have their own rule, so their mounts are ignored here.
     used: a function that returns True if a name directly below the path can hold persistent data.
 
-    Raises errors.Failed (such as MountTableDamaged or DiskSilent) only if the check cannot be made,
+    Raises errors.Failed (such as MountTableDamaged or DiskTimedOut) only if the check cannot be made,
     or if the path is not absolute or contains "..".
     """
     return _PathCheck(survey, target, device, apart, used).verdict
