@@ -49,7 +49,8 @@ child.close()
 sys.exit(child.exitstatus or 0)
 """
 
-ANSWERS = [["other machine", "bob"], ["what switches", "bmc"], ["user of the BMCs", BMC_OPERATOR],
+ANSWERS = [["other machine", "bob"], ["fencing method|what switches", "bmc"],
+           ["user of the BMCs", BMC_OPERATOR],
            ["password", BMC_PASSWORD], ["disk for the mail", "/dev/san-mail"],
            ["address for the mail clients", ADDRESS], [r"\[y/n\]$", "y"]]
 
@@ -149,7 +150,7 @@ def drill(lab, user, password, *options, node="bob"):
     print(done.stdout, done.stderr)
     assert done.returncode == 0
     assert re.search(r"^0 of \d+ acknowledged messages lost$", done.stdout, re.M)
-    assert " s  first message accepted again\n" in done.stdout
+    assert " s  first IMAP message accepted again\n" in done.stdout
     return done.stdout
 
 

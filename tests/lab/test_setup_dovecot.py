@@ -78,7 +78,7 @@ def test_two_bare_machines_keep_mail_available(lab):
 
 def test_the_drill_shows_that_nothing_is_lost(lab):
     said = drill(lab, USER, PASSWORD)
-    assert " s  alice fenced\n" in said and " s  first message accepted again\n" in said
+    assert " s  alice fenced\n" in said and " s  first IMAP message accepted again\n" in said
     assert has(lab, "from before")
 
 
