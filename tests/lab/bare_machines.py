@@ -49,7 +49,7 @@ child.close()
 sys.exit(child.exitstatus or 0)
 """
 
-ANSWERS = [["other machine", "bob"], ["fencing method|what switches", "bmc"],
+ANSWERS = [["other machine", "bob"], ["fencing method", "bmc"],
            ["user of the BMCs", BMC_OPERATOR],
            ["password", BMC_PASSWORD], ["disk for the mail", "/dev/san-mail"],
            ["address for the mail clients", ADDRESS], [r"\[y/n\]$", "y"]]

@@ -61,7 +61,7 @@ def can_fail_over(lab):
     node = active(lab)
     said = node and ask(lab, node, "drbdadm status all; cibadmin --query --scope constraints")
     mirrors = drbd.parse(said).values()
-    return bool(mirrors) and not any(mirror.behind for mirror in mirrors) \
+    return bool(mirrors) and not any(mirror.why_behind for mirror in mirrors) \
         and "drbd-newest" not in said and lab.online(node) == set(lab.plan.nodes)
 
 

@@ -119,5 +119,5 @@ def test_alert_test_works_without_pacemaker_and_reports_the_other_node(lab):
         assert done.returncode == 1 and "bob: DIFFERENT from alice: alert-to;" in done.stdout
         lab.poweroff("bob")
         done = alert_test(lab, "alice")
-    assert done.returncode == 1 and "bob: NOT TESTED: cannot ask bob" in done.stdout
+    assert done.returncode == 1 and "bob: NOT TESTED: cannot run the test on bob" in done.stdout
     assert len(relay.messages) == 3

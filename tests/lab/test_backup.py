@@ -136,7 +136,7 @@ def test_the_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic)
 
 def test_the_standby_says_so_and_runs_nothing(lab, node):
     done = backup(lab, other(lab, node), "--stop -- false")
-    assert (done.returncode, done.stderr) == (0, "") and f"The mail is on {node}" in done.stdout
+    assert (done.returncode, done.stderr) == (0, "") and f"The active node is {node}" in done.stdout
 
 
 def test_the_program_gets_environment_and_arguments_and_no_log_has_them(lab, node):
@@ -177,7 +177,7 @@ def test_stop_runs_the_program_on_stopped_services_and_starts_them(lab, node, tr
 @pytest.mark.parametrize("signal, code", [("INT", 130), ("HUP", 130), ("KILL", 137)])
 def test_the_services_start_again_however_the_command_ends(lab, node, traffic, signal, code):
     pid = begin_backup(lab, node, "--stop")
-    assert "another backup is under way" in backup(lab, node, "-- true").stderr
+    assert "another backup is running" in backup(lab, node, "-- true").stderr
     sh(lab, node, f"kill -{signal} {pid}")
     assert end_of_backup(lab, node)[0] == code
     wait_for("the end of the ban", lambda: not succeeds(

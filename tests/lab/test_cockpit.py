@@ -217,7 +217,7 @@ def test_both_nodes_show_a_healthy_pair(pair, browser):
         open_page(pair, browser, node)
         browser.wait_for_text("#summary", "Mail flows, and bob can take over.")
         assert browser.texts(".address") == [f"{ADDRESS} Floating address"]
-        assert browser.texts(".node") == ["alice Active has the mail Dovecot", "bob Standby online"]
+        assert browser.texts(".node") == ["alice Active runs the mail Dovecot", "bob Standby online"]
         assert browser.texts(".disk h3") == ["Shared disk"]
         assert {"SMTP", "Filter", "Message"} <= set(browser.texts("#probe .ok dt"))
     wait_for("the incidents", lambda: browser.texts("#incidents li"))
@@ -242,7 +242,7 @@ def test_refused_mail_shows_with_the_reply_and_a_remedy_to_copy(pair, browser):
 def test_a_failover_enters_the_timeline_and_a_standby_that_is_off_shows(pair, browser):
     open_page(pair, browser, "bob")
     power_cut(pair, "alice", "bob")
-    browser.wait_for_text("#incidents .outage", "Mail was away for")
+    browser.wait_for_text("#incidents .outage", "Mail was down for")
     pair.poweron("alice")
     wait_for_pair(pair)
     wait_for("a healthy pair", lambda: probe(pair, "bob")["state"] == "ok")

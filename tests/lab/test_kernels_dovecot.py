@@ -181,7 +181,7 @@ def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
         lab.poweroff(name)
     boot_alone(lab, standby)
     refused = task(lab, standby, "takeover", "--yes")
-    assert refused.returncode == 1 and "nothing proves" in refused.stderr and not active(lab)
+    assert refused.returncode == 1 and "may be older" in refused.stderr and not active(lab)
     assert task(lab, standby, "takeover", "--yes", "--accept-data-loss").returncode == 0
     traffic.flows("after the takeover")
     lab.poweron(node)

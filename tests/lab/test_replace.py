@@ -48,7 +48,7 @@ def test_the_new_machine_serves_after_a_power_cut_and_the_old_keys_are_refused(l
         ("/etc/corosync/authkey", ""), ("/etc/mailha/sync/key", "\n"))}
     before = sh(lab, "alice", f"{MAIL}; {BOOT}")
     lab.pull_plug("bob")
-    assert "no SSH server answers" in wait_for("the loss", lambda: (
+    assert "cannot connect to the SSH server" in wait_for("the loss", lambda: (
         said := task(lab, "alice", "replace", "bob", "--yes").stderr) and "is online" not in said
         and said)
     install_again(lab, "bob")
@@ -56,7 +56,7 @@ def test_the_new_machine_serves_after_a_power_cut_and_the_old_keys_are_refused(l
     assert "not on the new machine" in task(lab, "bob", "replace", "bob").stderr
 
     wrong = replace(lab, "alice", "bob", "--bmc", lab.plan.bmc_address("alice"))
-    assert wrong.returncode == 1 and "switches off alice, and not bob" in wrong.stderr
+    assert wrong.returncode == 1 and "powers off alice, not bob" in wrong.stderr
     planned = replace(lab, "alice", "bob", "--dry-run")
     assert "[open] bob: install the packages" in planned.stdout
     assert not succeeds(lab, "bob", "id vmail")

@@ -133,7 +133,7 @@ def test_the_answers_that_made_the_pair_change_nothing(lab):
 
 def test_a_new_node_timeout_restarts_nothing_and_a_longer_stall_is_survived(lab):
     before = sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.")
-    assert "no whole number of seconds from 1 to 20" in refused(lab, "node-timeout: 3000")
+    assert "not a whole number of seconds from 1 to 20" in refused(lab, "node-timeout: 3000")
     assert call_setup(lab, "alice", answers=["node-timeout: 20"]).returncode == 0
     lab.pause("bob")
     time.sleep(13)      # the stall; longer than any default
@@ -155,8 +155,8 @@ def test_a_stolen_pairing_key_gains_no_login(lab):
 
 def test_an_answer_that_cannot_be_applied_is_an_error(lab):
     assert "the answer 'disk' cannot be applied" in refused(lab, "disk: drbd", f"address: {NEW}")
-    assert "a machine answers at 198.51.100.1;" in refused(lab, "address: 198.51.100.1")
-    assert "is in no network of alice" in refused(lab, "address: 10.1.1.1")
+    assert "198.51.100.1 is already in use" in refused(lab, "address: 198.51.100.1")
+    assert "is not in any network of alice" in refused(lab, "address: 10.1.1.1")
     assert "which has no IPv6 address" in refused(lab, f"address6: {NEW6}")
     sh(lab, "alice", f"systemd-run --unit=bound python3 -m http.server -b {ADDRESS} 8099")
     wait_for("the listener", lambda: sh(lab, "alice", "ss -Hltn sport = :8099"))
@@ -170,7 +170,7 @@ def test_a_new_address_is_applied_in_every_place_also_after_an_interruption(lab)
     before = sh(lab, "bob", STATE)
     said = words(call_setup(lab, "bob", "--change", "--dry-run", typed=f"1\n{NEW}\n"))
     assert f"[open] alice: change the floating address to {NEW}" in said
-    assert f"does not change {ADDRESS} in /etc/webmail.conf; edit" in said
+    assert f"does not change {ADDRESS} in /etc/webmail.conf; change it" in said
     assert sh(lab, "bob", STATE) == before
     kill_task_at(lab, "bob", "bob: write the floating address")
     assert "interrupted" in call_setup(lab, "bob", "--change", typed=f"1\n{NEW}\ny\n").stderr
@@ -229,11 +229,11 @@ def test_a_wrong_value_for_a_bmc_changes_nothing_and_switches_nothing_off(lab):
     serve_bmc(lab, "bob", MOVED_BMC)
     boots = [sh(lab, node, "systemctl show -p UserspaceTimestamp") for node in lab.plan.nodes]
     assert "has another password" in refused(lab, "bmc-password: mistyped")
-    assert "is that of alice, and not of bob" in refused(
+    assert "belongs to alice, not to bob" in refused(
         lab, f"bmc.bob: {lab.plan.bmc_address('alice')}")
     assert "the same GUID as the BMC of alice" in refused(
         lab, f"bmc.bob: {ALIAS_OF_ALICE}", f"bmc-confirm: {ALIAS_OF_ALICE}")
-    assert "is not known to be that of bob" in refused(lab, f"bmc.bob: {MOVED_BMC}")
+    assert f"cannot verify that the BMC at {MOVED_BMC} belongs to bob" in refused(lab, f"bmc.bob: {MOVED_BMC}")
     assert boots == [sh(lab, node, "systemctl show -p UserspaceTimestamp")
                      for node in lab.plan.nodes]
 

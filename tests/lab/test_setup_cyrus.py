@@ -129,7 +129,7 @@ def test_a_disk_that_holds_anything_is_left_alone(lab):
     """And that is said before anybody's power is cut."""
     done = answer(lab, ["disk for the mail", "/dev/san-full"], ["disk for the mail", INTERRUPT])
     assert "/dev/san-full holds ext4 with precious" in done.stdout
-    assert "The mail server runs as before; 'mailha setup' goes on" in done.stdout
+    assert "The mail server runs as before; run 'mailha setup' to continue" in done.stdout
     assert "BMC" not in done.stdout
     lab.execute("alice", ["sh", "-euc", "mount /dev/san-full /mnt; cat /mnt/precious; umount /mnt"],
                 timeout=60)
@@ -139,7 +139,7 @@ def test_a_disk_that_holds_anything_is_left_alone(lab):
 def test_a_wrong_password_is_told_and_asked_for_again(lab):
     done = answer(lab, ["password", "wrong"], ["restart bob", INTERRUPT])
     assert "has another password for user 'operator'" in done.stdout
-    assert "Each machine reaches what switches the other one off" in done.stdout
+    assert "Each machine can reach the fencing device of the other machine" in done.stdout
 
 
 @pytest.mark.matrix
@@ -162,7 +162,7 @@ def test_bmcs_with_each_others_address_are_found_before_there_is_mail(lab):
     answer_until_restart(lab, ["BMC of alice", lab.plan.bmc_address("bob")],
                          ["BMC of bob", lab.plan.bmc_address("alice")])
     done = answer(lab, ["restart bob", INTERRUPT])
-    assert f"{lab.plan.bmc_address('alice')} is for alice, and not for bob" in done.stdout
+    assert f"{lab.plan.bmc_address('alice')} belongs to alice, not to bob" in done.stdout
     assert f"BMC of bob [{lab.plan.bmc_address('bob')}]" in done.stdout
 
 
@@ -227,7 +227,7 @@ def test_a_closed_terminal_does_not_end_the_move(ready):
     answer(ready, *TELL, until=[STEP["off"]])
     checked = ready.execute("alice", ["mailha", "check"], timeout=60, check=False)
     ready.execute("alice", ["rm", "/run/slow-off"], timeout=60)
-    assert checked.returncode == 1 and "Cyrus is off: its mail is being moved" in checked.stdout
+    assert checked.returncode == 1 and "Cyrus is stopped: its mail is being moved" in checked.stdout
 
 
 def test_two_bare_machines_keep_mail_available(lab, elsewhere):
@@ -304,6 +304,6 @@ def test_certbot_renews_on_the_node_with_the_mail_alone(lab):
 @pytest.mark.matrix
 def test_a_drill_without_a_power_cut_moves_the_mail(lab):
     wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
-    assert "fenced" not in drill(lab, USER, PASSWORD, "--move")
+    assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
     # Else it goes back to that node after a failure, with a second outage.
     assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout

@@ -55,16 +55,16 @@ def hypervisor(lab):  # noqa: F811
 
 
 def test_virtual_machines_are_switched_off_by_proxmox(lab, hypervisor):  # noqa: F811
-    given = [["what switches", "proxmox"], ["address of the host", HERE],
+    given = [["fencing method", "proxmox"], ["address of the host", HERE],
              ["host on which .* alice", "one"], ["^host on which", "two"],
              ["Login name", "fencing@pve"],
              ["machine alice .VMID", "101"], ["machine bob .VMID", "102"]]
     first = answer(lab, *given)
-    assert "when a host dies together with its" in " ".join(first.stdout.split())
+    assert "not protected against the failure of a host" in " ".join(first.stdout.split())
     wait_for("alice after her restart", lambda: booted(lab, "alice"))
     said = " ".join(answer(lab, *given, ["move the mail", "n"]).stdout.split())
     for number, node in (("101", "alice"), ("102", "bob")):
-        assert f"{HERE} {number} is the right one for {node}: it has restarted {node}" in said
+        assert f"{HERE} {number} is the right device for {node}: it has restarted {node}" in said
     lab.execute("alice", ["mailha", "setup", "--undo"], input="\n", timeout=300)
 
 

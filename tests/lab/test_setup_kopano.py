@@ -87,13 +87,13 @@ def test_a_kopano_without_its_database_sends_one_alert(lab, has_mailbox):
 
 
 def test_the_drill_shows_that_nothing_is_lost(lab):
-    said = drill(lab, USERS[0].login, USERS[0].password, "--letter-to", USERS[0].email,
+    said = drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email,
                  node="alice")
     assert " s  MariaDB\n" in said and " s  first SMTP message accepted again\n" in said
 
 
 def test_letters_arrive_soon_after_a_switchover(lab):
     wait_for("bob in the cluster", lambda: lab.online("alice") == {"alice", "bob"})
-    drill(lab, USERS[0].login, USERS[0].password, "--letter-to", USERS[0].email, "--move",
+    drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email, "--switchover",
           node="alice")
     letter_arrives(lab, "after")

@@ -84,5 +84,5 @@ def test_a_user_who_is_made_on_the_active_node_follows(lab):
                 input=f"{PASSWORD}\n{PASSWORD}\n", timeout=60)
     wait_for("carla on the standby", lambda: password_of_carla("alice") == password_of_carla("bob"))
     make_mailbox(lab, "carla")
-    drill(lab, "carla", PASSWORD, "--move")
+    drill(lab, "carla", PASSWORD, "--switchover")
     log_in(lab, "carla", PASSWORD)

@@ -35,7 +35,7 @@ def traffic(lab, monkeypatch):
 
 def test_the_witness_gives_no_shell_and_refuses_a_node_and_a_second_cluster(lab):
     asked = task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS))
-    assert asked.returncode == 1 and "The price:" in asked.stdout
+    assert asked.returncode == 1 and "Note: a node that loses both" in asked.stdout
     line = prepare_witness(lab, asked)
     assert "a node of the pair" in sh(lab, "bob", f"! {line} 2>&1")
     assert "another cluster with the name" in sh(
@@ -44,7 +44,7 @@ def test_the_witness_gives_no_shell_and_refuses_a_node_and_a_second_cluster(lab)
         f"known_hosts {WITNESS}"
     assert "may only fetch the CA" in sh(lab, "alice", f"! {login} id </dev/null 2>&1")
     planned = task(lab, "alice", "setup", "--answers", "/root/watchdog", "--dry-run")
-    assert "[open] bob: stop the cluster here, and let the watchdog reset" in planned.stdout
+    assert "[open] bob: stop the cluster here, and test that the watchdog" in planned.stdout
     assert not succeeds(lab, "bob", "command -v sbd")
 
 
@@ -57,7 +57,7 @@ def test_a_watchdog_that_does_not_reset_is_refused(lab, traffic):
     assert held.returncode == 1 and "sleep holds the watchdog of bob" in words(held)
     refused = change(lab, "alice", *WITH_WITNESS)
     sh(lab, "bob", "umount /dev/watchdog")
-    assert refused.returncode == 1 and "the watchdog of bob has not reset it" in words(refused)
+    assert refused.returncode == 1 and "the watchdog of bob did not reset the node" in words(refused)
     wait_for_both(lab)
     assert not has_sbd(lab) and "watchdog-timeout" not in sh(lab, "alice", CONFIGURATION)
     assert change(lab, "alice", "watchdog: none").returncode == 0
@@ -110,7 +110,7 @@ def test_the_watchdog_is_switched_off_while_the_witness_is_away(lab, traffic):
 def test_a_disk_for_sbd_takes_the_place_of_the_witness(lab, traffic):
     begin, node = time.time(), other(lab, active(lab))
     refused = change(lab, node, "watchdog: disk", "sbd-disk: /dev/san-mail")
-    assert refused.returncode == 1 and "that is the disk of the mail" in words(refused)
+    assert refused.returncode == 1 and "that is the mail disk" in words(refused)
     sh(lab, node, "mount /dev/san-sbd /mnt; echo x >/mnt/precious; umount /mnt")
     answers = ("watchdog: disk", "sbd-disk: /dev/san-sbd")
     assert "holds ext4" in words(change(lab, node, *answers))

@@ -16,7 +16,7 @@ from whole_sites import check, sh, succeeds, words
 
 pytestmark = [pytest.mark.matrix, pytest.mark.timeout(3600)]
 
-TYPED = (["what switches", "watchdog"], ["address of the witness", WITNESS])
+TYPED = (["fencing method", "watchdog"], ["address of the witness", WITNESS])
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def test_a_new_pair_needs_no_bmc(lab):
     assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(done)
     assert resets(lab, begin) == ["bob", "alice"] and has_sbd(lab) == ["alice", "bob"]
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
-    assert "all that fences these nodes" in words(change(lab, "alice", "watchdog: none"))
+    assert "the only fencing of these nodes" in words(change(lab, "alice", "watchdog: none"))
 
 
 def test_a_new_machine_proves_its_watchdog_and_takes_over(lab, traffic):

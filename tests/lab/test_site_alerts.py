@@ -42,7 +42,7 @@ def join(lab, refused):
 
 
 @pytest.mark.parametrize("lines, trouble", [
-    ((f"tell: {ADMIN}", "alert-relay: bob:25"), "is a part of this cluster"),
+    ((f"alert-to: {ADMIN}", "alert-relay: bob:25"), "is part of this cluster"),
     ((MAILBOX[0], "test-password: wrong"), "Authentication failed")])
 def test_a_wrong_answer_is_refused_before_any_change(lab, lines, trouble):
     done = set_up_unattended(lab, *lines)
@@ -51,7 +51,7 @@ def test_a_wrong_answer_is_refused_before_any_change(lab, lines, trouble):
 
 
 def test_undo_takes_the_settings_back(lab):
-    done = set_up_unattended(lab, "tell: anna@town.example", *MAILBOX, "load: no")
+    done = set_up_unattended(lab, "alert-to: anna@town.example", *MAILBOX, "load: no")
     assert "anna@town.example is on this mail server" in words(done)
     assert all(PASSWORD in text for text in settings(lab))
     sh(lab, "alice", "mailha setup --answers /root/answers --undo")
@@ -60,7 +60,7 @@ def test_undo_takes_the_settings_back(lab):
 
 
 def test_a_new_pair_is_probed_and_a_dead_relay_is_a_warning(lab):
-    lines = (f"tell: {ADMIN}", "alert-relay: elsewhere.invalid", *MAILBOX)
+    lines = (f"alert-to: {ADMIN}", "alert-relay: elsewhere.invalid", *MAILBOX)
     assert set_up_unattended(lab, *lines, "cluster: no").returncode == 1
     said = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run --debug 2>&1")
     assert "[open] bob: write the settings" in said and PASSWORD not in said
@@ -79,7 +79,7 @@ def test_a_new_pair_is_probed_and_a_dead_relay_is_a_warning(lab):
 
 
 def test_a_working_relay_replaces_the_alert_of_pacemaker(lab, relay):
-    lines = (f"tell: {ADMIN}", f"alert-relay: {relay.address}")
+    lines = (f"alert-to: {ADMIN}", f"alert-relay: {relay.address}")
     done = set_up_unattended(lab, *lines)
     assert done.returncode == 0 and words(done).count("has sent a test alert") == 2
     assert {message["From"].addresses[0].display_name for message in relay.messages} \

@@ -40,9 +40,9 @@ def test_an_update_and_the_old_answers_change_nothing(lab):
 
 def test_no_new_answer_is_ignored_in_silence(lab):
     for recipient in ("first@example.com", "second@example.com"):
-        done = set_up_unattended(lab, f"tell: {recipient}", disk="drbd")
+        done = set_up_unattended(lab, f"alert-to: {recipient}", disk="drbd")
         assert done.returncode == 1 and "the answer 'disk' cannot be applied" in done.stderr
-        assert set_up_unattended(lab, f"tell: {recipient}").returncode == 0
+        assert set_up_unattended(lab, f"alert-to: {recipient}").returncode == 0
         alerts = sh(lab, "bob", "cibadmin --query --scope alerts")
         assert alerts.count("<recipient") == 1 and recipient in alerts
     sh(lab, "alice", "cibadmin --delete --xml-text '<alert id=\"mailha_alert\"/>'; "

@@ -30,7 +30,7 @@ TRAP = """
 cat >>/usr/lib/ocf/lib/mailha/steps/runner.py <<'END'
 
 
-def _trapped_run(steps, say, run=run):
+def _trapped_run(steps, report, run=run):
     import os, signal, time
     shown = []
 
@@ -46,7 +46,7 @@ def _trapped_run(steps, say, run=run):
 
     def trap(line):
         end_of_step()
-        say(line)
+        report(line)
         if not line.startswith(" "):
             shown.append(line)
             if os.path.exists("/root/armed") \\
@@ -151,7 +151,7 @@ def test_a_power_cut_at_each_step_loses_no_message(image, victim):
         arm(lab, armed=False)
         cut = sh(lab, "alice", "cat /root/cut")
         assert all(step in cut for step in ("bob: create the users", "bob: rehearse",
-                                            "alice: commit", "let config-sync compare"))
+                                            "alice: commit", "compare the nodes with"))
         wait_for_pair(lab)
         wait_for("the whole site", lambda: succeeds(
             lab, "alice", "crm_mon -1 | grep 'site_jobs.*Started'"))

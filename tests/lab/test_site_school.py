@@ -55,7 +55,7 @@ def test_new_users_passwords_and_the_queue_survive_a_power_cut(lab):
        f"runuser -u carl maildirmake /home/carl/Maildir; echo carl:{PASSWORD} | chpasswd; "
        "echo bert:changed | chpasswd; sync")
     wait_for("the new user on the standby", lambda: succeeds(lab, "bob", "id carl"))
-    drill(lab, "anna", PASSWORD, "--letter-to", "anna@town.example")
+    drill(lab, "anna", PASSWORD, "--mail-to", "anna@town.example")
     letter_arrives(lab, "welcome", "carl@town.example", "carl", PASSWORD)
     log_in(lab, "bert", "changed")
     assert "far@elsewhere.example" in sh(lab, "bob", "exim4 -bp")

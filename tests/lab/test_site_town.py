@@ -92,7 +92,7 @@ def test_a_missing_resource_agent_is_refused_before_any_change(lab):
     sh(lab, "bob", f"mv {agent} /root")
     said = refused(lab)
     sh(lab, "bob", f"mv /root/Filesystem {agent}")
-    assert f"bob has no {agent}" in said and not succeeds(lab, "bob", "id vmail")
+    assert f"{agent} does not exist on bob" in said and not succeeds(lab, "bob", "id vmail")
 
 
 @pytest.mark.matrix

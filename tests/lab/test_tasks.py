@@ -72,12 +72,12 @@ def test_a_dry_run_and_a_no_change_nothing(lab):
 def test_a_switchover_goes_on_when_its_terminal_is_gone(lab):
     node = active(lab)
     sh(lab, node, "mailha switchover --yes >/run/said 2>&1 & echo $! >/run/pid")
-    wait_for("the move", lambda: succeeds(lab, node, "grep -c '^[a-z]*: move' /run/said"))
+    wait_for("the move", lambda: succeeds(lab, node, "grep -c '^[a-z]*: switch over' /run/said"))
     sh(lab, node, "kill -9 $(cat /run/pid)")
     for caller in lab.plan.nodes:
-        assert "under way" in task(lab, caller, "maintenance", "on", "--yes").stderr
+        assert "is running on" in task(lab, caller, "maintenance", "on", "--yes").stderr
     done = task(lab, node, "switchover", "--yes")
-    assert done.returncode == 0 and "is under way" in done.stdout
+    assert done.returncode == 0 and "is already running" in done.stdout
     assert active(lab) == other(lab, node) and "cli-" not in constraints(lab, node)
 
 
@@ -97,7 +97,7 @@ def test_the_mail_comes_back_if_it_does_not_start_there(lab, traffic, unit):
        f" >{drop_in}/broken.conf; systemctl daemon-reload")
     done = task(lab, node, "switchover", "--yes")
     try:
-        assert done.returncode == 1 and f"it runs on {node} again" in done.stderr
+        assert done.returncode == 1 and f"they run on {node} again" in done.stderr
         traffic.flows("on the old node")
         assert "cli-" not in constraints(lab, node)
     finally:
@@ -128,7 +128,7 @@ def test_a_takeover_is_refused_while_the_other_node_answers(lab):
     sh(lab, standby, "systemctl stop pacemaker corosync")
     done = task(lab, node, "takeover", "--yes", answer=f"{standby}\n")
     sh(lab, standby, "systemctl start corosync pacemaker")
-    assert done.returncode == 1 and f"{standby} may still run" in done.stderr
+    assert done.returncode == 1 and f"{standby} may still be running" in done.stderr
 
 
 def test_a_takeover_after_a_pulled_plug_needs_the_typed_name(lab, traffic):
@@ -137,7 +137,7 @@ def test_a_takeover_after_a_pulled_plug_needs_the_typed_name(lab, traffic):
     lab.pull_plug(node)
     wait_for("the finding", lambda: "mailha takeover" in task(lab, survivor, "status").stdout)
     refused = task(lab, survivor, "takeover", "--yes", answer="yes\n")
-    assert refused.returncode == 1 and "pulled all plugs" in words(refused) and not active(lab)
+    assert refused.returncode == 1 and "unplugged all power cables" in words(refused) and not active(lab)
     assert task(lab, survivor, "takeover", "--yes", answer=f"{node}\n").returncode == 0
     traffic.flows("after the takeover")
     wait_for("the end of all fencing", lambda: not succeeds(lab, survivor, "pgrep fence_ipmi"))
@@ -159,7 +159,7 @@ def test_a_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
         wait_for("the boot", lambda: booted(lab, node))
         wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
     done = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
-    assert done.returncode == 0 and ("cannot be switched off" in done.stdout) != has_bmc
+    assert done.returncode == 0 and ("cannot be fenced. If" in done.stdout) != has_bmc
     traffic.flows("after the takeover")
     wait_for("the end of all fencing", lambda: not succeeds(lab, node, "pgrep fence_ipmi"))
     lab.plug_in(dead)

@@ -209,7 +209,7 @@ def test_the_sites_packages_and_mailha_need_no_switchover(lab, relay):
     assert refused.returncode == 1 and "systemctl unmask" in refused.stderr
     old = packages(lab, standby)
     plan = words(task(lab, standby, "update", "--dry-run"))
-    assert re.search("restart: dovecot-core .* postfix .* last: mailha openssh-server .*"
+    assert re.search(r"restart\): dovecot-core .* postfix .* last: mailha openssh-server .*"
                      "Switchover: none", plan)
     assert packages(lab, standby) == old
     assert task(lab, node, "update", "--yes").returncode == 0
@@ -233,7 +233,7 @@ def test_both_nodes_reboot_with_one_switchover(lab, relay, on_the_standby):
         publish(lab, "procps", script="echo '# newer' >>etc/sysctl.conf; "
                 + postinst("touch /run/reboot-required"))
     done = task(lab, other(lab, node) if on_the_standby else node, "update", "--yes")
-    assert done.returncode == 3 and "to follow the rest" in words(done)
+    assert done.returncode == 3 and "to follow the remaining steps" in words(done)
     assert ("Switchover: one" in done.stdout) == on_the_standby
     if not on_the_standby:
         followed = task(lab, other(lab, node), "update")
@@ -268,7 +268,7 @@ def test_a_second_call_waits_for_the_apt_of_a_task_that_was_killed(lab):
     wait_for("dpkg", lambda: succeeds(lab, standby, "pgrep -fx 'cat /root/pipe'"))
     sh(lab, node, "systemctl stop mailha-task; "
        "{ set +e; mailha update --yes; echo code $?; } >/root/said 2>&1 &")
-    wait_for("the second call", lambda: succeeds(lab, node, "grep 'still at work' /root/said"))
+    wait_for("the second call", lambda: succeeds(lab, node, "grep 'apt is still running' /root/said"))
     sh(lab, standby, "echo >/root/pipe; rm /root/pipe")
     assert wait_for("its end", lambda: ask(lab, node, "grep ^code /root/said")) == "code 0\n"
     require_finished(lab)
@@ -280,7 +280,7 @@ def test_a_second_call_goes_on_after_a_power_cut_in_dpkg(lab):
     publish(lab, "rsync", script=postinst("! mv /root/hang /root/hangs || { sync; sleep 999; }"))
     sh(lab, standby, "touch /root/hang; mailha update --yes >/dev/null 2>&1 &")
     wait_for("dpkg", lambda: succeeds(lab, standby, "ls /root/hangs"))
-    assert f"is under way on {standby}" in task(lab, node, "switchover", "--yes").stderr
+    assert f"is running on {standby}" in task(lab, node, "switchover", "--yes").stderr
     lab.reset(standby)
     wait_for("the boot", lambda: booted(lab, standby))
     wait_for_pair(lab)

@@ -70,7 +70,7 @@ def test_the_drill_uses_the_watchdog_and_gives_the_bmc_back(pair):
         assert (pair.active, "watchdog", "reset") in chassis(pair)
         assert (pair.active, "ipmi", "power off") not in chassis(pair)
         assert pair.sh(pair.standby, "cibadmin --query --scope configuration") == before
-        assert f"counted {pair.active} as off: the time of its watchdog was over" in words(
+        assert f"counted {pair.active} as fenced after its watchdog timeout" in words(
             mailha(pair, pair.standby, "why"))
         pair.sh(pair.standby, f"stonith_admin --reboot {pair.active}")
         assert (pair.active, "ipmi", "power off") in chassis(pair)
@@ -87,21 +87,21 @@ def test_a_witness_that_is_away_sends_one_alert_and_only_a_switchover_is_allowed
         pair.lab.separate(pair.standby, WITNESS)
         finding = wait_for("the lost vote", lambda: findings(pair, pair.active, "status").get(
             "witness-away"))
-        assert finding["found"] == f"the witness is away for {pair.standby}"
+        assert finding["found"] == f"the witness does not vote for {pair.standby}"
         pair.lab.poweroff(WITNESS)
-        wait_for("both lost votes", lambda: "The witness is away:" in mailha(
+        wait_for("both lost votes", lambda: "The witness does not vote:" in mailha(
             pair, pair.active, "status").stdout)
         wait_for("the alert", lambda: run_timer() and relay.messages)
         for command in ("maintenance", "on", "--yes"), ("drill",), ("drill", "--watchdog"):
-            assert "the witness is away, so" in words(mailha(pair, pair.standby, *command))
+            assert "the witness does not vote, so" in words(mailha(pair, pair.standby, *command))
         assert mailha(pair, pair.active, "switchover", "--yes").returncode == 0
         said = words(mailha(pair, pair.active, "why", "--all"))
-        assert "did not reach the witness" in said and "was moved by a switchover" in said
+        assert "could not reach the witness" in said and "was moved by a switchover" in said
         run_timer()
         pair.repair()
         wait_for("the all-clear", lambda: run_timer() and relay.messages[1:], timeout=400)
         alert, all_clear = relay.subjects()
-        assert "the witness is away: do not stop or restart a node" in alert
+        assert "the witness does not vote: do not stop or restart a node" in alert
         assert "all clear" in all_clear and not pair.deaths()
 
 
@@ -134,7 +134,7 @@ def test_a_node_without_any_second_vote_says_how_to_go_on(pair):
         alone = time.time()
         assert ALONE in words(mailha(pair, pair.active, "takeover", "--yes"))
         said = words(mailha(pair, pair.active, "why"))
-        assert "because it had lost the quorum" in said and "did not reach the witness" in said
+        assert "because it had lost the quorum" in said and "could not reach the witness" in said
         pair.sh(pair.active, ALONE)
         assert mailha(pair, pair.active, "takeover", "--yes").returncode == 0
         pair.wait_for_mail(alone - pair.start)
