@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The relay for alerts. It is on the lab's outside machine, so no power cut of a node ends it."""
+"""The relay for alerts. It runs on the lab's outside machine, so it survives power cuts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PORT = 2525
 class AlertRelay(ForeignServer):
     """A context manager that accepts every message, without TLS and without a login.
 
-    address: "HOST:PORT", for alert-relay. messages: an EmailMessage for each that has arrived.
+    address: "HOST:PORT", for alert-relay. messages: the received messages, as EmailMessage.
     """
 
     def __init__(self, lab):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two machines that are no cluster yet, and somebody who answers `mailha setup` at a terminal."""
+"""Two machines without a cluster, and a script that answers the prompts of `mailha setup`."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from waiting import wait_for
 
 ADDRESS = "198.51.100.100"
 
-# A terminal on alice, in which somebody answers what is asked. The first pattern that fits counts,
-# and the next time the next one, if another fits as well.
 INTERRUPT = "\x03"
-"""What Ctrl-C sends."""
+"""The character that Ctrl-C sends."""
 
-TYPIST = """
+# Runs setup in a terminal on alice. The first matching pattern answers a prompt. If several
+# patterns match, the first one is used only once.
+DIALOG = """
 import json, re, signal, sys, pexpect
 answers, until, interrupted = json.loads(sys.argv[1])
-# Whoever runs these tests in the background lets them ignore Ctrl-C.
+# A test run in the background ignores SIGINT, and the child would inherit that.
 child = pexpect.spawn("mailha setup", timeout=None, encoding="utf-8", dimensions=(50, 200),
                       preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
 child.logfile_read = sys.stdout
@@ -37,20 +37,19 @@ while child.expect([r"\\? ([^?]*): $", pexpect.EOF, *until]) == 0:
     asked.append(question)
     if asked.count(question) > 5:
         sys.exit("no answer was accepted")
-    fitting = [each for each in answers if re.search(each[0], question)]
-    child.sendline(fitting[0][1] if fitting else "")
-    if len(fitting) > 1:
-        answers.remove(fitting[0])
+    matching = [entry for entry in answers if re.search(entry[0], question)]
+    child.sendline(matching[0][1] if matching else "")
+    if len(matching) > 1:
+        answers.remove(matching[0])
 if child.isalive() and interrupted:
     child.sendintr()
     child.expect(pexpect.EOF)
-# A terminal that is closed hangs up.
+# Closing the terminal sends SIGHUP.
 child.close()
 sys.exit(child.exitstatus or 0)
 """
 
-ANSWERS = [["other machine", "bob"], ["fencing method", "bmc"],
-           ["user of the BMCs", BMC_OPERATOR],
+ANSWERS = [["other machine", "bob"], ["fencing method", "bmc"], ["user of the BMCs", BMC_OPERATOR],
            ["password", BMC_PASSWORD], ["disk for the mail", "/dev/san-mail"],
            ["address for the mail clients", ADDRESS], [r"\[y/n\]$", "y"]]
 
@@ -64,18 +63,18 @@ for _ in range(600):
         time.sleep(0.1)
 admin.login("cyrus", "{password}")
 print(admin.create("user.{user}"))"""
-"""Python for the machine itself: Cyrus may be starting."""
+"""A Python script for a node. It retries, because Cyrus may still be starting."""
 
 
 @contextlib.contextmanager
-def machines(letter, provision, *, disks, layers=(), kind=Lab, **options):
-    """Have two machines with SSH, and Corosync as its package leaves it."""
+def machines(suffix, provision, *, disks, layers=(), kind=Lab, **options):
+    """Start two machines with SSH, and with an unconfigured Corosync."""
     def bare(node, disk):
         for file in ("etc/corosync/corosync.conf", "etc/corosync/authkey",
                      "var/lib/pacemaker/cib/cib.xml"):
             (disk / file).unlink()
 
-    lab = kind(f"t{os.getpid()}-{letter}", suite=SUITE, disks=disks, layers=layers,
+    lab = kind(f"t{os.getpid()}-{suffix}", suite=SUITE, disks=disks, layers=layers,
                provision=[bare, provision], post_seconds=1.0, **options)
     with keep(lab):
         lab.up(wait=False)
@@ -90,7 +89,7 @@ def _start_ssh(lab, node):
 
 
 def install_again(lab, node):
-    """Put a freshly installed machine in the place of one that is off."""
+    """Replace a powered-off machine with a freshly installed one."""
     lab.renew(node)
     lab.plug_in(node)
     lab.poweron(node)
@@ -98,7 +97,7 @@ def install_again(lab, node):
 
 
 def booted(lab, node):
-    """Tell whether a machine is up."""
+    """Return True if a machine is up."""
     try:
         return lab.execute(node, ["systemctl", "is-system-running"], timeout=20,
                            check=False).stdout.strip() in ("running", "degraded")
@@ -107,7 +106,7 @@ def booted(lab, node):
 
 
 def let_in(lab):
-    """Do on bob what the first call on alice asks for."""
+    """Run the `mailha setup --join` command on bob that the first setup on alice prints."""
     first = lab.execute("alice", ["mailha", "setup"], input="bob\n", timeout=60, check=False)
     line = re.search(r"mailha setup --join '.*'", first.stdout)
     assert first.returncode == 1 and line, first
@@ -115,47 +114,48 @@ def let_in(lab):
 
 
 def answer(lab, *first, until=(), interrupted=False):
-    """Answer all questions of one call on alice, these before the usual ones; return the call.
+    """Run setup on alice, answer all prompts, and return the result.
 
-    until: the words after which the terminal is closed. interrupted: whether Ctrl-C comes first.
+    first: answers that take precedence over ANSWERS. until: close the terminal after this output.
+    interrupted: send Ctrl-C before closing it.
     """
-    done = lab.execute("alice", ["python3", "-c", TYPIST, json.dumps(
+    result = lab.execute("alice", ["python3", "-c", DIALOG, json.dumps(
         [[*first, *ANSWERS], [*until], interrupted])], timeout=1200, check=False)
-    print(done.stdout, done.stderr)
-    return done
+    print(result.stdout, result.stderr)
+    return result
 
 
 def set_up_unattended(lab, *lines, disk="/dev/san-mail"):
-    """Call `mailha setup` on alice with a file of answers, which lets no machine restart."""
+    """Run `mailha setup` on alice with an answers file that allows no restart."""
     answers = ["other: bob", f"bmc-user: {BMC_OPERATOR}", f"bmc-password: {BMC_PASSWORD}",
                f"disk: {disk}", f"address: {ADDRESS}", "reset.alice: no", "reset.bob: no",
                *lines]
     lab.copy_in("alice", "/root/answers", "\n".join([*answers, ""]).encode(), 0o600)
-    done = lab.execute("alice", ["mailha", "setup", "--answers", "/root/answers"], timeout=1200,
-                       check=False)
-    print(done.stdout, done.stderr)
-    return done
+    result = lab.execute("alice", ["mailha", "setup", "--answers", "/root/answers"], timeout=1200,
+                         check=False)
+    print(result.stdout, result.stderr)
+    return result
 
 
 def answer_until_restart(lab, *first):
-    """Answer until alice restarts herself by her own BMC, and return when she is back."""
+    """Answer until the BMC test restarts alice, and wait until alice is up again."""
     answer(lab, *first)
-    wait_for("alice after her reset", lambda: booted(lab, "alice"))
+    wait_for("alice after the reset", lambda: booted(lab, "alice"))
 
 
 def drill(lab, user, password, *options, node="bob"):
-    """Let the mail come back on the other node, where this is called; return the timeline."""
-    done = lab.execute(node, ["mailha", "drill", "--yes", "--account", user, *options],
-                       input=f"{password}\n", timeout=1200, check=False)
-    print(done.stdout, done.stderr)
-    assert done.returncode == 0
-    assert re.search(r"^0 of \d+ acknowledged messages lost$", done.stdout, re.M)
-    assert " s  first IMAP message accepted again\n" in done.stdout
-    return done.stdout
+    """Run `mailha drill`, assert that no message was lost, and return the timeline."""
+    result = lab.execute(node, ["mailha", "drill", "--yes", "--account", user, *options],
+                         input=f"{password}\n", timeout=1200, check=False)
+    print(result.stdout, result.stderr)
+    assert result.returncode == 0
+    assert re.search(r"^0 of \d+ acknowledged messages lost$", result.stdout, re.M)
+    assert " s  first IMAP message accepted again\n" in result.stdout
+    return result.stdout
 
 
 def log_in(lab, user, password, address=ADDRESS):
-    """Return an IMAP client who has logged in, at the address of the mail or another one."""
+    """Return a logged-in IMAP client, by default at the floating address."""
     class Client(imaplib.IMAP4):
         def _create_socket(self, timeout):
             return lab.connect(address, 143, 30)
@@ -167,8 +167,8 @@ def log_in(lab, user, password, address=ADDRESS):
     return client
 
 
-def letter_arrives(lab, subject, to, user, password, address=ADDRESS):
-    """Send a letter from outside to port 25, and return when it is in the user's mailbox."""
+def message_arrives(lab, subject, to, user, password, address=ADDRESS):
+    """Send a message from outside to port 25, and wait until it is in the user's mailbox."""
     class Client(smtplib.SMTP):
         def _get_socket(self, host, port, timeout):
             return lab.connect(host, port, 30)
@@ -176,7 +176,7 @@ def letter_arrives(lab, subject, to, user, password, address=ADDRESS):
     with Client(address) as client:
         client.sendmail("citizen@elsewhere.example", [to], f"Subject: {subject}\r\n\r\nx\r\n")
 
-    def found():
+    def is_delivered():
         try:
             client = log_in(lab, user, password, address)
             client.select("INBOX")
@@ -184,4 +184,4 @@ def letter_arrives(lab, subject, to, user, password, address=ADDRESS):
         except (OSError, imaplib.IMAP4.error):
             return False        # the server is not back yet
 
-    wait_for(f"the letter {subject}", found)
+    wait_for(f"the message {subject}", is_delivered)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Chromium, and what an administrator does with it in Cockpit."""
+"""Chromium, and the actions of an administrator in Cockpit."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Browser:
         self.element("//input[@id='login-password-input']").send_keys(password + "\n")
 
     def enter_page(self):
-        """Go into the frame in which Cockpit shows the page."""
+        """Switch to the frame in which Cockpit shows the page."""
         self.driver.switch_to.default_content()
         self.driver.switch_to.frame(self.element("//iframe[contains(@name, '/mailha')]"))
 
@@ -100,6 +100,6 @@ class Browser:
         self.driver.save_screenshot(str(SCREENSHOTS / f"{name}.png"))
 
     def errors(self):
-        """Return what the browser has logged about the page, such as a refusal by the policy."""
+        """Return the errors that the browser has logged for the page, such as CSP violations."""
         return [entry["message"] for entry in self.driver.get_log("browser")
                 if entry["level"] == "SEVERE" and "/mailha/" in entry["message"]]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Postfix and Dovecot on a machine as the usual guides have them, for Dovecot 2.3 and 2.4."""
+"""Postfix and Dovecot, configured as the usual guides describe, for Dovecot 2.3 and 2.4."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from mailserver.dovecot import FOR_POSTFIX
 
 PASSWORD = "s3cret"
 
-OF_24 = SUITE not in ("bullseye", "bookworm")
-"""Whether this is Dovecot 2.4, where most settings have other names."""
+IS_24 = SUITE not in ("bullseye", "bookworm")
+"""True for Dovecot 2.4, in which most settings have different names."""
 
 
 def package_defaults(node, disk):
-    """Write what Postfix's package asks for when it is installed as an "Internet Site"."""
+    """Write the main.cf that Postfix's package creates for an "Internet Site"."""
     (disk / "etc/postfix").mkdir(parents=True, exist_ok=True)
     (disk / "etc/postfix/main.cf").write_text(
         f"compatibility_level = 3.6\nmyhostname = {node}\nmydestination = {node}, localhost\n")
@@ -28,22 +28,22 @@ service auth {
   }
 }
 """
-"""For dovecot.conf. Postfix runs in a chroot, and finds them in its queue directory."""
+"""For dovecot.conf. Postfix runs in a chroot, so the sockets are in its queue directory."""
 
 START = """
-# The image has no links for init scripts, without which "enable" gives up.
+# The image has no links for init scripts, so "enable" would fail on them.
 export SYSTEMCTL_SKIP_SYSV=1
 systemctl enable dovecot postfix
-# Postfix makes its queue at its first start.
+# Postfix creates its queue at its first start.
 systemctl restart postfix
 systemctl restart dovecot
 """
 
 
-def mail_is(driver, path):
-    """Return what changes the format and the place of the mail in Debian's files."""
-    if OF_24:
-        # With the line for the inbox, that would be no Maildir.
+def set_mail(driver, path):
+    """Return a command that sets the mail format and location in Debian's files."""
+    if IS_24:
+        # With mail_inbox_path, the inbox would not be a Maildir.
         changes = f"s,^mail_driver = .*,mail_driver = {driver},; s,^mail_path = .*,mail_path = " \
             f"{path},; s,^mail_inbox_path,#&,; s,^mail_home,#&,"
     else:
@@ -63,14 +63,14 @@ userdb passwd-file {
   passwd_file_path = /etc/dovecot/users
 }
 END
-# It takes the domain away from the name of a user.
+# This setting would strip the domain from the user name.
 sed -i 's/^ *auth_username_format/#&/' /etc/dovecot/conf.d/20-lmtp.conf
-""" if OF_24 else "")
+""" if IS_24 else "")
 
 VIRTUAL = f"""
 groupadd --gid 5000 vmail
 useradd --uid 5000 --gid vmail --create-home --home-dir /var/vmail --shell /usr/sbin/nologin vmail
-{mail_is("maildir", "~/Maildir")}
+{set_mail("maildir", "~/Maildir")}
 {USERS_FILE}
 hash=$(doveadm pw -s SHA512-CRYPT -p {PASSWORD})
 for user in anna bert; do
@@ -88,14 +88,14 @@ postconf -e myhostname=mail.town.example mydestination=localhost \\
     smtpd_sasl_type=dovecot smtpd_sasl_path=private/auth smtpd_sasl_auth_enable=yes
 {START}
 """
-"""Users in a file, whose mail belongs to one user of the system."""
+"""Virtual users in a file. One system user owns their mail."""
 
 SYSTEM = f"""
 for user in anna bert; do useradd --create-home $user; done
 printf '%s:{PASSWORD}\\n' anna bert | chpasswd
-{mail_is("mdbox", "~/mdbox")}
+{set_mail("mdbox", "~/mdbox")}
 cat >/etc/dovecot/local.conf <<'END'
-{"" if OF_24 else "auth_username_format = %Ln"}
+{"" if IS_24 else "auth_username_format = %Ln"}
 {SOCKETS}
 END
 postconf -e myhostname=mail.town.example mydestination=town.example,localhost \\
@@ -103,7 +103,7 @@ postconf -e myhostname=mail.town.example mydestination=town.example,localhost \\
 newaliases
 {START}
 """
-"""Users of the system, who have their mail in their homes."""
+"""System users, with their mail in their home directories."""
 
 
 _USER = "SELECT email AS user, 5000 AS uid, 5000 AS gid, CONCAT('/var/vmail/', email) AS home " \
@@ -127,7 +127,7 @@ userdb sql {{
 }}
 END
 sed -i 's/^ *auth_username_format/#&/' /etc/dovecot/conf.d/20-lmtp.conf
-""" if OF_24 else f"""
+""" if IS_24 else f"""
 cat >/etc/dovecot/dovecot-sql.conf.ext <<'END'
 driver = mysql
 connect = host=127.0.0.1 dbname=mail user=mail password={PASSWORD}
@@ -150,13 +150,13 @@ GRANT SELECT ON mail.* TO mail@127.0.0.1 IDENTIFIED BY '{PASSWORD}';
 CREATE TABLE mail.users (email VARCHAR(100) PRIMARY KEY, password VARCHAR(200));
 INSERT INTO mail.users VALUES ('anna@town.example', '$hash'), ('bert@town.example', '$hash');
 END
-{mail_is("sdbox", "~/sdbox") if OF_24 else
- mail_is("sdbox", "~/sdbox:INDEX=/var/vmail_index/%u")}
+{set_mail("sdbox", "~/sdbox") if IS_24 else
+ set_mail("sdbox", "~/sdbox:INDEX=/var/vmail_index/%u")}
 sed -i 's/^!include auth-system/#&/; s/^#!include auth-sql/!include auth-sql/' \\
     /etc/dovecot/conf.d/10-auth.conf
 {_SQL}
 cat >/etc/dovecot/local.conf <<'END'
-{"mail_index_path = /var/vmail_index/%{user}" if OF_24 else ""}
+{"mail_index_path = /var/vmail_index/%{user}" if IS_24 else ""}
 {SOCKETS}
 END
 postconf -e myhostname=mail.town.example mydestination=localhost \\
@@ -164,11 +164,11 @@ postconf -e myhostname=mail.town.example mydestination=localhost \\
 {START}
 systemctl enable mariadb
 """
-"""Users in a MariaDB on the same machine, and the indexes in a directory of their own."""
+"""Users in a MariaDB on the same machine, and the indexes in a separate directory."""
 
 
 def replicator(other):
-    """Return the script that lets Dovecot 2.3 replicate its mail, as its documentation has it."""
+    """Return a script that enables replication in Dovecot 2.3, as its documentation describes."""
     return f"""
 cat >/etc/dovecot/conf.d/99-replicator.conf <<'END'
 mail_plugins = $mail_plugins notify replication
@@ -198,4 +198,4 @@ systemctl restart dovecot
 """
 
 
-OLD_LETTER = "printf 'Subject: from before\\r\\n\\r\\nx\\r\\n' | doveadm save -u anna@town.example"
+OLD_MESSAGE = "printf 'Subject: from before\\r\\n\\r\\nx\\r\\n' | doveadm save -u anna@town.example"

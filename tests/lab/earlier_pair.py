@@ -15,14 +15,14 @@ from whole_sites import sh
 RELEASED = "7455e9c"
 LIBRARY = "/usr/lib/ocf/lib"
 
-# That release wants the packages on both machines. It asks nothing about a service that runs on
-# both, whatever data it has.
+# That release needs the packages on both machines. It asks no question about a service that runs on
+# both machines, even if the service has data.
 PACKAGES = f"{INSTALL} cron postfix dovecot-imapd dovecot-lmtpd redis-server"
 
 
 @contextlib.contextmanager
 def earlier_pair(suffix):
-    """Have such a pair, after the update of the package."""
+    """Create a pair with the earlier release, and then install the current library."""
     archive = subprocess.run(["git", "-c", "safe.directory=*", "-C", Path(__file__).parents[2],
                               "archive", f"{RELEASED}:lib", "mailha"], stdout=subprocess.PIPE,
                              check=True).stdout
@@ -30,7 +30,7 @@ def earlier_pair(suffix):
         for node in lab.plan.nodes:
             lab.copy_in(node, "/run/old.tar", archive)
             sh(lab, node, f"{PACKAGES}; cd {LIBRARY}; mv mailha new; tar -xf /run/old.tar")
-        sh(lab, "alice", dovecot_site.VIRTUAL + dovecot_site.OLD_LETTER)
+        sh(lab, "alice", dovecot_site.VIRTUAL + dovecot_site.OLD_MESSAGE)
         let_in(lab)
         assert set_up_unattended(lab, "mail: alice").returncode == 0
         for node in lab.plan.nodes:

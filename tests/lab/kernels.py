@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Machines with a kernel of their own, for what the laboratory's nodes cannot have: a real DRBD.
+"""Machines with their own kernel, for tests with a real DRBD, which the lab's nodes lack.
 
-Each is a process of user-mode Linux in the place of a node's systemd. It has the node's cards and
-two of its disks, so that networks, cables, power and BMCs are those of the laboratory. A power cut
-kills it with all that is in its memory.
+Each machine is a user-mode Linux process that replaces a node's systemd. It uses the node's network
+interfaces and two of its disks, so the lab's networks, cables, power and BMCs work as usual. A
+power cut kills the process, and all data in its memory are lost.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from twonode.layer import Recipe
 from twonode.plan import NETWORKS, Plan
 
 RELEASE = "forky"
-"""The release of Debian with the kernel. Its user-mode Linux need not trace each system call, and
-takes half the time of that of Debian 12. It runs with the C library of its release."""
+"""The Debian release that provides the kernel. Its user-mode Linux need not trace each system
+call, so it is twice as fast as that of Debian 12. It runs with the C library of its release."""
 
 PACKAGES = ("user-mode-linux", "libeatmydata1")
 KERNEL = "/opt/kernel"
 
 VOLUMES = Recipe("volumes", ("lvm2", "udev"))
-"""What a machine with volume groups has."""
+"""The packages for a machine with volume groups."""
 
 INIT = rf"""#!/bin/sh
 set -eu
 me=$(hostname)
 if [ ! -e /var/lib/copied ]; then
-    # The machine begins with all that the node has.
+    # The machine starts with a copy of the node's file system.
     mount --bind / /mnt
     depmod $(ls /mnt/lib/modules)
     mke2fs -q -F -t ext4 -d /mnt /dev/san-$me
@@ -47,16 +47,16 @@ for number in 0 1 2; do
     card=eth$number
     mac=$(cat /sys/class/net/$card/address)
     set -- "$@" vec$number:transport=raw,ifname=$card,depth=128,gro=1,mac=$mac
-    # Only the machine answers at its address.
+    # Only the machine may respond at its address, not the node.
     echo 1 >/proc/sys/net/ipv6/conf/$card/disable_ipv6
     ip address flush dev $card
 done
-for each in dev proc; do
-    mkdir -p {KERNEL}/$each
-    mount --rbind /$each {KERNEL}/$each
+for directory in dev proc; do
+    mkdir -p {KERNEL}/$directory
+    mount --rbind /$directory {KERNEL}/$directory
 done
 export HOME=/dev/shm TMPDIR=/dev/shm
-# This kernel's own /dev/watchdog resets nothing, and its softdog could not be disarmed.
+# This kernel's /dev/watchdog resets nothing, and by default its softdog cannot be disarmed.
 chroot {KERNEL} linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw \
     initcall_blacklist=harddog_miscdev_init softdog.nowayout=0 \
     ubda=/dev/san-$me ubdb=/dev/san-$me-mail "$@" con=null con0=null,fd:1
@@ -79,23 +79,23 @@ WantedBy=sysinit.target
 SSH = ["ssh", "-q", "-i", idracaccess.KEY, "-o", "StrictHostKeyChecking=no",
        "-o", "UserKnownHostsFile=/dev/null", "-o", "ConnectTimeout=60",
        "-o", "ServerAliveInterval=5",
-       # A login takes such a machine seconds.
+       # A login takes seconds on these machines, so reuse the connection.
        "-o", "ControlMaster=auto", "-o", "ControlPersist=60", "-o", "ControlPath=/run/%h"]
 
 
 class Kernels(Lab):
-    """A laboratory of such machines. disks: MiB of the second disk of each, /dev/ubdb."""
+    """A lab of machines with their own kernel. disks: the MiB of each machine's /dev/ubdb."""
 
     def __init__(self, name, *, disks, layers, provision, **options):
         (size,) = disks.values()
-        # The uppermost layer says which packages are installed.
+        # The uppermost layer determines which packages are installed.
         super().__init__(name, init="/usr/sbin/kernel", layers=(*layers, VOLUMES),
                          provision=[*provision, self._install],
                          disks={"alice": 4096, "bob": 4096, "alice-mail": size, "bob-mail": size},
                          **options)
 
     def _install(self, node, disk):
-        """Write what the machine boots with, and how the laboratory logs in."""
+        """Install the kernel, the boot files and the lab's SSH key."""
         shutil.copytree(_kernel(), disk / KERNEL.lstrip("/"), symlinks=True)
         (disk / "usr/lib").mkdir(parents=True, exist_ok=True)
         (disk / KERNEL.lstrip("/") / "usr/lib/uml/modules").rename(disk / "usr/lib/modules")
@@ -116,17 +116,17 @@ class Kernels(Lab):
         for unit, target in (("cards", "sysinit"), ("ssh", "multi-user")):
             wants = disk / f"etc/systemd/system/{target}.target.wants"
             wants.mkdir(parents=True, exist_ok=True)
-            place = "/etc" if unit == "cards" else "/lib"
-            (wants / f"{unit}.service").symlink_to(f"{place}/systemd/system/{unit}.service")
+            directory = "/etc" if unit == "cards" else "/lib"
+            (wants / f"{unit}.service").symlink_to(f"{directory}/systemd/system/{unit}.service")
 
     def shutdown(self, node, timeout=120.0):
-        """Stop the cluster on a machine, and switch it off. Its own shutdown may never end."""
+        """Stop the cluster on a machine, and power it off. A normal shutdown may hang."""
         self.execute(node, ["sh", "-euc", "systemctl stop pacemaker corosync; sync"],
                      timeout=timeout)
         self.poweroff(node)
 
     def _write_disk(self, node):
-        """The witness is an ordinary machine of the laboratory."""
+        """Make the witness an ordinary node of the lab."""
         if node == self.plan.witness:
             init = self.places.machine_disk(node) / self.plan.init.lstrip("/")
             init.parent.mkdir(parents=True)
@@ -134,7 +134,7 @@ class Kernels(Lab):
         super()._write_disk(node)
 
     def separate(self, one, other):
-        """Let what two machines send to each other vanish, until each of them boots."""
+        """Drop all packets between two machines, until each of them reboots."""
         self._set_neighbours(one, other, "replace {} dev {} lladdr 02:00:00:00:00:ff nud permanent")
 
     def reconnect(self, one, other):
@@ -148,41 +148,41 @@ class Kernels(Lab):
                 for network in NETWORKS))
 
     def renew(self, node):
-        """Let a machine that is off begin again with what the node has; its second disk stays."""
+        """Reset a powered-off machine to the node's files. Its second disk is kept."""
         (self.places.machine_disk(node) / "var/lib/copied").unlink()
 
     def execute(self, node, argv, *, environment={}, **options):
         """Run a command on a machine, as root; see Lab."""
         if node == self.plan.witness:
             return super().execute(node, argv, environment=environment, **options)
-        # It is ten times slower than a node.
+        # The machine is ten times slower than a node.
         options["timeout"] *= 10
-        words = ["env", *(f"{name}={value}" for name, value in environment.items()), *argv]
-        return self.client(*SSH, f"root@{self.plan.address(node)}", shlex.join(words), **options)
+        command = ["env", *(f"{name}={value}" for name, value in environment.items()), *argv]
+        return self.client(*SSH, f"root@{self.plan.address(node)}", shlex.join(command), **options)
 
 
 def _kernel():
-    """Return the directory with the kernel and its libraries; fetch it if there is none.
+    """Return the directory with the kernel and its libraries; fetch it if it is missing.
 
-    LAB_KERNEL names one that is laid out in the same way, as one with the module of DRBD 9.
+    LAB_KERNEL names another directory with the same layout, for example with the DRBD 9 module.
     """
     if os.environ.get("LAB_KERNEL"):
         return Path(os.environ["LAB_KERNEL"])
-    place = image.CACHE / "-".join(["kernel", RELEASE, *PACKAGES])
-    if not place.is_dir():
+    cached = image.CACHE / "-".join(["kernel", RELEASE, *PACKAGES])
+    if not cached.is_dir():
         with tempfile.TemporaryDirectory(prefix=".kernel-", dir=image.CACHE) as directory:
-            bare, made = Path(directory) / "bare", Path(directory) / "made"
-            # Nothing is installed there, so that the libraries come along.
+            bare, extracted = Path(directory) / "bare", Path(directory) / "made"
+            # Nothing is installed in this root, so apt also fetches the libraries.
             (bare / "var/lib/dpkg").mkdir(parents=True)
             (bare / "var/lib/dpkg/status").touch()
             print("fetching the kernel", file=sys.stderr)
             layer.fetch(RELEASE, PACKAGES, bare, Path(directory) / "apt",
                         bare / "fetched", ("",))
             for package in (bare / "fetched").glob("*.deb"):
-                subprocess.run(["dpkg-deb", "--extract", package, made], check=True)
+                subprocess.run(["dpkg-deb", "--extract", package, extracted], check=True)
             for name in ("lib", "lib64"):
-                (made / name).symlink_to(f"usr/{name}")
-            # What a machine writes need not survive the host, whose disk it would else wait for.
-            (made / "etc/ld.so.preload").write_text("libeatmydata.so\n")
-            made.rename(place)
-    return place
+                (extracted / name).symlink_to(f"usr/{name}")
+            # Disable fsync, because the machine's data need not survive a crash of the host.
+            (extracted / "etc/ld.so.preload").write_text("libeatmydata.so\n")
+            extracted.rename(cached)
+    return cached

@@ -25,9 +25,9 @@ systemctl restart postfix@-
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("r", FOR_TOWN, TOWN + ROOT_ALIAS) as made:
-        assert set_up_unattended(made).returncode == 0
-        yield made
+    with site("r", FOR_TOWN, TOWN + ROOT_ALIAS) as lab:
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 def mail(lab, node, subject, recipient="root"):
@@ -48,13 +48,13 @@ def configure(lab, node, relay, recipient="admin@elsewhere.example"):
 
 
 def alert_test(lab, node):
-    done = lab.execute(node, ["mailha", "alert", "test"], timeout=300, check=False)
-    print(done.stdout, done.stderr)
-    return done
+    result = lab.execute(node, ["mailha", "alert", "test"], timeout=300, check=False)
+    print(result.stdout, result.stderr)
+    return result
 
 
-def test_mail_for_root_on_the_standby_arrives_like_that_of_the_active_node(lab):
-    """It went to root@bob.localdomain, which the active node relayed to nowhere."""
+def test_root_mail_of_both_nodes_is_delivered(lab):
+    """Regression: the standby sent it to root@bob.localdomain, which was undeliverable."""
     mail(lab, "alice", "active")
     mail(lab, "bob", "standby")
     mail(lab, "bob", "qualified", "root@bob")       # as GNU mail writes it
@@ -81,8 +81,8 @@ def test_alert_test_sends_from_both_nodes(lab, node):
     with AlertRelay(lab) as relay:
         for name in lab.plan.nodes:
             configure(lab, name, relay)
-        done = alert_test(lab, node)
-    assert done.returncode == 0 and done.stdout.count(": sent by email to admin@") == 2
+        result = alert_test(lab, node)
+    assert result.returncode == 0 and result.stdout.count(": sent by email to admin@") == 2
     assert sorted(message["Subject"] for message in relay.messages) == [
         "test alert from alice", "test alert from bob"]
 
@@ -98,7 +98,7 @@ def test_mail_of_the_standby_waits_while_the_mail_is_down(lab):
     wait_for_mail(lab, "waited")
 
 
-def test_queue_of_the_standby_is_delivered_after_it_has_taken_over(lab):
+def test_standby_queue_is_delivered_after_failover(lab):
     sh(lab, "alice", "systemctl kill --signal=STOP postfix@-")
     mail(lab, "bob", "in transit")
     wait_for("the queued message", lambda: succeeds(lab, "bob", "postqueue -j | grep active"))
@@ -109,15 +109,15 @@ def test_queue_of_the_standby_is_delivered_after_it_has_taken_over(lab):
     wait_for_mail(lab, "new standby")
 
 
-def test_alert_test_works_without_pacemaker_and_reports_the_other_node(lab):
+def test_alert_test_works_without_pacemaker_and_reports_peer(lab):
     for node in lab.plan.nodes:
         sh(lab, node, "systemctl stop pacemaker")
     with AlertRelay(lab) as relay:
         configure(lab, "alice", relay)
         configure(lab, "bob", relay, "former@elsewhere.example")
-        done = alert_test(lab, "alice")
-        assert done.returncode == 1 and "bob: DIFFERENT from alice: alert-to;" in done.stdout
+        result = alert_test(lab, "alice")
+        assert result.returncode == 1 and "bob: DIFFERENT from alice: alert-to;" in result.stdout
         lab.poweroff("bob")
-        done = alert_test(lab, "alice")
-    assert done.returncode == 1 and "bob: NOT TESTED: cannot run the test on bob" in done.stdout
+        result = alert_test(lab, "alice")
+    assert result.returncode == 1 and "bob: NOT TESTED: cannot run the test on bob" in result.stdout
     assert len(relay.messages) == 3

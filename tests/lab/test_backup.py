@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha backup` with restic and four databases, and the restores that the manual describes.
 
-Messages arrive during the backups, and none that was acknowledged may be missing afterwards.
+Messages arrive during the backups, and no acknowledged message may be missing afterwards.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 import runbooks
-from bare_machines import ADDRESS, letter_arrives, set_up_unattended
+from bare_machines import ADDRESS, message_arrives, set_up_unattended
 from cyrus_disk import CyrusDisk
 from failover import mailboxes
 from failover.mail import Postman, Smtp
 from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
-from mirrored import PATIENCE, Traffic, active, other, task
+from mirrored import LONG_TIMEOUT, Traffic, active, other, task
 from waiting import wait_for
 from whole_sites import sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
 
@@ -30,7 +30,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs/backup.md"
 DUMPS = "/var/backups/mailha/dumps"
 RESTIC = "restic backup --host mail --one-file-system"
 
-# It holds a file on the disk, ignores SIGTERM, and would report success for an empty directory.
+# This program keeps the disk busy, ignores SIGTERM, and would succeed on an empty directory.
 STUBBORN = """#!/bin/sh
 trap '' TERM HUP INT; exec 3</var/vmail; touch /run/reading
 while [ "$(ls /var/vmail)" ]; do sleep 0.2; done
@@ -39,7 +39,7 @@ touch /run/saw-nothing
 
 
 def documented(word):
-    """Return the commands of the page that have a word, with the names of this site."""
+    """Return the manual's shell block that contains a word, adapted to this site."""
     [block] = [block for block in re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
                if word in block]
     return block.replace("sftp:backup@vault:mail", "/var/backups/vault").replace(
@@ -48,15 +48,15 @@ def documented(word):
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("bk", FOR_OFFICE, OFFICE, mebibytes=1024) as made:
-        assert set_up_unattended(made).returncode == 0
-        sh(made, "alice", documented("restic init") + "mailha sync push")
-        # Each node has a repository of its own in place of the backup server.
-        sh(made, "bob", f"{INSTALL} restic; . /etc/restic/env; restic init")
-        for node in made.plan.nodes:
-            made.copy_in(node, "/root/stubborn", STUBBORN.encode(), 0o755)
-        letter_arrives(made, "old", ANNA, ANNA, PASSWORD)
-        yield made
+    with site("bk", FOR_OFFICE, OFFICE, mebibytes=1024) as lab:
+        assert set_up_unattended(lab).returncode == 0
+        sh(lab, "alice", documented("restic init") + "mailha sync push")
+        # Each node has a local repository instead of the backup server.
+        sh(lab, "bob", f"{INSTALL} restic; . /etc/restic/env; restic init")
+        for node in lab.plan.nodes:
+            lab.copy_in(node, "/root/stubborn", STUBBORN.encode(), 0o755)
+        message_arrives(lab, "old", ANNA, ANNA, PASSWORD)
+        yield lab
 
 
 @pytest.fixture
@@ -88,41 +88,42 @@ def traffic(lab, monkeypatch):
 
 
 def backup(lab, node, arguments):
-    done = lab.execute(node, ["sh", "-c", f". /etc/restic/env; mailha backup {arguments}"],
-                       timeout=PATIENCE, check=False)
-    print(f"{node}# mailha backup {arguments}\n{done.stdout}{done.stderr}")
-    return done
+    result = lab.execute(node, ["sh", "-c", f". /etc/restic/env; mailha backup {arguments}"],
+                         timeout=LONG_TIMEOUT, check=False)
+    print(f"{node}# mailha backup {arguments}\n{result.stdout}{result.stderr}")
+    return result
 
 
 def begin_backup(lab, node, options=""):
-    """Return the pid of a backup whose program runs until it is killed."""
+    """Start a backup whose program runs until it is killed, and return its pid."""
     pid = sh(lab, node, "rm -f /run/reading /run/ended\n"
              "systemd-run --quiet --collect --unit=caller sh -c "
-             f"'mailha backup {options} -- /root/stubborn >/run/said 2>&1; echo $? >/run/ended'\n"
-             "until [ -e /run/reading ] || [ -e /run/ended ]; do sleep 0.2; done; cat /run/said >&2"
-             "\npgrep -P $(systemctl show --property=MainPID --value caller)")
+             f"'mailha backup {options} -- /root/stubborn >/run/output 2>&1; echo $? >/run/ended'\n"
+             "until [ -e /run/reading ] || [ -e /run/ended ]; do sleep 0.2; done; "
+             "cat /run/output >&2\n"
+             "pgrep -P $(systemctl show --property=MainPID --value caller)")
     return int(pid)
 
 
 def end_of_backup(lab, node):
     wait_for("the end of the backup", lambda: succeeds(lab, node, "test -s /run/ended"))
-    return int(sh(lab, node, "cat /run/ended")), sh(lab, node, "cat /run/said")
+    return int(sh(lab, node, "cat /run/ended")), sh(lab, node, "cat /run/output")
 
 
 def saved(lab, node, path):
     return sh(lab, node, f". /etc/restic/env; restic dump latest {path} | tr -cd '[:print:]'")
 
 
-def test_the_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic):
+def test_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic):
     servers = "systemctl show --property=MainPID dovecot postfix@- mariadb"
     before = sh(lab, node, servers)
-    shown = backup(lab, node, "--dry-run").stdout
-    assert {"/var/vmail", "/var/lib/mailha-disk/postfix", "/etc", DUMPS} <= set(shown.split())
+    dry_run = backup(lab, node, "--dry-run").stdout
+    assert {"/var/vmail", "/var/lib/mailha-disk/postfix", "/etc", DUMPS} <= set(dry_run.split())
     line = sh(lab, node, "sed 's/.* root //' /etc/cron.d/backup")
-    done = lab.execute(node, ["env", "-i", "HOME=/root", "PATH=/usr/bin:/bin", "sh", "-c", line],
-                       timeout=PATIENCE, check=False)
-    # 3: a message has left the queue meanwhile.
-    assert done.returncode in (0, 3), words(done)
+    result = lab.execute(node, ["env", "-i", "HOME=/root", "PATH=/usr/bin:/bin", "sh", "-c", line],
+                         timeout=LONG_TIMEOUT, check=False)
+    # restic exits with 3 if a message has left the queue during the backup.
+    assert result.returncode in (0, 3), words(result)
     for file, text in (("mariadb.sql", "Carla"), ("postgresql@*-main.sql", "Carla"),
                        ("redis-server.rdb", "Carla"), ("slapd.ldif", "dc=office,dc=example"),
                        ("cib.xml", "dovecot_imapd")):
@@ -134,48 +135,49 @@ def test_the_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic)
     assert sh(lab, node, servers) == before
 
 
-def test_the_standby_says_so_and_runs_nothing(lab, node):
-    done = backup(lab, other(lab, node), "--stop -- false")
-    assert (done.returncode, done.stderr) == (0, "") and f"The active node is {node}" in done.stdout
+def test_standby_names_active_node_and_runs_nothing(lab, node):
+    result = backup(lab, other(lab, node), "--stop -- false")
+    assert (result.returncode, result.stderr) == (0, "")
+    assert f"The active node is {node}" in result.stdout
 
 
-def test_the_program_gets_environment_and_arguments_and_no_log_has_them(lab, node):
+def test_environment_and_arguments_are_passed_but_not_logged(lab, node):
     program = ("echo \"$0 $BORG_PASSPHRASE\"; stat -c %a " + DUMPS + "; "
                "systemctl show \"mailha-backup*\" >/run/shown; exit 7")
-    done = lab.execute(node, ["sh"], timeout=PATIENCE, check=False, input=(
+    result = lab.execute(node, ["sh"], timeout=LONG_TIMEOUT, check=False, input=(
         f"BORG_PASSPHRASE=hush-hush mailha backup -- sh -c '{program}' 'hush$HOME%n'"))
-    assert done.returncode == 7 and "hush$HOME%n hush-hush\n700\n" in done.stdout
+    assert result.returncode == 7 and "hush$HOME%n hush-hush\n700\n" in result.stdout
     logged = sh(lab, node, "cat /run/shown; journalctl --quiet --output=verbose --since=-2min")
     assert "Id=mailha-backup.service" in logged and "hush" not in logged
 
 
-def test_a_dump_that_fails_ends_the_backup(lab, node):
+def test_failed_dump_aborts_the_backup(lab, node):
     sh(lab, node, "printf '[mariadb-dump]\\nuser=x\\npassword=x\\n' >/root/.my.cnf")
-    done, without = (backup(lab, node, f"{options} -- echo ran")
-                     for options in ("--stop", "--no-dump mariadb"))
+    result, no_dump = (backup(lab, node, f"{options} -- echo ran")
+                       for options in ("--stop", "--no-dump mariadb"))
     sh(lab, node, "rm /root/.my.cnf")
-    assert done.returncode == 125 and "Access denied" in done.stderr and "ran" not in done.stdout
-    assert without.returncode == 0 and "ran /" in without.stdout
+    assert result.returncode == 125 and "Access denied" in result.stderr \
+        and "ran" not in result.stdout
+    assert no_dump.returncode == 0 and "ran /" in no_dump.stdout
 
 
-def test_a_dump_does_not_fill_its_disk(lab, node):
+def test_dump_does_not_fill_its_disk(lab, node):
     sh(lab, node, "mkdir -p /var/backups/mailha; mount -t tmpfs -o size=1m x /var/backups/mailha")
-    done = backup(lab, node, "-- echo ran")
+    result = backup(lab, node, "-- echo ran")
     sh(lab, node, "umount /var/backups/mailha")
-    assert done.returncode == 125 and "mariadb would fill the disk" in done.stderr
+    assert result.returncode == 125 and "mariadb would fill the disk" in result.stderr
 
 
 @pytest.mark.parametrize("program, code", [(f"exec {RESTIC} \"$@\"", 0), ("exit 9", 9)])
-def test_stop_runs_the_program_on_stopped_services_and_starts_them(lab, node, traffic, program,
-                                                                   code):
-    done = backup(lab, node, "--stop -- sh -c 'pgrep -xl \"dovecot|mariadbd|postgres|slapd\""
-                  f" || ss -Hltn | grep :25 && exit 99; mailha status; {program}' -")
-    assert done.returncode == code and "is stopped for a backup" in words(done)
-    assert "Mail is accepted" in done.stdout and active(lab) == node
+def test_stop_option_stops_and_restarts_services(lab, node, traffic, program, code):
+    result = backup(lab, node, "--stop -- sh -c 'pgrep -xl \"dovecot|mariadbd|postgres|slapd\""
+                    f" || ss -Hltn | grep :25 && exit 99; mailha status; {program}' -")
+    assert result.returncode == code and "is stopped for a backup" in words(result)
+    assert "Mail is accepted" in result.stdout and active(lab) == node
 
 
 @pytest.mark.parametrize("signal, code", [("INT", 130), ("HUP", 130), ("KILL", 137)])
-def test_the_services_start_again_however_the_command_ends(lab, node, traffic, signal, code):
+def test_services_restart_after_any_signal(lab, node, traffic, signal, code):
     pid = begin_backup(lab, node, "--stop")
     assert "another backup is running" in backup(lab, node, "-- true").stderr
     sh(lab, node, f"kill -{signal} {pid}")
@@ -186,17 +188,17 @@ def test_the_services_start_again_however_the_command_ends(lab, node, traffic, s
     assert active(lab) == node
 
 
-def test_a_switchover_aborts_a_backup_that_cron_has_started(lab, node, traffic):
+def test_switchover_aborts_backup_started_by_cron(lab, node, traffic):
     sh(lab, node, "echo '* * * * * root rm /etc/cron.d/once; /usr/sbin/mailha backup -- "
-       "/root/stubborn >/run/said 2>&1; echo $? >/run/ended' >/etc/cron.d/once")
+       "/root/stubborn >/run/output 2>&1; echo $? >/run/ended' >/etc/cron.d/once")
     wait_for("the program", lambda: succeeds(lab, node, "test -e /run/reading"))
     assert task(lab, node, "switchover", "--yes").returncode == 0
-    code, said = end_of_backup(lab, node)
-    assert code == 125 and "the backup was aborted" in said and active(lab) == other(lab, node)
+    code, output = end_of_backup(lab, node)
+    assert code == 125 and "the backup was aborted" in output and active(lab) == other(lab, node)
     assert "does not stop" not in sh(lab, node, "journalctl --quiet --since=-10min")
 
 
-def test_a_node_that_leaves_during_stop_hands_over_the_mail(lab, node, traffic):
+def test_standby_mode_during_stop_moves_the_mail(lab, node, traffic):
     begin_backup(lab, node, "--stop")
     sh(lab, node, f"crm_standby --node {node} --update on")
     assert end_of_backup(lab, node)[0] == 125
@@ -205,7 +207,7 @@ def test_a_node_that_leaves_during_stop_hands_over_the_mail(lab, node, traffic):
     assert active(lab) == other(lab, node)
 
 
-def test_one_mailbox_is_restored_next_to_the_present_mail(lab, node):
+def test_mailbox_is_restored_next_to_current_mail(lab, node):
     assert backup(lab, node, f"-- {RESTIC}").returncode == 0
     sh(lab, node, f"doveadm expunge -u {ANNA} mailbox '*' all")
     sh(lab, node, documented("restic restore") + documented("Restored all"))
@@ -214,13 +216,13 @@ def test_one_mailbox_is_restored_next_to_the_present_mail(lab, node):
     sh(lab, node, "rm -r /var/backups/restore")
 
 
-def test_everything_is_restored_and_no_mail_of_today_is_deleted(lab, node):
-    letter_arrives(lab, "saved", ANNA, ANNA, PASSWORD)
+def test_full_restore_keeps_newer_mail(lab, node):
+    message_arrives(lab, "saved", ANNA, ANNA, PASSWORD)
     assert backup(lab, node, f"-- {RESTIC}").returncode == 0
     sh(lab, node, f"doveadm expunge -u {ANNA} mailbox '*' all; "
        "mariadb -e \"UPDATE contacts SET name='Dora'\" webmail; "
        "runuser -u postgres -- psql -c \"UPDATE contacts SET name='Dora'\" calendar")
-    letter_arrives(lab, "today", ANNA, ANNA, PASSWORD)
+    message_arrives(lab, "today", ANNA, ANNA, PASSWORD)
     sh(lab, node, documented("restic restore"))
     runbooks.play(lab, node, "restore.stop.crm", "mailha-dovecot")
     sh(lab, node, f"printf 'Subject: meanwhile\\n\\nx\\n' | sendmail {ANNA}")
@@ -235,7 +237,7 @@ def test_everything_is_restored_and_no_mail_of_today_is_deleted(lab, node):
     assert task(lab, node, "status", "--probe").returncode == 0
 
 
-def test_the_mail_starts_on_the_other_node_after_a_power_cut_during_stop(lab, traffic):
+def test_power_cut_during_stop_fails_over(lab, traffic):
     wait_for_pair(lab)
     node = active(lab)
     begin_backup(lab, node, "--stop")
@@ -247,7 +249,7 @@ def test_the_mail_starts_on_the_other_node_after_a_power_cut_during_stop(lab, tr
     assert "mailha-backup" not in sh(lab, other(lab, node), "cibadmin --query")
 
 
-def test_a_folder_of_cyrus_is_restored_next_to_the_present_mail(image, mail_layer):
+def test_cyrus_folder_is_restored_next_to_current_mail(image, mail_layer):
     with CyrusDisk(image, layers=[mail_layer]) as cyrus:
         cyrus.make()
         cyrus.start()

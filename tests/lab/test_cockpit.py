@@ -87,7 +87,7 @@ def open_page(lab, browser, node="alice"):
 
 
 def probe(lab, node="alice"):
-    """Probe the mail's path twice, which confirms a failure, and return the report."""
+    """Probe the mail path twice, which confirms a failure, and return the report."""
     return json.loads(sh(lab, node, "mailha status --probe >&2 || :; "
                                     "mailha status --probe --json || :"))
 
@@ -102,12 +102,12 @@ def changed(lab, change, undo):
 
 
 def stand_in(lab, script):
-    """Answer the page's calls by a script."""
+    """Replace `mailha` with a script that answers the page's calls."""
     lab.copy_in("alice", "/root/stand-in", f"#!/bin/sh\n{script}\n".encode(), 0o755)
     return changed(lab, f"mv /root/stand-in {STAND_IN}", f"rm {STAND_IN}")
 
 
-def test_a_user_without_administrative_access_gets_advice_and_no_data(lab, browser):
+def test_unprivileged_user_gets_advice_and_no_data(lab, browser):
     browser.log_in(lab.plan.address("alice"), "guest", PASSWORD)
     browser.enter_page()
     browser.wait_for_text("#problem", "Administrative access is required Click “Limited access”")
@@ -115,7 +115,7 @@ def test_a_user_without_administrative_access_gets_advice_and_no_data(lab, brows
     browser.screenshot("no-access")
 
 
-def test_the_pam_line_of_the_manual_admits_only_administrators(lab, browser):
+def test_documented_pam_line_admits_only_administrators(lab, browser):
     [line] = re.findall(r"^    (account .*)", MANUAL.read_text(), re.MULTILINE)
     with changed(lab, f"sed -i '1a {line}' /etc/pam.d/cockpit", "sed -i 2d /etc/pam.d/cockpit"):
         browser.log_in(lab.plan.address("alice"), "guest", PASSWORD)
@@ -123,7 +123,7 @@ def test_the_pam_line_of_the_manual_admits_only_administrators(lab, browser):
         open_page(lab, browser)
 
 
-def test_without_mailha_or_a_cluster_the_page_says_what_to_do(lab, browser):
+def test_page_gives_advice_without_mailha_or_cluster(lab, browser):
     with changed(lab, "mv /usr/sbin/mailha /root", "mv /root/mailha /usr/sbin"):
         open_page(lab, browser)
         browser.wait_for_text("#problem", "mailha is not installed")
@@ -152,7 +152,7 @@ def mirrored_pair():
         disk=model.DiskPart("ok", "31 % used"), copy=model.CopyPart("warning", "out of date", True))
 
 
-def test_mirrored_disks_are_drawn_as_two_copies_also_on_a_narrow_screen(lab, browser):
+def test_mirrored_disks_show_as_two_copies_on_narrow_screen(lab, browser):
     with stand_in(lab, printing(mirrored_pair())):
         open_page(lab, browser)
         browser.wait_for_text("#incidents", "No incident is recorded.")
@@ -181,7 +181,7 @@ def test_markup_from_the_cluster_stays_text(lab, browser):
         assert browser.evaluate("document.images.length") == 0 and "bold" not in browser.texts("b")
 
 
-def test_a_failed_call_marks_the_data_as_old_until_the_next_answer(lab, browser):
+def test_failed_call_marks_data_as_old_until_next_reply(lab, browser):
     """The incidents never arrive here, and the status does not wait for them."""
     with stand_in(lab, f"""[ $1 = why ] && exec cat
                            [ -e /run/fail ] && echo 'the cluster is down' >&2 && exit 3
@@ -196,7 +196,7 @@ def test_a_failed_call_marks_the_data_as_old_until_the_next_answer(lab, browser)
         assert browser.texts("#problem, #incidents") == ["", "Reading the incidents…"]
 
 
-def test_the_page_follows_the_system_and_the_switch_of_cockpit(lab, browser):
+def test_page_follows_system_and_cockpit_theme(lab, browser):
     def wait_for_theme(theme):
         wait_for(f"a {theme} page", lambda: theme == browser.evaluate(
             "getComputedStyle(document.body).colorScheme"))
@@ -217,14 +217,15 @@ def test_both_nodes_show_a_healthy_pair(pair, browser):
         open_page(pair, browser, node)
         browser.wait_for_text("#summary", "Mail flows, and bob can take over.")
         assert browser.texts(".address") == [f"{ADDRESS} Floating address"]
-        assert browser.texts(".node") == ["alice Active runs the mail Dovecot", "bob Standby online"]
+        assert browser.texts(".node") == ["alice Active runs the mail Dovecot",
+                                          "bob Standby online"]
         assert browser.texts(".disk h3") == ["Shared disk"]
         assert {"SMTP", "Filter", "Message"} <= set(browser.texts("#probe .ok dt"))
     wait_for("the incidents", lambda: browser.texts("#incidents li"))
     browser.screenshot("healthy")
 
 
-def test_refused_mail_shows_with_the_reply_and_a_remedy_to_copy(pair, browser):
+def test_refused_mail_shows_reply_and_copyable_remedy(pair, browser):
     open_page(pair, browser)
     with changed(pair, "systemctl stop rspamd", "systemctl start rspamd"):
         remedy = probe(pair)["findings"][0]["remedy"]
@@ -239,7 +240,7 @@ def test_refused_mail_shows_with_the_reply_and_a_remedy_to_copy(pair, browser):
     browser.wait_for_text("header.ok", "Mail flows")
 
 
-def test_a_failover_enters_the_timeline_and_a_standby_that_is_off_shows(pair, browser):
+def test_page_shows_failover_and_offline_standby(pair, browser):
     open_page(pair, browser, "bob")
     power_cut(pair, "alice", "bob")
     browser.wait_for_text("#incidents .outage", "Mail was down for")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From two Dovecot servers that replicate their mail to the pair, by the commands of the manual."""
+"""Two Dovecot servers with the replicator become a pair, by the commands of the manual."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import pytest
 
 import dovecot_site
 import runbooks
-from bare_machines import letter_arrives, let_in, log_in, machines, set_up_unattended
-from dovecot_site import OF_24, PASSWORD
+from bare_machines import let_in, log_in, machines, message_arrives, set_up_unattended
+from dovecot_site import IS_24, PASSWORD
 from mailserver.recipe import DOVECOT
 
 pytestmark = [pytest.mark.matrix,
-              pytest.mark.skipif(OF_24, reason="Dovecot 2.4 has no replicator")]
+              pytest.mark.skipif(IS_24, reason="Dovecot 2.4 has no replicator")]
 
 USER = "anna@town.example"
 
@@ -21,32 +21,32 @@ USER = "anna@town.example"
 def lab(image):
     """Two servers with the same users, each the replica of the other one."""
     with machines("r", dovecot_site.package_defaults, disks={"mail": 128}, layers=(DOVECOT,)
-                  ) as made:
+                  ) as lab:
         for node, other in (("alice", "bob"), ("bob", "alice")):
-            made.execute(node, ["sh", "-eux"], timeout=120,
-                         input=dovecot_site.VIRTUAL + dovecot_site.replicator(other))
-        yield made
+            lab.execute(node, ["sh", "-eux"], timeout=120,
+                        input=dovecot_site.VIRTUAL + dovecot_site.replicator(other))
+        yield lab
 
 
 def subjects(lab, *address):
-    """Return the subjects of all letters in the order of the mailbox."""
+    """Return the subjects of all messages, in mailbox order."""
     client = log_in(lab, USER, PASSWORD, *address)
     client.select("INBOX")
-    letters = client.fetch("1:*", "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")[1]
-    return [each[1].decode().split()[1] for each in letters if isinstance(each, tuple)]
+    parts = client.fetch("1:*", "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")[1]
+    return [part[1].decode().split()[1] for part in parts if isinstance(part, tuple)]
 
 
-def test_no_letter_of_either_server_is_lost(lab):
+def test_no_message_of_either_server_is_lost(lab):
     addresses = {node: lab.plan.address(node) for node in lab.plan.nodes}
-    letter_arrives(lab, "first", USER, USER, PASSWORD, addresses["alice"])
+    message_arrives(lab, "first", USER, USER, PASSWORD, addresses["alice"])
     runbooks.play(lab, "alice", "replicator.sync")
-    # From now on the two hear nothing of each other, and each takes letters.
+    # From now on the servers do not replicate, and each one accepts a message.
     for node in lab.plan.nodes:
         lab.execute(node, ["systemctl", "stop", "dovecot"], timeout=60)
     for node in lab.plan.nodes:
         lab.execute(node, ["sh", "-euc", "mv /etc/dovecot/conf.d/99-replicator.conf /root; "
                            "systemctl start dovecot"], timeout=60)
-        letter_arrives(lab, f"of-{node}", USER, USER, PASSWORD, addresses[node])
+        message_arrives(lab, f"of-{node}", USER, USER, PASSWORD, addresses[node])
         lab.execute(node, ["sh", "-euc", "mv /root/99-replicator.conf /etc/dovecot/conf.d; "
                            "systemctl restart dovecot"], timeout=60)
     runbooks.play(lab, "bob", "replicator.queue")
@@ -61,9 +61,9 @@ def test_no_letter_of_either_server_is_lost(lab):
     assert sorted(subjects(lab, addresses["alice"])) == ["first", "of-alice", "of-bob"]
 
 
-def test_the_pair_has_all_of_it(lab):
+def test_pair_has_all_messages(lab):
     let_in(lab)
-    done = set_up_unattended(lab)
-    assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
+    result = set_up_unattended(lab)
+    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
     assert sorted(subjects(lab)) == ["first", "of-alice", "of-bob"]
     lab.execute("bob", ["ls", "/var/vmail.before-mailha/town.example/anna/Maildir"], timeout=60)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha grow` on a shared disk, while messages arrive. test_kernels_tasks has DRBD and LVM.
 
-The disk has XFS: the nodes may lack the capability that a mounted ext4 needs to grow.
+The disk has XFS, because the nodes may lack the capability that ext4 needs to grow online.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from whole_sites import sh, words
 
 pytestmark = pytest.mark.matrix
 
-PLACE = "/var/lib/mailha-disk"
+MOUNT_POINT = "/var/lib/mailha-disk"
 
 TO_XFS = """crm_resource -r dovecot --meta -p target-role -v Stopped; crm_resource --wait
 mount /dev/san-mail /mnt; cp -a /mnt /root/disk; umount /mnt
@@ -33,19 +33,19 @@ crm_resource -r dovecot --meta -d target-role; crm_resource --wait"""
 @pytest.fixture(scope="module")
 def lab(image):
     with machines("g", dovecot_site.package_defaults, disks={"mail": 320},
-                  layers=(DOVECOT, Recipe("xfs", ("xfsprogs",)))) as made:
-        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
-        let_in(made)
-        assert set_up_unattended(made).returncode == 0
-        sh(made, "alice", TO_XFS)
-        yield made
+                  layers=(DOVECOT, Recipe("xfs", ("xfsprogs",)))) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        let_in(lab)
+        assert set_up_unattended(lab).returncode == 0
+        sh(lab, "alice", TO_XFS)
+        yield lab
 
 
 def mebibytes(lab, node):
-    return int(sh(lab, node, f"df -m --output=size {PLACE}").split()[-1])
+    return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
 
 
-def test_a_shared_disk_grows_when_both_nodes_see_its_new_size(lab, traffic):  # noqa: F811
+def test_shared_disk_grows_when_both_nodes_see_new_size(lab, traffic):  # noqa: F811
     before = mebibytes(lab, "alice")
     refused = task(lab, "alice", "grow", "--yes")
     assert refused.returncode == 1 and "the shared disk /dev/san-mail (320 MiB)" in words(refused)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two machines with a kernel and a disk each, without a SAN: setup, drill, power cuts.
+"""Setup, drill and power cuts on two machines with separate kernels and disks, without a SAN.
 
-The disks are mirrored by the DRBD of Debian's kernel. Letters arrive all the while.
+The DRBD of Debian's kernel mirrors the disks. Messages arrive all the time.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from bare_machines import (ADDRESS, MAKE_MAILBOX, answer, answer_until_restart, 
                            log_in, machines)
 from kernels import Kernels
 from mailserver.recipe import MAIL
-from mirrored import PATIENCE, SOME, active, hurry, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, MIN_MESSAGES, active, disable_throttling, wait_for_both_copies
 from waiting import wait_for
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
@@ -26,7 +26,7 @@ USER, PASSWORD = "anna", "s3cret"
 
 DRBD = (["disk for the mail", "drbd"], ["disk or partition of alice", "/dev/ubdb"],
         ["disk or partition of bob", "data"])
-"""Bob has free space in a volume group."""
+"""The answers for DRBD. bob uses free space in a volume group."""
 
 ACCOUNT = f"""
 echo {PASSWORD} | saslpasswd2 -p -c {USER}
@@ -40,54 +40,54 @@ END
 """
 
 
-def letter(number):
-    """Return the text of a letter."""
-    return f"letter {number}\r\n" * (1 + number % 50 * 10)
+def body(number):
+    """Return the body of a message."""
+    return f"message {number}\r\n" * (1 + number % 50 * 10)
 
 
-class Letters(threading.Thread):
-    """Letters that are delivered one after the other. taken: when each was acknowledged."""
+class Sender(threading.Thread):
+    """Delivers messages one after the other. accepted: when each one was acknowledged."""
 
     def __init__(self, lab):
         super().__init__(daemon=True)
-        self.taken, self.ends = {}, threading.Event()
+        self.accepted, self.stop = {}, threading.Event()
         self._lab = lab
 
     def run(self):
-        """Deliver a few in a second until it is to end."""
+        """Deliver a few messages per second until `stop` is set."""
         lab, client, number = self._lab, None, 0
 
         class Client(smtplib.LMTP):
             def _get_socket(self, host, port, timeout):
                 return lab.connect(host, port, 20)
 
-        while not self.ends.wait(0.2):
+        while not self.stop.wait(0.2):
             number += 1
             try:
                 client = client or Client(ADDRESS, 24)
-                client.sendmail("a@example.org", [USER], "\r\n" + letter(number))
-                self.taken[number] = time.monotonic()
+                client.sendmail("a@example.org", [USER], "\r\n" + body(number))
+                self.accepted[number] = time.monotonic()
             except (OSError, smtplib.SMTPException):
                 client = None
 
     def wait(self, what):
-        """Wait until some more letters were acknowledged."""
-        before = len(self.taken)
-        wait_for(what, lambda: len(self.taken) >= before + SOME, timeout=PATIENCE)
+        """Wait until some more messages are acknowledged."""
+        before = len(self.accepted)
+        wait_for(what, lambda: len(self.accepted) >= before + MIN_MESSAGES, timeout=LONG_TIMEOUT)
 
     def pause(self, since):
-        """Return the longest time without a letter since a moment."""
-        moments = [since, *(each for each in [*self.taken.values()] if each > since)]
+        """Return the longest time without an accepted message since a given time."""
+        moments = [since, *(when for when in [*self.accepted.values()] if when > since)]
         return max(later - earlier for earlier, later in zip(moments, moments[1:]))
 
     def lost(self):
-        """Return the letters that were acknowledged and are not in the mailbox as they were."""
-        taken = set(self.taken)
+        """Return the acknowledged messages that are missing from the mailbox, or are altered."""
+        accepted = set(self.accepted)
         client = log_in(self._lab, USER, PASSWORD)
         assert client.select("INBOX", readonly=True)[0] == "OK"
-        said = client.fetch("1:*", "(BODY[TEXT])")[1]
-        there = {each[1].decode() for each in said if isinstance(each, tuple)}
-        return {number for number in taken if letter(number) not in there}
+        parts = client.fetch("1:*", "(BODY[TEXT])")[1]
+        stored = {part[1].decode() for part in parts if isinstance(part, tuple)}
+        return {number for number in accepted if body(number) not in stored}
 
 
 @pytest.fixture(scope="module")
@@ -95,7 +95,7 @@ def lab(mail_layer):
     """Two machines, and a mailbox on alice."""
     services = re.sub(r"^\s*(nntp|http|pop3)\s.*\n", "",
                       (mail_layer / "etc/cyrus.conf").read_text(), flags=re.M)
-    # Letters come from outside, too.
+    # Accept LMTP from outside, too.
     services = re.sub(r"^(\s*)lmtpunix", r'\1lmtp cmd="lmtpd -a" listen="24" prefork=0\n\g<0>',
                       services, flags=re.M)
     imapd = (mail_layer / "etc/imapd.conf").read_text() + "admins: cyrus\n"
@@ -104,73 +104,73 @@ def lab(mail_layer):
         (disk / "etc/cyrus.conf").write_text(services)
         (disk / "etc/imapd.conf").write_text(imapd)
 
-    with machines("k", provision, disks={"mail": 256}, layers=(MAIL,), kind=Kernels) as made:
-        made.execute("alice", ["sh", "-eux"], input=ACCOUNT, timeout=120)
-        # Zeros all over, as a new disk has them.
-        made.execute("alice", ["sh", "-c", "cat /dev/zero >/dev/ubdb"], timeout=60, check=False)
-        made.execute("bob", ["vgcreate", "--yes", "data", "/dev/ubdb"], timeout=60)
-        let_in(made)
-        yield made
+    with machines("k", provision, disks={"mail": 256}, layers=(MAIL,), kind=Kernels) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=ACCOUNT, timeout=120)
+        # Fill the disk with zeros, like a new disk.
+        lab.execute("alice", ["sh", "-c", "cat /dev/zero >/dev/ubdb"], timeout=60, check=False)
+        lab.execute("bob", ["vgcreate", "--yes", "data", "/dev/ubdb"], timeout=60)
+        let_in(lab)
+        yield lab
 
 
 @pytest.fixture(scope="module")
-def letters(lab):
-    """Letters that arrive until the last test has ended."""
-    sender = Letters(lab)
-    sender.start()
-    yield sender
-    sender.ends.set()
+def sender(lab):
+    """Sends messages until the last test has ended."""
+    thread = Sender(lab)
+    thread.start()
+    yield thread
+    thread.stop.set()
 
 
 def serves(lab, address=ADDRESS):
-    """Tell whether the user can log in."""
+    """Return True if the user can log in."""
     try:
         return log_in(lab, USER, PASSWORD, address).select("INBOX")[0] == "OK"
     except OSError:
         return False
 
 
-def test_two_bare_machines_without_a_san_keep_mail_available(lab):
+def test_setup_creates_a_working_pair_without_san(lab):
     answer_until_restart(lab, *DRBD)
-    done = answer(lab, *DRBD)
-    assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in done.stdout
+    result = answer(lab, *DRBD)
+    assert result.returncode == 0 and "Cyrus runs in the cluster, on alice" in result.stdout
     assert serves(lab)
-    hurry(lab)
+    disable_throttling(lab)
 
 
-def test_the_drill_shows_that_nothing_is_lost(lab):
+def test_drill_loses_no_message(lab):
     drill(lab, USER, PASSWORD)
 
 
-def test_it_is_shown_until_when_there_is_no_second_copy(lab):
+def test_resync_shows_its_expected_end(lab):
     node = wait_for_both_copies(lab)
     other, = {*lab.plan.nodes} - {node}
-    # With 9 the option is one for each other node.
+    # In DRBD 9, this option is set for each peer.
     lab.execute(other, ["sh", "-euc", "drbdadm disk-options --c-max-rate=1M mail || "
                         "drbdadm peer-device-options --c-max-rate=1M mail; "
                         "drbdadm invalidate mail"], timeout=60)
-    shown = r"no second copy until about \d\d:\d\d"
-    wait_for("the attribute", lambda: re.search(shown, lab.execute(
-        node, ["crm_mon", "-1A"], timeout=60).stdout), timeout=PATIENCE)
-    checked = lab.execute(node, ["mailha", "check"], timeout=60, check=False).stdout
-    assert re.search(shown, " ".join(checked.split())), checked
+    pattern = r"no second copy until about \d\d:\d\d"
+    wait_for("the attribute", lambda: re.search(pattern, lab.execute(
+        node, ["crm_mon", "-1A"], timeout=60).stdout), timeout=LONG_TIMEOUT)
+    check_result = lab.execute(node, ["mailha", "check"], timeout=60, check=False).stdout
+    assert re.search(pattern, " ".join(check_result.split())), check_result
     lab.execute(other, ["drbdadm", "adjust", "mail"], timeout=60)
 
 
 @pytest.mark.parametrize("cable", [True, False, False, False, True, False, False, False, False,
                                    False])
-def test_a_power_cut_loses_no_letter_and_no_old_copy_is_used(lab, letters, cable):
+def test_power_cut_loses_no_message_and_uses_no_stale_copy(lab, sender, cable):
     node = wait_for_both_copies(lab)
-    letters.wait("letters before the cut")
+    sender.wait("messages before the cut")
     if cable:
         lab.cut(node, "interconnect")
-        letters.wait("letters without the cable")
+        sender.wait("messages without the cable")
     begin = time.monotonic()
     lab.poweroff(node)
-    letters.wait("letters after the power cut")
-    lost = letters.lost()
-    print(f"{node}{', the cable first' if cable else ''}: {letters.pause(begin):.0f} s without "
-          f"mail, {len(letters.taken)} letters acknowledged, {len(lost)} lost")
-    # The other copy is old without the cable.
+    sender.wait("messages after the power cut")
+    lost = sender.lost()
+    print(f"{node}{', the cable first' if cable else ''}: {sender.pause(begin):.0f} s without "
+          f"mail, {len(sender.accepted)} messages acknowledged, {len(lost)} lost")
+    # If the cable was cut first, the other copy is stale, so the mail waits for this node.
     assert not lost and (active(lab) == node) == cable
     lab.heal(node, "interconnect")

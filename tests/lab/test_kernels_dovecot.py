@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Dovecot and Postfix, made a pair by `mailha setup` on a real DRBD: its faults and its runbooks.
+"""Faults and runbooks of a Dovecot and Postfix pair that `mailha setup` made on a real DRBD.
 
-Messages arrive during each test, and none that was acknowledged may be missing at its end.
+Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from failover import mailboxes
 from failover.mail import Postman, Smtp
 from kernels import Kernels
 from mailserver.recipe import DOVECOT
-from mirrored import (PATIENCE, Traffic, active, ask, hurry, other, replace, task,
-                      wait_for_both_copies)
+from mirrored import (LONG_TIMEOUT, Traffic, active, disable_throttling, other, query, replace,
+                      task, wait_for_both_copies)
 from waiting import wait_for
 from whole_sites import check, sh, words
 
@@ -36,17 +36,17 @@ RECOVER = DISK + "dmsetup load $disk /run/table; dmsetup resume $disk"
 def lab(image):
     """The pair, with a logical volume of each node below DRBD."""
     with machines("kd", dovecot_site.package_defaults, disks={"mail": 256}, layers=(DOVECOT,),
-                  kind=Kernels) as made:
-        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
-        for node in made.plan.nodes:
-            # Half of the disk is left for the test in which it grows.
-            sh(made, node, "pvcreate --yes --setphysicalvolumesize 128M /dev/ubdb\n"
+                  kind=Kernels) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        for node in lab.plan.nodes:
+            # Half of the disk stays free for the tests of `mailha grow`.
+            sh(lab, node, "pvcreate --yes --setphysicalvolumesize 128M /dev/ubdb\n"
                "vgcreate data /dev/ubdb")
-        let_in(made)
-        done = set_up_unattended(made, "disk.alice: data", "disk.bob: data", disk="drbd")
-        assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
-        hurry(made)
-        yield made
+        let_in(lab)
+        result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
+        assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+        disable_throttling(lab)
+        yield lab
 
 
 @pytest.fixture
@@ -62,15 +62,15 @@ def traffic(lab, monkeypatch):
 
 
 def shows(lab, node, script, text):
-    wait_for(f"'{text}' on {node}", lambda: text in ask(lab, node, script), timeout=PATIENCE)
+    wait_for(f"'{text}' on {node}", lambda: text in query(lab, node, script), timeout=LONG_TIMEOUT)
 
 
 @pytest.mark.parametrize("turn", range(3))
-def test_a_power_cut_loses_no_message(lab, traffic, turn):
+def test_power_cut_loses_no_message(lab, traffic, turn):
     traffic.cut_power(lab, active(lab))
 
 
-def test_old_mail_is_not_served_after_a_short_disk_error_on_the_standby(lab, traffic):
+def test_stale_copy_is_not_served_after_disk_error_on_standby(lab, traffic):
     newest = active(lab)
     stale = other(lab, newest)
     sh(lab, stale, FAIL)
@@ -80,7 +80,7 @@ def test_old_mail_is_not_served_after_a_short_disk_error_on_the_standby(lab, tra
     sh(lab, newest, f"crm_standby --node {newest} --update on")
     shows(lab, newest, "drbdadm status mail >/dev/null 2>&1 || echo down", "down")
     assert f'value="{newest}"' in sh(lab, stale, "cibadmin --query --scope constraints")
-    # The handler alone has to refuse, too: a constraint can come too late.
+    # The handler must also refuse without the constraint, which can come too late.
     sh(lab, stale, "drbdadm attach mail; cibadmin --delete --xml-text "
        "'<rsc_location id=\"drbd-newest-mail\"/>'; drbdadm primary mail || :")
     shows(lab, stale, "journalctl -t mailha-drbd", "may be older here")
@@ -91,8 +91,8 @@ def test_old_mail_is_not_served_after_a_short_disk_error_on_the_standby(lab, tra
     sh(lab, newest, "crm_resource --cleanup")
 
 
-def test_the_standby_takes_over_when_pacemaker_is_stopped_on_the_active_node(lab, traffic):
-    # The DC leaves last, and so would still answer the handler.
+def test_standby_takes_over_when_pacemaker_stops_on_active_node(lab, traffic):
+    # Stop the node that is not the DC. A DC leaves last, and would still answer the handler.
     dc = sh(lab, "alice", "crmadmin --dc_lookup").split()[-1]
     node = other(lab, dc)
     if active(lab) == dc:
@@ -107,7 +107,7 @@ def test_the_standby_takes_over_when_pacemaker_is_stopped_on_the_active_node(lab
     sh(lab, node, "systemctl start pacemaker")
 
 
-def test_check_reports_the_differences_that_verify_has_found(lab, traffic):
+def test_check_reports_differences_found_by_verify(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
     sh(lab, standby, DISK + "dd if=/dev/urandom of=$disk bs=4k count=1 oflag=direct "
@@ -120,7 +120,7 @@ def test_check_reports_the_differences_that_verify_has_found(lab, traffic):
     assert "the copies differ" not in words(check(lab, node))
 
 
-def test_the_manual_ends_a_split_brain_and_saves_what_only_the_standby_has(lab, traffic):
+def test_split_brain_runbook_saves_data_of_standby(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
     sh(lab, standby, """crm_attribute --name maintenance-mode --update true; crm_resource --wait
@@ -138,7 +138,7 @@ drbdadm secondary mail; drbdadm connect mail""")
     assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"
 
 
-def test_a_switchover_waits_for_the_second_copy(lab, traffic):
+def test_switchover_needs_the_second_copy(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
     sh(lab, standby, "drbdadm disconnect mail")
@@ -146,9 +146,9 @@ def test_a_switchover_waits_for_the_second_copy(lab, traffic):
         assert "no second copy" in task(lab, node, *command, "--yes").stderr
     sh(lab, standby, "drbdadm connect mail")
     wait_for_both_copies(lab)
-    done = task(lab, node, "switchover", "--yes")
-    assert done.returncode == 0 and active(lab) == standby
-    assert "DRBD: both copies are up to date" in done.stdout
+    result = task(lab, node, "switchover", "--yes")
+    assert result.returncode == 0 and active(lab) == standby
+    assert "DRBD: both copies are up to date" in result.stdout
 
 
 def boot_alone(lab, node):
@@ -156,7 +156,7 @@ def boot_alone(lab, node):
     shows(lab, node, "mailha status", "has started alone")
 
 
-def test_a_takeover_with_the_proven_copy_needs_no_option(lab, traffic):
+def test_takeover_with_newest_copy_needs_no_option(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
     lab.shutdown(standby)
@@ -173,7 +173,7 @@ def test_a_takeover_with_the_proven_copy_needs_no_option(lab, traffic):
     assert wait_for_both_copies(lab) == node
 
 
-def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
+def test_takeover_after_blackout_needs_accept_data_loss(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
     traffic.flows("before the blackout")
@@ -191,7 +191,7 @@ def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
     assert wait_for_both_copies(lab) == standby
 
 
-def test_a_replaced_node_gets_a_whole_copy_and_serves_after_a_power_cut(lab, traffic):
+def test_replaced_node_gets_full_copy_and_takes_over(lab, traffic):
     node = active(lab)
     new, secret = other(lab, node), f"grep shared-secret {RESOURCE}"
     before = sh(lab, node, secret), sh(lab, node, "systemctl show --property=MainPID dovecot")
@@ -200,8 +200,8 @@ def test_a_replaced_node_gets_a_whole_copy_and_serves_after_a_power_cut(lab, tra
     # Its disk for DRBD still has the old copy.
     refused = replace(lab, node, new, answer="yes\n")
     assert refused.returncode == 1 and f"/dev/data/mailha on {new} holds" in words(refused)
-    done = replace(lab, node, new, answer="/dev/data/mailha\n")
-    assert done.returncode == 0 and "DRBD: both copies are up to date" in done.stdout
+    result = replace(lab, node, new, answer="/dev/data/mailha\n")
+    assert result.returncode == 0 and "DRBD: both copies are up to date" in result.stdout
     assert sh(lab, new, secret) == sh(lab, node, secret) != before[0]
     assert sh(lab, node, "systemctl show --property=MainPID dovecot") == before[1]
     wait_for_both_copies(lab)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """examples/kopano-drbd on a real DRBD, with the two tests of Kopano's manual.
 
-Kopano's services are the stand-in; MariaDB is real. Messages arrive during each test, and none that
-was acknowledged may be missing at its end.
+Kopano's services are the stand-in; MariaDB is real. Messages arrive during each test, and no
+acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from failover.product import NodeFile
 from failover.products import kopano
 from kernels import Kernels
 from kopano import provision
-from mirrored import PATIENCE, Traffic, active, hurry, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, Traffic, active, disable_throttling, wait_for_both_copies
 from twonode.plan import INTERCONNECT
 from waiting import wait_for
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
 
 # "Set it up by hand" in docs/drbd.md. The disks are new, so the first synchronisation is skipped.
-# Corosync gets the token of virtual machines.
+# Corosync gets the token timeout for virtual machines.
 ON_BOTH = """sed -i '/^totem/a token: 10000' /etc/corosync/corosync.conf
 systemctl restart corosync pacemaker
 vgcreate --yes data /dev/ubdb
@@ -56,12 +56,12 @@ class KopanoOnDrbd(kopano.Kopano):
 
 @pytest.fixture(scope="module")
 def cluster(image):
-    made = Cluster(KopanoOnDrbd(), f"t{os.getpid()}-kk", as_shipped=True, kind=Kernels)
-    lab = made.lab
+    cluster = Cluster(KopanoOnDrbd(), f"t{os.getpid()}-kk", as_shipped=True, kind=Kernels)
+    lab = cluster.lab
     with keep(lab):
         lab.up(wait=False)
         for node in lab.plan.nodes:
-            wait_for(f"the boot of {node}", lambda: booted(lab, node), timeout=PATIENCE)
+            wait_for(f"the boot of {node}", lambda: booted(lab, node), timeout=LONG_TIMEOUT)
             lab.execute(node, ["sh", "-euc", ON_BOTH], timeout=60)
         lab.execute("bob", ["sh", "-euc", ON_BOB], timeout=60)
         provision.prepare_shared(lab.execute, "bob", mysql_device="/dev/drbd0",
@@ -69,12 +69,12 @@ def cluster(image):
         lab.execute("bob", ["drbdadm", "secondary", "all"], timeout=60)
         for node in lab.plan.nodes:
             lab.execute(node, ["drbdadm", "down", "all"], timeout=60)
-        lab.wait_online(PATIENCE)
-        hurry(lab)
-        made.load("alice")
+        lab.wait_online(LONG_TIMEOUT)
+        disable_throttling(lab)
+        cluster.load("alice")
         wait_for_both_copies(lab)
-        made.guard()
-        yield made
+        cluster.guard()
+        yield cluster
 
 
 @pytest.fixture
@@ -87,19 +87,19 @@ def traffic(cluster, monkeypatch):
 
 
 @pytest.mark.parametrize("turn", range(3))
-def test_a_node_failure_loses_no_message(cluster, traffic, turn):
+def test_node_failure_loses_no_message(cluster, traffic, turn):
     traffic.cut_power(cluster.lab, active(cluster.lab))
 
 
-def test_each_service_that_is_killed_comes_back_on_the_same_node(cluster, traffic):
+def test_killed_service_restarts_on_same_node(cluster, traffic):
     lab, product = cluster.lab, cluster.product
     node = active(lab)
     for service in product.killed:
-        traffic.flows(f"before the death of {service}")
+        traffic.flows(f"before {service} is killed")
         before = product.processes(lab, node, service)
         product.kill(lab, node, service)
         wait_for(f"a new {service}", lambda: product.processes(lab, node, service) - before,
-                 timeout=PATIENCE)
+                 timeout=LONG_TIMEOUT)
         wait_for("Kopano", lambda: cluster.state().only_place(kopano.KOPANO) == node,
-                 timeout=PATIENCE)
+                 timeout=LONG_TIMEOUT)
     traffic.flows("at the end")

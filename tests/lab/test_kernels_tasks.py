@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The tasks that change the disks of a pair with a real DRBD. The last test ends the pair.
+"""The tasks that change the disks of a pair with a real DRBD. The last test removes the pair.
 
-Messages arrive during each test, and none that was acknowledged may be missing at its end.
+Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from bare_machines import booted
-from mirrored import PATIENCE, active, other, task, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, active, other, task, wait_for_both_copies
 from test_kernels_dovecot import lab, shows, traffic  # noqa: F401 (fixtures)
 from waiting import wait_for
 from whole_sites import sh, succeeds, words
@@ -18,20 +18,20 @@ from whole_sites import sh, succeeds, words
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
 
-PLACE, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
+MOUNT_POINT, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
 
 
 def volumes(lab):
-    """Return the MiB of the logical volume of each node."""
+    """Return the size of each node's logical volume, in MiB."""
     return [int(sh(lab, node, f"blockdev --getsize64 {VOLUME}")) >> 20 for node in lab.plan.nodes]
 
 
 def file_system(lab, node):
-    """Return the MiB that df shows."""
-    return int(sh(lab, node, f"df -m --output=size {PLACE}").split()[-1])
+    """Return the size of the file system as df shows it, in MiB."""
+    return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
 
 
-def test_grow_refuses_a_lost_standby_and_says_what_to_enlarge(lab, traffic):
+def test_grow_refuses_without_space_or_second_copy(lab, traffic):
     node, before = active(lab), volumes(lab)
     standby = other(lab, node)
     refused = task(lab, node, "grow", "+1G", "--yes")
@@ -48,16 +48,16 @@ def test_grow_refuses_a_lost_standby_and_says_what_to_enlarge(lab, traffic):
 def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, traffic):
     node = active(lab)
     sizes, before = volumes(lab), file_system(lab, node)
-    done = task(lab, other(lab, node), "grow", "+32M", "--yes")
-    assert done.returncode == 0 and "No failover is possible until" in words(done)
+    result = task(lab, other(lab, node), "grow", "+32M", "--yes")
+    assert result.returncode == 0 and "No failover is possible until" in words(result)
     assert volumes(lab) == [size + 32 for size in sizes]
     assert file_system(lab, node) > before + 24
     assert wait_for_both_copies(lab) == node
 
 
-def test_grow_goes_on_after_a_power_cut_before_drbd_was_resized(lab, traffic):
-    # The metadata are no longer at the end of either disk. The node that boots is the one that
-    # was the standby when the disk last grew.
+def test_grow_resumes_after_power_cut_before_drbd_resize(lab, traffic):
+    # The metadata are no longer at the end of either disk. The node that reboots was the standby
+    # when the disk last grew.
     survivor = active(lab)
     node, before = other(lab, survivor), file_system(lab, survivor)
     for name in lab.plan.nodes:
@@ -65,13 +65,13 @@ def test_grow_goes_on_after_a_power_cut_before_drbd_was_resized(lab, traffic):
     sizes = volumes(lab)
     lab.poweroff(node)
     lab.poweron(node)
-    wait_for("the boot", lambda: booted(lab, node), timeout=PATIENCE)
+    wait_for("the boot", lambda: booted(lab, node), timeout=LONG_TIMEOUT)
     assert wait_for_both_copies(lab) == survivor
     assert task(lab, survivor, "grow", "+32M", "--yes").returncode == 0
     assert volumes(lab) == sizes and file_system(lab, survivor) > before + 24
 
 
-def test_grow_takes_all_that_is_free(lab, traffic):
+def test_grow_uses_all_free_space(lab, traffic):
     node = active(lab)
     assert task(lab, node, "grow", "--yes").returncode == 0
     assert volumes(lab) == [252, 252] and file_system(lab, node) > 220
@@ -79,9 +79,9 @@ def test_grow_takes_all_that_is_free(lab, traffic):
     assert "no room to grow" in words(task(lab, node, "grow", "--yes"))
 
 
-def test_undo_refuses_an_active_node_whose_own_disk_has_failed(lab, traffic):
+def test_undo_refuses_diskless_active_node(lab, traffic):
     node = active(lab)
-    # Else the cluster would move the mail to the node with the disk.
+    # Without the ban, the cluster would move the mail to the node that has a disk.
     sh(lab, node, f"crm_resource -r drbd_mail_clone --ban --promoted --node {other(lab, node)}\n"
        "drbdadm detach mail")
     refused = task(lab, node, "setup", "--undo", "--dry-run")
@@ -96,8 +96,8 @@ def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, traffic):
     node = active(lab)
     retired = other(lab, node)
     traffic.flows("before the undo")
-    done = task(lab, retired, "setup", "--undo", "--yes")
-    assert done.returncode == 0 and f"Dovecot runs on {node} alone" in words(done)
+    result = task(lab, retired, "setup", "--undo", "--yes")
+    assert result.returncode == 0 and f"Dovecot runs on {node} alone" in words(result)
     traffic.flows("without the cluster")
     for name in lab.plan.nodes:
         assert not succeeds(lab, name, "drbdadm up mail")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A pair with a real DRBD, softdog and a witness, and without BMCs.
 
-Messages arrive during each test, and none that was acknowledged may be missing at its end.
+Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ import dovecot_site
 from bare_machines import booted, let_in, machines, set_up_unattended
 from kernels import Kernels
 from mailserver.recipe import DOVECOT
-from mirrored import PATIENCE, active, ask, hurry, other, wait_for_both_copies
+from mirrored import LONG_TIMEOUT, active, disable_throttling, other, query, wait_for_both_copies
 from test_kernels_dovecot import traffic  # noqa: F401 (a fixture)
 from twonode.layer import Recipe
 from waiting import wait_for
-from watchdog_pairs import (WITH_WITNESS, WITNESS, plug_in, prepare_witness, pull_plug,
+from watchdog_setup import (WITH_WITNESS, WITNESS, plug_in, prepare_witness, pull_plug,
                             wait_for_votes)
 from whole_sites import sh, words
 
@@ -26,7 +26,7 @@ from whole_sites import sh, words
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
 
-# One layer: a second one would hide the accounts of the first.
+# Use a single layer, because a second layer would hide the accounts of the first.
 SOFTWARE = Recipe("softdog", (*DOVECOT.packages, "sbd", "corosync-qdevice", "corosync-qnetd"),
                   before=DOVECOT.before, after=DOVECOT.after + """
 rm -f /etc/systemd/system/*/sbd* /etc/systemd/system/*/corosync-q* /etc/rc?.d/S*""")
@@ -37,29 +37,29 @@ BOOT = "cat /proc/sys/kernel/random/boot_id"
 @pytest.fixture(scope="module")
 def lab(image):
     with machines("kw", dovecot_site.package_defaults, disks={"mail": 128}, layers=(SOFTWARE,),
-                  kind=Kernels, witness=WITNESS) as made:
+                  kind=Kernels, witness=WITNESS) as lab:
         def call(*lines):
-            return set_up_unattended(made, "fencing: none", *WITH_WITNESS, "disk.alice: data",
+            return set_up_unattended(lab, "fencing: none", *WITH_WITNESS, "disk.alice: data",
                                      "disk.bob: data", "reset.alice: yes", "reset.bob: yes",
                                      *lines, disk="drbd")
 
-        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
-        for node in made.plan.nodes:
-            made.bmc_off(node)
-            sh(made, node, "vgcreate --yes data /dev/ubdb")
-        let_in(made)
-        prepare_witness(made, call("softdog: yes"))
-        before = sh(made, "alice", BOOT)
+        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        for node in lab.plan.nodes:
+            lab.bmc_off(node)
+            sh(lab, node, "vgcreate --yes data /dev/ubdb")
+        let_in(lab)
+        prepare_witness(lab, call("softdog: yes"))
+        before = sh(lab, "alice", BOOT)
         assert "bob in time" in words(call("softdog: yes"))
-        wait_for("alice after her reset", lambda: ask(made, "alice", BOOT).strip() not in (
-            "", before) and booted(made, "alice"), timeout=PATIENCE)
-        done = call()
-        assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
-        hurry(made)
-        yield made
+        wait_for("alice after the reset", lambda: query(lab, "alice", BOOT).strip() not in (
+            "", before) and booted(lab, "alice"), timeout=LONG_TIMEOUT)
+        result = call()
+        assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+        disable_throttling(lab)
+        yield lab
 
 
-def test_a_split_resets_the_standby_and_the_mail_stays(lab, traffic):
+def test_split_resets_standby_and_mail_keeps_running(lab, traffic):
     wait_for_votes(lab)
     node = active(lab)
     standby = other(lab, node)
@@ -67,8 +67,8 @@ def test_a_split_resets_the_standby_and_the_mail_stays(lab, traffic):
     traffic.flows("before the split")
     lab.separate(node, standby)
     begin = time.time()
-    wait_for("the reset", lambda: ask(lab, standby, BOOT).strip() not in ("", boots[standby]),
-             timeout=PATIENCE)
+    wait_for("the reset", lambda: query(lab, standby, BOOT).strip() not in ("", boots[standby]),
+             timeout=LONG_TIMEOUT)
     print(f"{traffic.pause_since(begin):.0f} s without mail")
     assert sh(lab, node, BOOT) == boots[node] and active(lab) == node
     lab.reconnect(node, standby)
@@ -76,6 +76,6 @@ def test_a_split_resets_the_standby_and_the_mail_stays(lab, traffic):
 
 
 @pytest.mark.parametrize("turn", range(5))
-def test_a_pulled_plug_loses_no_message(lab, traffic, turn):
+def test_pulled_plug_loses_no_message(lab, traffic, turn):
     wait_for_votes(lab)
     plug_in(lab, pull_plug(lab, traffic))

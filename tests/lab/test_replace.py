@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha replace` takes an empty machine into a pair with a whole site, while messages arrive."""
+"""`mailha replace` adds an empty machine to a pair with a whole site, while messages arrive."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ BOOT = "systemctl show --property=UserspaceTimestamp"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("r", FOR_TOWN, TOWN) as made:
-        assert set_up_unattended(made).returncode == 0
-        yield made
+    with site("r", FOR_TOWN, TOWN) as lab:
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 @pytest.fixture(autouse=True)
@@ -38,19 +38,19 @@ def traffic(lab, monkeypatch):
     sent.require_all()
 
 
-def test_a_node_that_runs_is_not_replaced(lab):
+def test_running_node_is_not_replaced(lab):
     assert "bob is online" in task(lab, "alice", "replace", "bob", "--yes").stderr
     assert "is this node" in task(lab, "alice", "replace", "alice", "--yes").stderr
 
 
-def test_the_new_machine_serves_after_a_power_cut_and_the_old_keys_are_refused(lab, traffic):
+def test_new_machine_takes_over_and_old_keys_are_refused(lab, traffic):
     old = {path: sh(lab, "bob", f"cat {path}") + end for path, end in (
         ("/etc/corosync/authkey", ""), ("/etc/mailha/sync/key", "\n"))}
     before = sh(lab, "alice", f"{MAIL}; {BOOT}")
     lab.pull_plug("bob")
     assert "cannot connect to the SSH server" in wait_for("the loss", lambda: (
-        said := task(lab, "alice", "replace", "bob", "--yes").stderr) and "is online" not in said
-        and said)
+        error := task(lab, "alice", "replace", "bob", "--yes").stderr) and "is online" not in error
+        and error)
     install_again(lab, "bob")
     sh(lab, "bob", f"useradd --system --uid {sh(lab, 'alice', 'id -u dovecot')} printer")
     assert "not on the new machine" in task(lab, "bob", "replace", "bob").stderr
@@ -61,14 +61,14 @@ def test_the_new_machine_serves_after_a_power_cut_and_the_old_keys_are_refused(l
     assert "[open] bob: install the packages" in planned.stdout
     assert not succeeds(lab, "bob", "id vmail")
 
-    done = replace(lab, "alice", "bob", answer="bob\n")
-    assert done.returncode == 0 and "Mail is accepted, and bob can take over" in done.stdout
+    result = replace(lab, "alice", "bob", answer="bob\n")
+    assert result.returncode == 0 and "Mail is accepted, and bob can take over" in result.stdout
     assert sh(lab, "alice", f"{MAIL}; {BOOT}") == before
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
     assert not succeeds(lab, "bob", "grep mailha-setup /root/.ssh/authorized_keys")
 
     sh(lab, "bob", f"echo x | sendmail -f root {BERT}")
-    wait_for("the standby's own mail", lambda: succeeds(
+    wait_for("the standby's local mail", lambda: succeeds(
         lab, "alice", f"doveadm search -u {BERT} all | grep ."))
 
     lab.copy_in("bob", "/root/old", old["/etc/mailha/sync/key"].encode(), 0o600)
@@ -90,19 +90,20 @@ def test_the_new_machine_serves_after_a_power_cut_and_the_old_keys_are_refused(l
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today" and subjects(lab, BERT)
 
 
-def test_an_interrupted_replacement_keeps_the_node_out_of_service_and_resumes(lab, traffic):
+def test_interrupted_replace_keeps_node_out_and_resumes(lab, traffic):
     wait_for("both nodes", lambda: lab.online("bob") == {"alice", "bob"})
     assert task(lab, "bob", "maintenance", "on", "alice", "--yes").returncode == 0
     lab.shutdown("alice")
     install_again(lab, "alice")
     replace(lab, "bob", "alice", "--dry-run")
-    sh(lab, "bob", "mailha replace alice --yes >/run/said 2>&1 </dev/null &")
-    wait_for("the copy", lambda: succeeds(lab, "bob", "grep -c '^alice: copy /etc' /run/said"))
+    sh(lab, "bob", "mailha replace alice --yes >/run/output 2>&1 </dev/null &")
+    wait_for("the copy", lambda: succeeds(lab, "bob", "grep -c '^alice: copy /etc' /run/output"))
     sh(lab, "bob", "systemctl kill --signal=KILL mailha-task")
-    wait_for("its end", lambda: succeeds(lab, "bob", "grep -c 'was interrupted' /run/said"))
+    wait_for("the end of the task",
+             lambda: succeeds(lab, "bob", "grep -c 'was interrupted' /run/output"))
     assert "mailha replace alice" in words(task(lab, "bob", "maintenance", "off", "--yes"))
-    done = task(lab, "bob", "replace", "alice", "--yes")
-    assert done.returncode == 0 and "[done] alice: install the packages" in done.stdout
+    result = task(lab, "bob", "replace", "alice", "--yes")
+    assert result.returncode == 0 and "[done] alice: install the packages" in result.stdout
     assert task(lab, "alice", "switchover", "--yes").returncode == 0 and active(lab) == "alice"
     traffic.flows("on the new machine")
     assert sh(lab, "bob", "ls /etc/postfix/mailha-nodes.cidr")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` changes the addresses and the BMCs of a running pair, and --undo ends the pair."""
+"""`mailha setup` changes the addresses and BMCs of a running pair, and --undo removes it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
 STATE = "cibadmin -Q -o resources; cat /etc/mailha/bmc-password /etc/mailha/site.json; " \
     "ls /etc/mailha"
 
-# Another mail server, which says from where the first client has come.
+# A remote mail server that records the source address of its first client.
 PEER = """
 import socket, sys
 server = socket.create_server((sys.argv[1], 2525), family=socket.AF_INET6 if ":" in sys.argv[1]
@@ -49,9 +49,9 @@ def add_ipv6(lab, node):
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("a", FOR_TOWN, TOWN) as made:
-        assert set_up_unattended(made).returncode == 0
-        yield made
+    with site("a", FOR_TOWN, TOWN) as lab:
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -67,25 +67,25 @@ def traffic(lab):
 
 
 def call_setup(lab, node, *options, typed="", answers=()):
-    """Call setup on a node of the pair."""
+    """Run setup on a node of the pair."""
     if answers:
         lab.copy_in(node, "/root/again", "\n".join([*answers, ""]).encode(), 0o600)
         options += ("--answers", "/root/again")
-    done = lab.execute(node, ["mailha", "setup", *options], input=typed, timeout=900, check=False)
-    print(done.stdout, done.stderr)
-    return done
+    result = lab.execute(node, ["mailha", "setup", *options], input=typed, timeout=900, check=False)
+    print(result.stdout, result.stderr)
+    return result
 
 
 def refused(lab, *answers):
-    """Return what setup says of answers that must fail and change nothing."""
+    """Run setup with answers that must fail and change nothing; return its output."""
     before = [sh(lab, node, STATE) for node in lab.plan.nodes]
-    done = call_setup(lab, "alice", answers=answers)
-    assert done.returncode == 1 and [sh(lab, node, STATE) for node in lab.plan.nodes] == before
-    return words(done)
+    result = call_setup(lab, "alice", answers=answers)
+    assert result.returncode == 1 and [sh(lab, node, STATE) for node in lab.plan.nodes] == before
+    return words(result)
 
 
 def kill_task_at(lab, node, text):
-    """Kill the next task of a node as soon as it begins a step."""
+    """Kill the next task of a node as soon as it starts the step with this text."""
     log = "/run/mailha/task/log"
     sh(lab, node, f"rm -f {log}; systemd-run --quiet --collect sh -c 'until grep -qs \"{text}\" "
        f"{log}; do sleep 0.1; done; systemctl kill --signal=KILL mailha-task'")
@@ -99,21 +99,21 @@ def source_of_mail(lab, node, peer):
     out = "-c /etc/postfix-out"
     sh(lab, node, f"postsuper {out} -d ALL; postconf {out} -e defer_transports= "
        f"'relayhost=[{'ipv6:' if ':' in peer else ''}{peer}]:2525'; "
-       # Not by a reload: master must have read the addresses already.
+       # A reload is not used, because master must have read the addresses already.
        "kill $(pgrep -P $(cat /var/spool/postfix-out/pid/master.pid)); "
        "echo x | sendmail far@elsewhere.example")
     wait_for("the connection", lambda: lab.client("cat", "/tmp/source", check=False).stdout)
     return lab.client("cat", "/tmp/source").stdout
 
 
-def own_mail_arrives(lab, standby, active, subject):
+def local_mail_arrives(lab, standby, active, subject):
     sh(lab, standby, f"printf 'Subject: {subject}\\n\\nx\\n' | sendmail {ANNA}")
     wait_for("the standby's message",
              lambda: sh(lab, active, f"doveadm search -u {ANNA} subject {subject}"))
 
 
 def serve_bmc(lab, node, address):
-    """Let the BMC of a node answer at a second address."""
+    """Make the BMC of a node respond at a second address."""
     first, copy = f"{bmc.DIRECTORY}/{node}", f"/tmp/bmc-{address}"
     lab.client("sh", "-euc", f"""cp -a {first} {copy}
 sed -i 's/addr [0-9.]* 623/addr {address} 623/' {copy}/lan.conf
@@ -125,13 +125,13 @@ setsid {' '.join(bmc.command(node)).replace(first, copy)} >/dev/null 2>&1 </dev/
         environment={"IPMI_PASSWORD": BMC_PASSWORD}).returncode)
 
 
-def test_the_answers_that_made_the_pair_change_nothing(lab):
+def test_original_answers_change_nothing(lab):
     before = sh(lab, "alice", f"{MAIL}; {STATE}")
     assert set_up_unattended(lab).returncode == 0
     assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
 
 
-def test_a_new_node_timeout_restarts_nothing_and_a_longer_stall_is_survived(lab):
+def test_new_node_timeout_applies_without_restart(lab):
     before = sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.")
     assert "not a whole number of seconds from 1 to 20" in refused(lab, "node-timeout: 3000")
     assert call_setup(lab, "alice", answers=["node-timeout: 20"]).returncode == 0
@@ -144,7 +144,7 @@ def test_a_new_node_timeout_restarts_nothing_and_a_longer_stall_is_survived(lab)
     assert sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.") == before
 
 
-def test_a_stolen_pairing_key_gains_no_login(lab):
+def test_stolen_pairing_key_gives_no_login(lab):
     before = sh(lab, "bob", "cat /root/.ssh/authorized_keys")
     assert "has announced this key" in sh(
         lab, "alice", "cut -d ' ' -f 1,2 /etc/mailha/sync/key.pub | ssh -i /etc/mailha/sync/key "
@@ -153,7 +153,7 @@ def test_a_stolen_pairing_key_gains_no_login(lab):
     assert sh(lab, "bob", "cat /root/.ssh/authorized_keys") == before
 
 
-def test_an_answer_that_cannot_be_applied_is_an_error(lab):
+def test_inapplicable_answer_is_an_error(lab):
     assert "the answer 'disk' cannot be applied" in refused(lab, "disk: drbd", f"address: {NEW}")
     assert "198.51.100.1 is already in use" in refused(lab, "address: 198.51.100.1")
     assert "is not in any network of alice" in refused(lab, "address: 10.1.1.1")
@@ -164,46 +164,46 @@ def test_an_answer_that_cannot_be_applied_is_an_error(lab):
     sh(lab, "alice", "systemctl stop bound")
 
 
-def test_a_new_address_is_applied_in_every_place_also_after_an_interruption(lab):
+def test_address_change_resumes_and_applies_everywhere(lab):
     sh(lab, "alice", f"echo 'server = {ADDRESS}' >/etc/webmail.conf; "
        f"echo '{ADDRESS} imap.town.example' >>/etc/hosts; mailha sync push")
     before = sh(lab, "bob", STATE)
-    said = words(call_setup(lab, "bob", "--change", "--dry-run", typed=f"1\n{NEW}\n"))
-    assert f"[open] alice: change the floating address to {NEW}" in said
-    assert f"does not change {ADDRESS} in /etc/webmail.conf; change it" in said
+    output = words(call_setup(lab, "bob", "--change", "--dry-run", typed=f"1\n{NEW}\n"))
+    assert f"[open] alice: change the floating address to {NEW}" in output
+    assert f"does not change {ADDRESS} in /etc/webmail.conf; change it" in output
     assert sh(lab, "bob", STATE) == before
     kill_task_at(lab, "bob", "bob: write the floating address")
     assert "interrupted" in call_setup(lab, "bob", "--change", typed=f"1\n{NEW}\ny\n").stderr
-    done = call_setup(lab, "bob", typed="y\n")
+    result = call_setup(lab, "bob", typed="y\n")
     Dns.address = NEW
-    assert done.returncode == 0 and "Mail is accepted, and bob can take over" in words(done)
+    assert result.returncode == 0 and "Mail is accepted, and bob can take over" in words(result)
     for node in lab.plan.nodes:
         assert sh(lab, node, f"grep -rlwF {ADDRESS} /etc; ip -o address show to {ADDRESS}; "
                   "grep mailha-setup /root/.ssh/authorized_keys || :") == "/etc/webmail.conf"
     assert source_of_mail(lab, "alice", "198.51.100.1") == NEW
-    own_mail_arrives(lab, "bob", "alice", "relayed")
+    local_mail_arrives(lab, "bob", "alice", "relayed")
     assert check(lab, "bob").returncode == 0
 
 
-def test_an_address_that_was_changed_by_hand_is_found_and_setup_completes_it(lab):
+def test_manual_address_change_is_reported_and_completed(lab):
     sh(lab, "alice", f"crm_resource -r dovecot_ip -p ip -v {ADDRESS}; crm_resource --wait")
     Dns.address = ADDRESS
-    said = words(check(lab, "bob"))
-    assert said.count("[address-old]") == 2 and "/etc/postfix-out/master.cf" in said
+    output = words(check(lab, "bob"))
+    assert output.count("[address-old]") == 2 and "/etc/postfix-out/master.cf" in output
     assert call_setup(lab, "alice", "--yes").returncode == 0
     assert source_of_mail(lab, "alice", "198.51.100.1") == ADDRESS
-    own_mail_arrives(lab, "bob", "alice", "completed")
+    local_mail_arrives(lab, "bob", "alice", "completed")
     assert check(lab, "bob").returncode == 0
 
 
-def test_an_ipv6_address_is_added_without_a_restart(lab):
+def test_ipv6_address_is_added_without_restart(lab):
     for node in lab.plan.nodes:
         add_ipv6(lab, node)
     lab.client("sh", "-euc", f"ip address add {OUTSIDE6}/64 nodad dev "
                "$(ip -o address show to 198.51.100.1 | awk '{print $2}')")
     before = sh(lab, "alice", MAIL)
-    done = call_setup(lab, "alice", answers=[f"address6: {NEW6}"])
-    assert done.returncode == 0 and "nothing listens for IPv6 on port 25," in words(done)
+    result = call_setup(lab, "alice", answers=[f"address6: {NEW6}"])
+    assert result.returncode == 0 and "nothing listens for IPv6 on port 25," in words(result)
     assert sh(lab, "alice", MAIL) == before
     assert [bool(sh(lab, node, f"ip -o address show to {NEW6}")) for node in ("alice", "bob")] \
         == [True, False]
@@ -213,7 +213,7 @@ def test_an_ipv6_address_is_added_without_a_restart(lab):
        "postconf -c /etc/postfix-out -e inet_protocols=all")
 
 
-def test_an_ipv6_address_that_runs_apart_is_found_and_setup_ties_it_to_the_mail(lab):
+def test_ipv6_address_on_wrong_node_is_reported_and_fixed(lab):
     sh(lab, "alice", "cibadmin --delete-all --force --xpath "
        "'//constraints/*[contains(@id, \"dovecot_ip6\")]'; "
        "crm_resource -r dovecot_ip6 --move -N bob; crm_resource --wait; "
@@ -224,7 +224,7 @@ def test_an_ipv6_address_that_runs_apart_is_found_and_setup_ties_it_to_the_mail(
     assert check(lab, "alice").returncode == 0
 
 
-def test_a_wrong_value_for_a_bmc_changes_nothing_and_switches_nothing_off(lab):
+def test_wrong_bmc_value_changes_nothing_and_fences_no_node(lab):
     serve_bmc(lab, "alice", ALIAS_OF_ALICE)
     serve_bmc(lab, "bob", MOVED_BMC)
     boots = [sh(lab, node, "systemctl show -p UserspaceTimestamp") for node in lab.plan.nodes]
@@ -233,19 +233,20 @@ def test_a_wrong_value_for_a_bmc_changes_nothing_and_switches_nothing_off(lab):
         lab, f"bmc.bob: {lab.plan.bmc_address('alice')}")
     assert "the same GUID as the BMC of alice" in refused(
         lab, f"bmc.bob: {ALIAS_OF_ALICE}", f"bmc-confirm: {ALIAS_OF_ALICE}")
-    assert f"cannot verify that the BMC at {MOVED_BMC} belongs to bob" in refused(lab, f"bmc.bob: {MOVED_BMC}")
+    assert f"cannot verify that the BMC at {MOVED_BMC} belongs to bob" in refused(
+        lab, f"bmc.bob: {MOVED_BMC}")
     assert boots == [sh(lab, node, "systemctl show -p UserspaceTimestamp")
                      for node in lab.plan.nodes]
 
 
-def test_the_bmcs_get_a_new_address_user_and_password(lab):
+def test_bmcs_get_new_address_user_and_password(lab):
     for address in (lab.plan.bmc_address("alice"), MOVED_BMC):
         lab.client(*bmc.client_command(address, ["user", "set", "password", "2", "rotated"]),
                    environment={"IPMI_PASSWORD": BMC_PASSWORD})
     before = sh(lab, "alice", MAIL)
-    done = call_setup(lab, "alice", answers=[f"bmc.bob: {MOVED_BMC}", f"bmc-confirm: {MOVED_BMC}",
-                                             f"bmc-user: {BMC_USER}", "bmc-password: rotated"])
-    assert done.returncode == 0 and "rotated" not in words(done)
+    result = call_setup(lab, "alice", answers=[f"bmc.bob: {MOVED_BMC}", f"bmc-confirm: {MOVED_BMC}",
+                                               f"bmc-user: {BMC_USER}", "bmc-password: rotated"])
+    assert result.returncode == 0 and "rotated" not in words(result)
     resources = sh(lab, "alice", "cibadmin --query")
     assert MOVED_BMC in resources and "rotated" not in resources
     assert resources.count(f'name="username" value="{BMC_USER}"') == 2
@@ -261,7 +262,7 @@ def test_both_addresses_follow_a_switchover(lab):
     assert mail.accepts(lambda timeout: lab.connect(NEW6, 25, timeout), ANNA)
     assert source_of_mail(lab, "bob", OUTSIDE6) == NEW6
     assert not sh(lab, "alice", f"ip -o address show to {NEW6}")
-    own_mail_arrives(lab, "alice", "bob", "switched")
+    local_mail_arrives(lab, "alice", "bob", "switched")
 
 
 def test_undo_asks_first_and_needs_the_other_node(lab):
@@ -269,20 +270,20 @@ def test_undo_asks_first_and_needs_the_other_node(lab):
         lab, "bob", "--undo", "--dry-run").stdout
     assert call_setup(lab, "bob", "--undo", typed="n\n").returncode == 1
     sh(lab, "alice", "systemctl stop ssh")
-    done = call_setup(lab, "bob", "--undo", "--yes")
+    result = call_setup(lab, "bob", "--undo", "--yes")
     sh(lab, "alice", "systemctl start ssh")
-    assert done.returncode == 1 and "nothing was changed, because the other node" in words(done)
+    assert result.returncode == 1 and "nothing was changed, because the other node" in words(result)
     assert lab.online("bob") == {"alice", "bob"}
 
 
-def test_undo_leaves_one_machine_that_serves_after_a_reboot(lab, traffic):
+def test_undo_leaves_one_server_that_survives_reboot(lab, traffic):
     sh(lab, "bob", "redis-cli set learnt late; postconf -e defer_transports=lmtp; postfix reload; "
        "printf 'Subject: queued\\n\\nx\\n' | sendmail bert@town.example")
     wait_for("the queued message", lambda: "bert@" in sh(lab, "bob", "postqueue -j"))
     kill_task_at(lab, "bob", "bob: stop and disable the cluster")
     assert "interrupted" in call_setup(lab, "bob", "--undo", typed="y\n").stderr
-    done = call_setup(lab, "alice", "--undo", "--yes")
-    assert done.returncode == 0 and "Dovecot runs on bob alone" in words(done)
+    result = call_setup(lab, "alice", "--undo", "--yes")
+    assert result.returncode == 0 and "Dovecot runs on bob alone" in words(result)
     assert "is killed" not in sh(lab, "bob", "journalctl --quiet"), "a service was not stopped"
     traffic.flows("without the cluster")
     for node in lab.plan.nodes:
@@ -302,10 +303,10 @@ def test_undo_leaves_one_machine_that_serves_after_a_reboot(lab, traffic):
     sh(lab, "alice", "systemctl start dovecot cron")
     assert not succeeds(lab, "alice", "systemctl is-active dovecot cron || mailha here || "
                         "findmnt -S /dev/san-mail")
-    own_mail_arrives(lab, "alice", "bob", "retired")
+    local_mail_arrives(lab, "alice", "bob", "retired")
 
 
-def test_no_service_of_the_single_machine_starts_without_the_mail_disk(lab):
+def test_services_need_the_mail_disk_after_undo(lab):
     sh(lab, "bob", "systemctl stop mail-site; mv /dev/san-mail /dev/away; mkdir /dev/san-mail")
     assert not succeeds(lab, "bob", "findmnt /var/vmail")
     assert not succeeds(lab, "bob", "systemctl start dovecot")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` where one of two bare machines has rspamd, OpenDKIM and a webmail, too."""
+"""`mailha setup` on two bare machines, one of which also has Rspamd, OpenDKIM and webmail."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ import pytest
 from bare_machines import ADDRESS, answer, booted, drill, let_in, log_in, machines
 from conftest import SUITE
 from mailserver.recipe import MAIL
-from test_setup_cyrus import ACCOUNT, MAIN_CF, PASSWORD, USER, letter_arrives, site
+from test_setup_cyrus import ACCOUNT, MAIN_CF, PASSWORD, USER, message_arrives, site
 from twonode import layer
 from twonode.layer import Recipe
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_setup_cyrus shows the setup, and the drill
+pytestmark = pytest.mark.matrix     # test_setup_cyrus covers setup and the drill
 
 SITE = Recipe("site", (*MAIL.packages, "rspamd", "opendkim", "opendkim-tools", "apache2",
                        "libapache2-mod-php", "roundcube-core", "roundcube-sqlite3"),
@@ -26,15 +26,15 @@ SITE = Recipe("site", (*MAIL.packages, "rspamd", "opendkim", "opendkim-tools", "
 
 DATABASE = "/var/lib/dbconfig-common/sqlite3/roundcube"
 
-# Without its filters Postfix takes no letter.
+# Postfix accepts no message while a filter is down.
 MILTERS = MAIN_CF + """\
 smtpd_milters = unix:opendkim/opendkim.sock, inet:127.0.0.1:11332
 non_smtpd_milters = $smtpd_milters
 milter_default_action = tempfail
 """
 
-# OpenDKIM has its socket in Postfix's queue, as Debian's own file proposes.
-BESIDE = r"""
+# OpenDKIM's socket is in Postfix's queue directory, as Debian's opendkim.conf suggests.
+COMPANIONS = r"""
 install -d -o opendkim -g postfix -m 750 /var/spool/postfix/opendkim
 adduser --quiet postfix opendkim
 install -d -o opendkim -m 700 /etc/dkimkeys
@@ -78,11 +78,11 @@ def lab(image):
     """Two machines, and on alice a mailbox, filters and a webmail."""
     packages = layer.ensure(SUITE, SITE, lambda line: print(line, file=sys.stderr))
     with machines("s", site(packages, MILTERS), disks={"mail": 512, "full": 16},
-                  layers=(SITE,)) as made:
-        made.execute("alice", ["sh", "-eux"], input=BESIDE, timeout=120)
-        made.execute("alice", ["sh", "-eux"], input=ACCOUNT, timeout=120)
-        let_in(made)
-        yield made
+                  layers=(SITE,)) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=COMPANIONS, timeout=120)
+        lab.execute("alice", ["sh", "-eux"], input=ACCOUNT, timeout=120)
+        let_in(lab)
+        yield lab
 
 
 def page(lab, address, form=None, cookies=()):
@@ -96,9 +96,10 @@ def page(lab, address, form=None, cookies=()):
                        urllib.parse.urlencode(form) if form else None,
                        {"Cookie": "; ".join(cookies),
                         "Content-Type": "application/x-www-form-urlencoded"})
-    answer = connection.getresponse()
-    given = [each.partition(";")[0] for each in answer.headers.get_all("Set-Cookie", [])]
-    return answer.status, answer.read().decode(), given
+    response = connection.getresponse()
+    new_cookies = [cookie.partition(";")[0]
+                   for cookie in response.headers.get_all("Set-Cookie", [])]
+    return response.status, response.read().decode(), new_cookies
 
 
 def log_in_to_the_webmail(lab):
@@ -111,7 +112,7 @@ def log_in_to_the_webmail(lab):
 
 
 def first_login(lab, node):
-    """Return when the webmail has seen its user for the first time, by its database."""
+    """Return the time of the user's first login, from the webmail's database."""
     return lab.execute(node, ["python3", "-c", f"""
 import sqlite3
 print(sqlite3.connect("{DATABASE}/roundcube").execute("SELECT created FROM users").fetchall())
@@ -119,7 +120,7 @@ print(sqlite3.connect("{DATABASE}/roundcube").execute("SELECT created FROM users
 
 
 def headers(lab, subject):
-    """Return the head of the letter with a subject."""
+    """Return the headers of the message with this subject."""
     client = log_in(lab, USER, PASSWORD)
     client.select("INBOX")
     number = client.search(None, "SUBJECT", subject)[1][0].split()[-1]
@@ -127,33 +128,33 @@ def headers(lab, subject):
 
 
 def went_through_the_filters(lab, subject):
-    head = headers(lab, subject)
-    return "Authentication-Results:" in head and "X-Spamd-Result:" in head
+    text = headers(lab, subject)
+    return "Authentication-Results:" in text and "X-Spamd-Result:" in text
 
 
-def test_setup_moves_the_filters_and_the_webmail_without_a_question_for_each(lab):
+def test_setup_moves_companions_without_asking_for_each(lab):
     first = answer(lab)
-    wait_for("alice after her reset", lambda: booted(lab, "alice"))
+    wait_for("alice after the reset", lambda: booted(lab, "alice"))
     services = re.search(r"Services (.*?) (Jobs|Data) ", " ".join(first.stdout.split())).group(1)
     assert {"apache2", "opendkim", "rspamd"} <= set(re.findall(r"[\w-]+", services))
-    done = answer(lab)
-    assert done.returncode == 0, done.stdout
-    assert not re.search(r"^\? .*(apache2|opendkim|rspamd)", first.stdout + done.stdout, re.M)
-    assert " ".join(done.stdout.split()).count("is stored in the mailbox") == 2
+    result = answer(lab)
+    assert result.returncode == 0, result.stdout
+    assert not re.search(r"^\? .*(apache2|opendkim|rspamd)", first.stdout + result.stdout, re.M)
+    assert " ".join(result.stdout.split()).count("is stored in the mailbox") == 2
     standby = lab.execute("bob", ["systemctl", "is-active", "apache2", "opendkim", "rspamd"],
                           timeout=60, check=False)
     assert standby.stdout.split() == ["inactive"] * 3
-    checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
-    assert checked.returncode == 0, checked.stdout
+    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    assert check_result.returncode == 0, check_result.stdout
 
 
-def test_letters_and_the_webmail_have_it_all_on_the_other_node(lab):
-    letter_arrives(lab, "first")
+def test_filters_and_webmail_work_after_failover(lab):
+    message_arrives(lab, "first")
     assert went_through_the_filters(lab, "first")
     log_in_to_the_webmail(lab)
     before = first_login(lab, "alice")
     drill(lab, USER, PASSWORD)
-    letter_arrives(lab, "second")
+    message_arrives(lab, "second")
     assert went_through_the_filters(lab, "second")
     log_in_to_the_webmail(lab)
     assert first_login(lab, "bob") == before

@@ -6,18 +6,17 @@ from __future__ import annotations
 import pytest
 
 import dovecot_site
-from bare_machines import (drill, let_in, letter_arrives, log_in, machines,
-                           set_up_unattended)
+from bare_machines import drill, let_in, log_in, machines, message_arrives, set_up_unattended
 from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
+pytestmark = pytest.mark.matrix     # test_site_town covers a whole site
 
 USER = "anna@town.example"
 
-# A package takes the next free ones.
-OTHER_NUMBERS = """
+# A package takes the next free uid and gid, so they can differ between the nodes.
+OTHER_IDS = """
 user=$(id -u postfix); group=$(getent group postdrop | cut -d : -f 3)
 usermod --uid 300 postfix
 groupmod --gid 301 postdrop
@@ -26,7 +25,8 @@ find /var/spool/postfix /usr/sbin -group $group -exec chgrp postdrop {} +
 chmod 2555 /usr/sbin/postdrop /usr/sbin/postqueue
 """
 
-# A file of users for each domain, homes that only a setting names, and attachments apart from them.
+# One passwd file for each domain, homes that only a setting names, and a separate directory for
+# attachments.
 UNLISTED = """
 mkdir -p /etc/vmail/town.example; cut -d : -f 1,2 /etc/dovecot/users >/etc/vmail/town.example/passwd
 install -d -o vmail -g vmail /srv/vmail /mnt/attachments
@@ -52,12 +52,12 @@ systemctl restart dovecot
 def lab(image):
     """Two machines with the packages, and users with mail on alice."""
     with machines("d", dovecot_site.package_defaults, disks={"mail": 128}, layers=(DOVECOT,)
-                  ) as made:
-        made.execute("alice", ["sh", "-eux"], timeout=120,
-                     input=dovecot_site.VIRTUAL + UNLISTED + dovecot_site.OLD_LETTER)
-        made.execute("bob", ["sh", "-eux"], input=OTHER_NUMBERS, timeout=60)
-        let_in(made)
-        yield made
+                  ) as lab:
+        lab.execute("alice", ["sh", "-eux"], timeout=120,
+                    input=dovecot_site.VIRTUAL + UNLISTED + dovecot_site.OLD_MESSAGE)
+        lab.execute("bob", ["sh", "-eux"], input=OTHER_IDS, timeout=60)
+        let_in(lab)
+        yield lab
 
 
 def has(lab, subject):
@@ -66,23 +66,23 @@ def has(lab, subject):
     return client.search(None, "SUBJECT", f'"{subject}"')[1] != [b""]
 
 
-def test_two_bare_machines_keep_mail_available(lab):
-    done = set_up_unattended(lab)
-    assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
+def test_setup_creates_a_working_pair(lab):
+    result = set_up_unattended(lab)
+    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
     assert has(lab, "from before")
     lab.execute("alice", ["mountpoint", "/mnt/attachments"], timeout=60)
-    letter_arrives(lab, "first", USER, USER, PASSWORD)
-    checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
-    assert checked.returncode == 0, checked.stdout
+    message_arrives(lab, "first", USER, USER, PASSWORD)
+    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    assert check_result.returncode == 0, check_result.stdout
 
 
-def test_the_drill_shows_that_nothing_is_lost(lab):
-    said = drill(lab, USER, PASSWORD)
-    assert " s  alice fenced\n" in said and " s  first IMAP message accepted again\n" in said
+def test_drill_loses_no_message(lab):
+    output = drill(lab, USER, PASSWORD)
+    assert " s  alice fenced\n" in output and " s  first IMAP message accepted again\n" in output
     assert has(lab, "from before")
 
 
-def test_mail_of_programs_on_the_standby_arrives(lab):
-    """There sendmail returned, and nobody ever saw the message."""
+def test_local_mail_of_standby_is_delivered(lab):
+    """Regression: sendmail succeeded on the standby, but the message was never delivered."""
     lab.execute("alice", ["sendmail", USER], input="Subject: a disk is failing\n\nx\n", timeout=60)
     wait_for("the message", lambda: has(lab, "a disk is failing"))

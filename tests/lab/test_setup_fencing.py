@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` with what switches machines off and is no BMC with IPMI."""
+"""`mailha setup` with fencing devices other than IPMI BMCs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from twonode import bmc, proxmox, redfish
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD, LAN, OUTSIDE_NUMBER
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_setup_cyrus shows the trial of the devices
+pytestmark = pytest.mark.matrix     # test_setup_cyrus covers the test of the devices
 
 HERE = LAN.address(OUTSIDE_NUMBER)
 
@@ -32,7 +32,7 @@ cat certificate key >both
 
 @pytest.fixture(scope="module")
 def hypervisor(lab):  # noqa: F811
-    """Let Proxmox serve on the machine outside of the cluster; both nodes know its certificate."""
+    """Run Proxmox on the machine outside the cluster. Both nodes trust its certificate."""
     lab.client("sh", "-euc", CERTIFICATE.format(HERE))
     guests = {str(101 + number): [node, host, f"{bmc.DIRECTORY}/{node}/chassis proxmox"]
               for number, (node, host) in enumerate(zip(lab.plan.nodes, ("one", "two")))}
@@ -54,21 +54,21 @@ def hypervisor(lab):  # noqa: F811
     service.wait()
 
 
-def test_virtual_machines_are_switched_off_by_proxmox(lab, hypervisor):  # noqa: F811
-    given = [["fencing method", "proxmox"], ["address of the host", HERE],
-             ["host on which .* alice", "one"], ["^host on which", "two"],
-             ["Login name", "fencing@pve"],
-             ["machine alice .VMID", "101"], ["machine bob .VMID", "102"]]
-    first = answer(lab, *given)
+def test_virtual_machines_are_fenced_by_proxmox(lab, hypervisor):  # noqa: F811
+    answers = [["fencing method", "proxmox"], ["address of the host", HERE],
+               ["host on which .* alice", "one"], ["^host on which", "two"],
+               ["Login name", "fencing@pve"],
+               ["machine alice .VMID", "101"], ["machine bob .VMID", "102"]]
+    first = answer(lab, *answers)
     assert "not protected against the failure of a host" in " ".join(first.stdout.split())
-    wait_for("alice after her restart", lambda: booted(lab, "alice"))
-    said = " ".join(answer(lab, *given, ["move the mail", "n"]).stdout.split())
+    wait_for("alice after the restart", lambda: booted(lab, "alice"))
+    output = " ".join(answer(lab, *answers, ["move the mail", "n"]).stdout.split())
     for number, node in (("101", "alice"), ("102", "bob")):
-        assert f"{HERE} {number} is the right device for {node}: it has restarted {node}" in said
+        assert f"{HERE} {number} is the right device for {node}: it has restarted {node}" in output
     lab.execute("alice", ["mailha", "setup", "--undo"], input="\n", timeout=300)
 
 
-def test_a_bmc_that_is_silent_by_ipmi_is_asked_by_redfish(lab, hypervisor):  # noqa: F811
+def test_bmc_without_ipmi_is_used_by_redfish(lab, hypervisor):  # noqa: F811
     lab.mute_ipmi("bob")
     lab.client("tee", "/made/redfish.py", input=Path(redfish.__file__).read_text())
     lab.client("tee", "/made/user",
@@ -82,7 +82,7 @@ def test_a_bmc_that_is_silent_by_ipmi_is_asked_by_redfish(lab, hypervisor):  # n
     assert service.stdout.readline() == b"ready\n"
     let_in(lab)
     answer(lab)
-    wait_for("alice after her restart", lambda: booted(lab, "alice"))
+    wait_for("alice after the restart", lambda: booted(lab, "alice"))
     answer(lab, ["move the mail", "n"])
     service.kill()
     draft = ElementTree.fromstring(lab.execute("alice", ["cat", DRAFT], timeout=60).stdout)

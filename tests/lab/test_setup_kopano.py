@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha setup` and `mailha drill` from two bare machines with Postfix, Kopano and MariaDB.
 
-Setup is called on the one that has no mail yet.
+Setup runs on the machine that has no mail yet.
 """
 
 from __future__ import annotations
@@ -13,56 +13,55 @@ import pytest
 import bare_machines
 import kopano_faults
 from alert_relay import AlertRelay
-from bare_machines import (answer, answer_until_restart, booted, drill, let_in, log_in,
-                           machines)
+from bare_machines import answer, answer_until_restart, booted, drill, let_in, log_in, machines
 from conftest import SUITE
 from kopano import single
 from kopano.provision import USERS
 from mailserver.recipe import POSTFIX
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_setup_cyrus shows the setup, and the drill
+pytestmark = pytest.mark.matrix     # test_setup_cyrus covers setup and the drill
 
 
 @pytest.fixture(scope="module")
 def lab(image):
     """Two machines, and a database with users on bob."""
     with machines("k", single.provisioner(SUITE), disks={"mail": 512, "more": 64, **single.DISKS},
-                  layers=(POSTFIX,)) as made:
-        made.execute("bob", ["sh", "-eux"], input=single.SCRIPT, timeout=240)
-        let_in(made)
-        yield made
+                  layers=(POSTFIX,)) as lab:
+        lab.execute("bob", ["sh", "-eux"], input=single.SCRIPT, timeout=240)
+        let_in(lab)
+        yield lab
 
 
-def letter_arrives(lab, subject):
+def message_arrives(lab, subject):
     user = USERS[0]
-    bare_machines.letter_arrives(lab, subject, user.email, user.login, user.password)
+    bare_machines.message_arrives(lab, subject, user.email, user.login, user.password)
 
 
-def test_a_power_cut_after_the_commit_loses_nothing(lab):
+def test_power_cut_after_commit_loses_nothing(lab):
     answer_until_restart(lab, ["disk for the mail", "/dev/san-mail /dev/san-more"])
     assert "commit: from now on" in answer(lab, until=["rename the original directories"]).stdout
     lab.reset("bob")
     wait_for("bob after the power cut", lambda: booted(lab, "bob"))
 
 
-def test_two_bare_machines_keep_mail_available(lab):
-    done = answer(lab)
-    assert done.returncode == 0 and "Kopano runs in the cluster, on bob" in done.stdout
+def test_setup_creates_a_working_pair(lab):
+    result = answer(lab)
+    assert result.returncode == 0 and "Kopano runs in the cluster, on bob" in result.stdout
     log_in(lab, USERS[0].login, USERS[0].password).logout()
-    checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
-    assert checked.returncode == 0, checked.stdout
+    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    assert check_result.returncode == 0, check_result.stdout
 
 
-def test_letters_wait_while_the_server_is_restarted(lab):
-    """Kopano then says of its users that they do not exist."""
-    letter_arrives(lab, "before")
+def test_mail_is_deferred_while_server_restarts(lab):
+    """During the restart, Kopano reports its users as unknown."""
+    message_arrives(lab, "before")
     lab.execute("bob", ["killall", "-9", "kopano-server"], timeout=60)
-    letter_arrives(lab, "meanwhile")
+    message_arrives(lab, "meanwhile")
 
 
 @pytest.mark.parametrize("has_mailbox", [False, True])
-def test_a_kopano_without_its_database_sends_one_alert(lab, has_mailbox):
+def test_lost_database_sends_one_alert(lab, has_mailbox):
     user = USERS[0]
     mailbox = f"test-mailbox: {user.email}\ntest-user: {user.login}\n" \
         f"test-password: {user.password}\n"
@@ -86,14 +85,14 @@ def test_a_kopano_without_its_database_sends_one_alert(lab, has_mailbox):
         assert len(relay.messages) == 2, relay.subjects()
 
 
-def test_the_drill_shows_that_nothing_is_lost(lab):
-    said = drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email,
-                 node="alice")
-    assert " s  MariaDB\n" in said and " s  first SMTP message accepted again\n" in said
+def test_drill_loses_no_message(lab):
+    output = drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email,
+                   node="alice")
+    assert " s  MariaDB\n" in output and " s  first SMTP message accepted again\n" in output
 
 
-def test_letters_arrive_soon_after_a_switchover(lab):
+def test_mail_is_delivered_soon_after_switchover(lab):
     wait_for("bob in the cluster", lambda: lab.online("alice") == {"alice", "bob"})
     drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email, "--switchover",
           node="alice")
-    letter_arrives(lab, "after")
+    message_arrives(lab, "after")

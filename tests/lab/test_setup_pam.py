@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` where Cyrus asks saslauthd for every password, and that the system's users."""
+"""`mailha setup` where Cyrus checks all passwords with saslauthd, against system accounts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ for user in anna bert; do useradd --no-create-home --shell /usr/sbin/nologin $us
 printf '%s:{PASSWORD}\\n' anna bert cyrus | chpasswd
 adduser --quiet cyrus sasl
 echo START=yes >>/etc/default/saslauthd
-# The image has no links for init scripts, without which "enable" gives up.
+# The image has no links for init scripts, so "enable" would fail on them.
 export SYSTEMCTL_SKIP_SYSV=1
 update-rc.d saslauthd defaults
 systemctl restart saslauthd
@@ -41,14 +41,14 @@ def lab(mail_layer):
         (disk / "etc/imapd.conf").write_text(
             imapd + "admins: cyrus\nsasl_mech_list: PLAIN LOGIN\n")
 
-    with machines("p", provision, disks={"mail": 64}, layers=(MAIL,)) as made:
-        made.execute("alice", ["sh", "-eux"], input=USERS, timeout=120)
-        address = made.plan.address("alice")
-        wait_for("Cyrus", lambda: serves(made, address))
+    with machines("p", provision, disks={"mail": 64}, layers=(MAIL,)) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=USERS, timeout=120)
+        address = lab.plan.address("alice")
+        wait_for("Cyrus", lambda: serves(lab, address))
         for user in ("anna", "bert"):
-            make_mailbox(made, user, address)
-        let_in(made)
-        yield made
+            make_mailbox(lab, user, address)
+        let_in(lab)
+        yield lab
 
 
 def serves(lab, address):
@@ -62,20 +62,20 @@ def make_mailbox(lab, user, *address):
     assert log_in(lab, "cyrus", PASSWORD, *address).create(f"user.{user}")[0] == "OK"
 
 
-def test_every_user_of_the_system_can_log_in_on_both_nodes(lab):
+def test_system_users_can_log_in_on_both_nodes(lab):
     answer_until_restart(lab)
-    done = answer(lab)
-    assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in done.stdout
+    result = answer(lab)
+    assert result.returncode == 0 and "Cyrus runs in the cluster, on alice" in result.stdout
     for user in ("anna", "bert"):
         log_in(lab, user, PASSWORD)
-    checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
-    assert checked.returncode == 0, checked.stdout
+    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    assert check_result.returncode == 0, check_result.stdout
     drill(lab, "anna", PASSWORD)
     for user in ("anna", "bert"):
         log_in(lab, user, PASSWORD)
 
 
-def test_a_user_who_is_made_on_the_active_node_follows(lab):
+def test_new_user_is_replicated_to_standby(lab):
     def password_of_carla(node):
         return lab.execute(node, ["getent", "shadow", "carla"], timeout=60, check=False).stdout
 

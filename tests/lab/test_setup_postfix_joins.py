@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` on a running cluster whose Postfix is outside of it, as in earlier releases."""
+"""`mailha setup` on a running cluster that does not manage Postfix, as in earlier releases."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from bare_machines import let_in, letter_arrives, log_in
+from bare_machines import let_in, log_in, message_arrives
 from conftest import SUITE, keep
 from failover.cluster import Cluster
 from failover.products.cyrus import DOMAIN, PASSWORD, USERS, Cyrus
@@ -30,26 +30,26 @@ ssh-keygen -A; systemctl enable --now ssh
 
 @pytest.fixture(scope="module")
 def cluster(mail_layer):
-    """The example of Cyrus without its resource for Postfix, which runs on each node."""
-    made = Cluster(Cyrus(), f"t{os.getpid()}-j", SUITE)
-    made.text = re.sub(r"^(primitive|colocation|order) postfix(.*\\\n)*.*\n", "", made.text,
-                       flags=re.M)
-    made.resources = [name for name in made.resources if name != "postfix"]
-    with keep(made.lab):
-        made.up()
-        for node in made.nodes:
-            made.lab.execute(node, ["sh", "-eux"], input=ON_EACH_NODE, timeout=120)
-        log_in(made.lab, USER, PASSWORD)        # the first login makes the mailbox
-        yield made
+    """The Cyrus example without its Postfix resource. Postfix runs on each node."""
+    cluster = Cluster(Cyrus(), f"t{os.getpid()}-j", SUITE)
+    cluster.text = re.sub(r"^(primitive|colocation|order) postfix(.*\\\n)*.*\n", "", cluster.text,
+                          flags=re.M)
+    cluster.resources = [name for name in cluster.resources if name != "postfix"]
+    with keep(cluster.lab):
+        cluster.up()
+        for node in cluster.nodes:
+            cluster.lab.execute(node, ["sh", "-eux"], input=ON_EACH_NODE, timeout=120)
+        log_in(cluster.lab, USER, PASSWORD)        # the first login creates the mailbox
+        yield cluster
 
 
 def set_up(lab, *lines):
     lab.copy_in("alice", "/root/answers", "\n".join(["other: bob", *lines, ""]).encode(), 0o600)
-    done = lab.execute("alice", ["mailha", "setup", "--answers", "/root/answers"], timeout=600,
-                       check=False)
-    print(done.stdout, done.stderr)
-    assert done.returncode == 0
-    return " ".join(done.stdout.split())
+    result = lab.execute("alice", ["mailha", "setup", "--answers", "/root/answers"], timeout=600,
+                         check=False)
+    print(result.stdout, result.stderr)
+    assert result.returncode == 0
+    return " ".join(result.stdout.split())
 
 
 def count(lab, subject):
@@ -58,13 +58,13 @@ def count(lab, subject):
     return len(client.search(None, "SUBJECT", subject)[1][0].split())
 
 
-def test_postfix_stays_outside_unless_the_answers_say_yes(cluster):
+def test_postfix_is_not_added_by_default(cluster):
     let_in(cluster.lab)
     assert "Postfix stays as it is" in set_up(cluster.lab)
     assert "postfix" not in cluster.state().active
 
 
-def test_postfix_joins_with_the_waiting_messages_and_cyrus_is_not_restarted(cluster):
+def test_postfix_is_added_with_its_queue_without_cyrus_restart(cluster):
     lab = cluster.lab
     let_in(lab)
     session = log_in(lab, USER, PASSWORD)
@@ -76,7 +76,7 @@ def test_postfix_joins_with_the_waiting_messages_and_cyrus_is_not_restarted(clus
     assert "Postfix is in the cluster, on bob" in set_up(lab, "postfix: yes")
     assert session.noop()[0] == "OK"
     assert wait_for("the message from the standby's queue", lambda: count(lab, "waiting")) == 1
-    letter_arrives(lab, "joined", f"{USER}@{DOMAIN}", USER, PASSWORD)
+    message_arrives(lab, "joined", f"{USER}@{DOMAIN}", USER, PASSWORD)
 
 
 def test_postfix_follows_a_failover(cluster):
@@ -87,5 +87,5 @@ def test_postfix_follows_a_failover(cluster):
     lab.poweroff("bob")
     wait_for("Postfix on alice", lambda: (state := cluster.survivor_runs("alice"))
              and state.only_place("postfix") == "alice")
-    letter_arrives(lab, "after", f"{USER}@{DOMAIN}", USER, PASSWORD)
+    message_arrives(lab, "after", f"{USER}@{DOMAIN}", USER, PASSWORD)
     assert count(lab, "waiting") == 1

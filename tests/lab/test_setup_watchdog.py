@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair behind BMCs switches the watchdog on and off, while messages arrive."""
+"""Setup turns the watchdog on and off in a running pair with BMCs, while messages arrive."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from bare_machines import set_up_unattended
 from mirrored import active, other, task
 from waiting import wait_for
-from watchdog_pairs import (HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd, messages,
+from watchdog_setup import (HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd, messages,
                             mounted, plug_in, prepare_witness, pull_plug, resets, town,
                             wait_for_both, wait_for_votes, write_answers)
 from whole_sites import check, sh, succeeds, words
@@ -22,9 +22,9 @@ CONFIGURATION = "cibadmin --query --scope configuration"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with town("wd") as made:
-        assert set_up_unattended(made).returncode == 0
-        yield made
+    with town("wd") as lab:
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 @pytest.fixture
@@ -33,10 +33,10 @@ def traffic(lab, monkeypatch):
         yield sent
 
 
-def test_the_witness_gives_no_shell_and_refuses_a_node_and_a_second_cluster(lab):
-    asked = task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS))
-    assert asked.returncode == 1 and "Note: a node that loses both" in asked.stdout
-    line = prepare_witness(lab, asked)
+def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
+    first_run = task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS))
+    assert first_run.returncode == 1 and "Note: a node that loses both" in first_run.stdout
+    line = prepare_witness(lab, first_run)
     assert "a node of the pair" in sh(lab, "bob", f"! {line} 2>&1")
     assert "another cluster with the name" in sh(
         lab, WITNESS, f"! {line.replace('alice=198.51.100.11', 'dave=198.51.100.21')} 2>&1")
@@ -48,7 +48,7 @@ def test_the_witness_gives_no_shell_and_refuses_a_node_and_a_second_cluster(lab)
     assert not succeeds(lab, "bob", "command -v sbd")
 
 
-def test_a_watchdog_that_does_not_reset_is_refused(lab, traffic):
+def test_watchdog_that_does_not_reset_is_refused(lab, traffic):
     begin = time.time()
     sh(lab, "bob", "mount --bind /dev/null /dev/watchdog\n"
        "systemd-run --unit=feeder sh -c 'exec sleep infinity 3>/dev/watchdog'")
@@ -57,29 +57,32 @@ def test_a_watchdog_that_does_not_reset_is_refused(lab, traffic):
     assert held.returncode == 1 and "sleep holds the watchdog of bob" in words(held)
     refused = change(lab, "alice", *WITH_WITNESS)
     sh(lab, "bob", "umount /dev/watchdog")
-    assert refused.returncode == 1 and "the watchdog of bob did not reset the node" in words(refused)
+    assert refused.returncode == 1 \
+        and "the watchdog of bob did not reset the node" in words(refused)
     wait_for_both(lab)
     assert not has_sbd(lab) and "watchdog-timeout" not in sh(lab, "alice", CONFIGURATION)
     assert change(lab, "alice", "watchdog: none").returncode == 0
     assert not mounted(lab, begin)
 
 
-def test_an_interrupted_switch_resumes_and_needs_one_switchover(lab, traffic):
+def test_interrupted_change_resumes_with_one_switchover(lab, traffic):
     begin = time.time()
     options = write_answers(lab, "alice", *WITH_WITNESS)
     prepare_witness(lab, task(lab, "alice", "setup", *options, "--dry-run"))
     for step in ("bob: stop the cluster here", "bob: restart Pacemaker with sbd"):
-        sh(lab, "alice", f"mailha setup {' '.join(options)} >/run/said 2>&1 </dev/null &")
-        wait_for(step, lambda: succeeds(lab, "alice", f"grep -c '^{step}' /run/said"), timeout=900)
+        sh(lab, "alice", f"mailha setup {' '.join(options)} >/run/output 2>&1 </dev/null &")
+        wait_for(step, lambda: succeeds(lab, "alice", f"grep -c '^{step}' /run/output"),
+                 timeout=900)
         wait_for("the stop", lambda: lab.online("alice") == {"alice"} or "bob" in has_sbd(lab))
         sh(lab, "alice", "systemctl kill --signal=KILL mailha-task")
-        wait_for("its end", lambda: succeeds(lab, "alice", "grep -c 'was interrupted' /run/said"))
+        wait_for("the end of the task",
+                 lambda: succeeds(lab, "alice", "grep -c 'was interrupted' /run/output"))
         traffic.flows("after the interruption")
         wait_for_both(lab)
         assert "watchdog-timeout" not in sh(lab, "alice", CONFIGURATION)
-    done = task(lab, "alice", "setup", "--yes")
-    assert done.returncode == HANDED_OVER and "alice is reset now" in words(done)
-    assert follow(lab, "alice", done).returncode == 0
+    result = task(lab, "alice", "setup", "--yes")
+    assert result.returncode == HANDED_OVER and "alice is reset now" in words(result)
+    assert follow(lab, "alice", result).returncode == 0
     assert resets(lab, begin) == ["bob", "alice"] and mounted(lab, begin) == ["bob"]
     assert has_sbd(lab) == ["alice", "bob"]
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
@@ -87,35 +90,36 @@ def test_an_interrupted_switch_resumes_and_needs_one_switchover(lab, traffic):
     assert "[open]" not in change(lab, "bob", *WITH_WITNESS).stdout
 
 
-def test_mail_comes_back_after_a_pulled_plug(lab, traffic):
+def test_mail_fails_over_after_pulled_plug(lab, traffic):
     plug_in(lab, pull_plug(lab, traffic))
     wait_for_votes(lab)
 
 
-def test_the_watchdog_is_switched_off_while_the_witness_is_away(lab, traffic):
+def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
     begin, node = time.time(), active(lab)
     lab.poweroff(WITNESS)
     wait_for("two votes", lambda: succeeds(
         lab, node, "corosync-quorumtool -s | grep 'Total votes: *2'"))
-    done = task(lab, node, "setup", "--change", "--yes", answer="4\nnone\n")
-    assert done.returncode == 0
+    result = task(lab, node, "setup", "--change", "--yes", answer="4\nnone\n")
+    assert result.returncode == 0
     assert not resets(lab, begin) and mounted(lab, begin) == [other(lab, node)]
-    left = sh(lab, node, CONFIGURATION)
+    configuration = sh(lab, node, CONFIGURATION)
     assert not has_sbd(lab) and not [word for word in (
-        "watchdog-timeout", "suicide", "fencing-level", "pcmk_reboot_retries") if word in left]
+        "watchdog-timeout", "suicide", "fencing-level", "pcmk_reboot_retries")
+                                     if word in configuration]
     traffic.cut_power(lab, active(lab))
     wait_for_both(lab)
 
 
-def test_a_disk_for_sbd_takes_the_place_of_the_witness(lab, traffic):
+def test_sbd_disk_replaces_the_witness(lab, traffic):
     begin, node = time.time(), other(lab, active(lab))
     refused = change(lab, node, "watchdog: disk", "sbd-disk: /dev/san-mail")
     assert refused.returncode == 1 and "that is the mail disk" in words(refused)
     sh(lab, node, "mount /dev/san-sbd /mnt; echo x >/mnt/precious; umount /mnt")
     answers = ("watchdog: disk", "sbd-disk: /dev/san-sbd")
     assert "holds ext4" in words(change(lab, node, *answers))
-    done = follow(lab, node, change(lab, node, *answers, "erase: /dev/san-sbd"))
-    assert done.returncode == 0 and has_sbd(lab) == ["alice", "bob"]
+    result = follow(lab, node, change(lab, node, *answers, "erase: /dev/san-sbd"))
+    assert result.returncode == 0 and has_sbd(lab) == ["alice", "bob"]
     assert resets(lab, begin) == [node, other(lab, node)] and mounted(lab, begin) == [node]
     wait_for("a clean check", lambda: check(lab, node).returncode == 0)
     plug_in(lab, pull_plug(lab, traffic))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two machines without BMCs become a pair with a witness, replace a node, and part again."""
+"""A pair with a witness and without BMCs: setup, the replacement of a node, and undo."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from bare_machines import answer, booted, install_again
 from mirrored import active, other, replace, task
 from waiting import wait_for
-from watchdog_pairs import (WITH_WITNESS, WITNESS, be_metal, change, has_sbd, messages, mounted,
-                            prepare_witness, pull_plug, resets, town, wait_for_votes)
+from watchdog_setup import (WITH_WITNESS, WITNESS, change, has_sbd, hide_hypervisor, messages,
+                            mounted, prepare_witness, pull_plug, resets, town, wait_for_votes)
 from whole_sites import check, sh, succeeds, words
 
 pytestmark = [pytest.mark.matrix, pytest.mark.timeout(3600)]
@@ -21,10 +21,10 @@ TYPED = (["fencing method", "watchdog"], ["address of the witness", WITNESS])
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with town("wa") as made:
-        for node in made.plan.nodes:
-            made.bmc_off(node)
-        yield made
+    with town("wa") as lab:
+        for node in lab.plan.nodes:
+            lab.bmc_off(node)
+        yield lab
 
 
 @pytest.fixture
@@ -33,23 +33,23 @@ def traffic(lab, monkeypatch):
         yield sent
 
 
-def test_a_new_pair_needs_no_bmc(lab):
+def test_new_pair_needs_no_bmc(lab):
     begin = time.time()
     prepare_witness(lab, answer(lab, *TYPED, ["is it done", "n"]))
     answer(lab, *TYPED)
-    wait_for("alice after her reset", lambda: booted(lab, "alice"))
-    done = answer(lab, *TYPED)
-    assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(done)
+    wait_for("alice after the reset", lambda: booted(lab, "alice"))
+    result = answer(lab, *TYPED)
+    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(result)
     assert resets(lab, begin) == ["bob", "alice"] and has_sbd(lab) == ["alice", "bob"]
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
     assert "the only fencing of these nodes" in words(change(lab, "alice", "watchdog: none"))
 
 
-def test_a_new_machine_proves_its_watchdog_and_takes_over(lab, traffic):
+def test_new_machine_tests_its_watchdog_and_takes_over(lab, traffic):
     lost = pull_plug(lab, traffic)
     node, begin = other(lab, lost), time.time()
     install_again(lab, lost)
-    be_metal(lab, lost)
+    hide_hypervisor(lab, lost)
     assert replace(lab, node, lost).returncode == 0
     assert resets(lab, begin) == [lost] and has_sbd(lab) == ["alice", "bob"]
     wait_for_votes(lab)
@@ -59,7 +59,7 @@ def test_a_new_machine_proves_its_watchdog_and_takes_over(lab, traffic):
     wait_for("a clean check", lambda: check(lab, lost).returncode == 0, timeout=600)
 
 
-def test_a_witness_that_was_installed_again_votes_without_a_reset(lab, traffic):
+def test_reinstalled_witness_votes_without_a_reset(lab, traffic):
     begin = time.time()
     lab.poweroff(WITNESS)
     lab.renew(WITNESS)
@@ -72,11 +72,11 @@ def test_a_witness_that_was_installed_again_votes_without_a_reset(lab, traffic):
     assert not resets(lab, begin) and not mounted(lab, begin)
 
 
-def test_undo_resets_no_machine_although_the_witness_is_away(lab, traffic):
+def test_undo_resets_no_node_while_witness_is_down(lab, traffic):
     begin, node = time.time(), active(lab)
     lab.poweroff(WITNESS)
-    done = task(lab, node, "setup", "--undo", "--yes")
-    assert done.returncode == 0 and f"runs on {node} alone" in words(done)
+    result = task(lab, node, "setup", "--undo", "--yes")
+    assert result.returncode == 0 and f"runs on {node} alone" in words(result)
     traffic.flows("without the cluster")
     assert not has_sbd(lab) and not resets(lab, begin)
     for name in lab.plan.nodes:

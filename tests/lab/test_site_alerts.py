@@ -15,16 +15,16 @@ pytestmark = pytest.mark.matrix
 
 ADMIN, PROBE = "admin@elsewhere.example", "user1@town.example"
 MAILBOX = (f"test-mailbox: {PROBE}", f"test-password: {PASSWORD}")
-OWN = "ignore: boot-delay"
+EXISTING = "ignore: boot-delay"
 ALERTS = "cibadmin --query --scope alerts"
 
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("w", FOR_WATCHED_TOWN, TOWN) as made:
-        sh(made, "alice", f"{INSTALL} prometheus-node-exporter prometheus-node-exporter-collectors;"
-           f" mkdir -p /etc/mailha; echo '{OWN}' >{FILE}")
-        yield made
+    with site("w", FOR_WATCHED_TOWN, TOWN) as lab:
+        sh(lab, "alice", f"{INSTALL} prometheus-node-exporter prometheus-node-exporter-collectors;"
+           f" mkdir -p /etc/mailha; echo '{EXISTING}' >{FILE}")
+        yield lab
 
 
 @pytest.fixture(scope="module")
@@ -41,35 +41,35 @@ def join(lab, refused):
     sh(lab, "bob", next(line for line in refused.stdout.splitlines() if "--join" in line))
 
 
-@pytest.mark.parametrize("lines, trouble", [
+@pytest.mark.parametrize("lines, error", [
     ((f"alert-to: {ADMIN}", "alert-relay: bob:25"), "is part of this cluster"),
     ((MAILBOX[0], "test-password: wrong"), "Authentication failed")])
-def test_a_wrong_answer_is_refused_before_any_change(lab, lines, trouble):
-    done = set_up_unattended(lab, *lines)
-    assert done.returncode == 1 and trouble in words(done)
-    assert settings(lab) == [OWN, ""] and not succeeds(lab, "bob", "id vmail")
+def test_wrong_answer_is_refused_before_any_change(lab, lines, error):
+    result = set_up_unattended(lab, *lines)
+    assert result.returncode == 1 and error in words(result)
+    assert settings(lab) == [EXISTING, ""] and not succeeds(lab, "bob", "id vmail")
 
 
-def test_undo_takes_the_settings_back(lab):
-    done = set_up_unattended(lab, "alert-to: anna@town.example", *MAILBOX, "load: no")
-    assert "anna@town.example is on this mail server" in words(done)
+def test_undo_restores_the_settings(lab):
+    result = set_up_unattended(lab, "alert-to: anna@town.example", *MAILBOX, "load: no")
+    assert "anna@town.example is on this mail server" in words(result)
     assert all(PASSWORD in text for text in settings(lab))
     sh(lab, "alice", "mailha setup --answers /root/answers --undo")
-    assert settings(lab) == [OWN, ""]
+    assert settings(lab) == [EXISTING, ""]
     join(lab, set_up_unattended(lab))
 
 
-def test_a_new_pair_is_probed_and_a_dead_relay_is_a_warning(lab):
+def test_new_pair_is_probed_and_dead_relay_is_a_warning(lab):
     lines = (f"alert-to: {ADMIN}", "alert-relay: elsewhere.invalid", *MAILBOX)
     assert set_up_unattended(lab, *lines, "cluster: no").returncode == 1
-    said = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run --debug 2>&1")
-    assert "[open] bob: write the settings" in said and PASSWORD not in said
-    assert settings(lab) == [OWN, ""]
-    done = set_up_unattended(lab, *lines)
-    assert done.returncode == 0 and "the test alert of bob failed" in done.stderr
+    output = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run --debug 2>&1")
+    assert "[open] bob: write the settings" in output and PASSWORD not in output
+    assert settings(lab) == [EXISTING, ""]
+    result = set_up_unattended(lab, *lines)
+    assert result.returncode == 0 and "the test alert of bob failed" in result.stderr
     assert ADMIN in sh(lab, "bob", ALERTS)
     first, second = settings(lab)
-    assert first == second and OWN in first and PROBE in first
+    assert first == second and EXISTING in first and PROBE in first
     for node in lab.plan.nodes:
         assert sh(lab, node, f"stat -c %a {FILE}; systemctl is-enabled {TIMER}; "
                   f"systemctl is-active {TIMER}").split() == ["600", "enabled", "active"]
@@ -78,10 +78,10 @@ def test_a_new_pair_is_probed_and_a_dead_relay_is_a_warning(lab):
     assert succeeds(lab, "alice", "mailha status --json | grep " + PROBE)
 
 
-def test_a_working_relay_replaces_the_alert_of_pacemaker(lab, relay):
+def test_working_relay_replaces_pacemaker_alert(lab, relay):
     lines = (f"alert-to: {ADMIN}", f"alert-relay: {relay.address}")
-    done = set_up_unattended(lab, *lines)
-    assert done.returncode == 0 and words(done).count("has sent a test alert") == 2
+    result = set_up_unattended(lab, *lines)
+    assert result.returncode == 0 and words(result).count("has sent a test alert") == 2
     assert {message["From"].addresses[0].display_name for message in relay.messages} \
         == {"mailha on alice", "mailha on bob"}
     assert "mailha_alert" not in sh(lab, "bob", ALERTS)
@@ -90,16 +90,16 @@ def test_a_working_relay_replaces_the_alert_of_pacemaker(lab, relay):
     assert again.returncode == 0 and "--join" not in again.stdout
 
 
-def test_a_running_pair_without_them_is_offered_timer_alerts_and_mailbox(lab, relay):
+def test_running_pair_is_offered_timer_alerts_and_mailbox(lab, relay):
     for node in lab.plan.nodes:
         sh(lab, node, f"systemctl disable --now {TIMER}; rm {FILE}")
-    done = set_up_unattended(lab)
-    assert done.returncode == 0 and f"systemctl enable --now {TIMER}" in words(done)
-    done = answer(lab, ["email address for alerts", ADMIN], ["relays the alerts", relay.address],
-                  ["address of the test mailbox", PROBE], ["IMAP password", "wrong"],
-                  ["IMAP password", PASSWORD], ["address of the test mailbox", PROBE])
-    assert done.returncode == 0 and words(done).count(f"at {ADDRESS} failed") == 1
-    assert words(done).count("has sent a test alert") == 2
+    result = set_up_unattended(lab)
+    assert result.returncode == 0 and f"systemctl enable --now {TIMER}" in words(result)
+    result = answer(lab, ["email address for alerts", ADMIN], ["relays the alerts", relay.address],
+                    ["address of the test mailbox", PROBE], ["IMAP password", "wrong"],
+                    ["IMAP password", PASSWORD], ["address of the test mailbox", PROBE])
+    assert result.returncode == 0 and words(result).count(f"at {ADDRESS} failed") == 1
+    assert words(result).count("has sent a test alert") == 2
     assert all(PASSWORD in text and ADMIN in text for text in settings(lab))
     assert all(succeeds(lab, node, f"systemctl is-active {TIMER}") for node in lab.plan.nodes)
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A power cut of either node at each step of `mailha setup` loses no message.
+"""A power cut of either node at any step of `mailha setup` loses no message.
 
-Afterwards exactly one server runs: the single server before the commit, the cluster's after it.
+Afterwards exactly one server runs: the single server before the commit, the cluster after it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from bare_machines import ADDRESS, booted, letter_arrives, set_up_unattended
+from bare_machines import ADDRESS, booted, message_arrives, set_up_unattended
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, wait_for_pair
@@ -23,9 +23,9 @@ COMMITTED = f"[ -e {STATE}/committed ] || grep -q site_mounts /var/lib/pacemaker
 QUEUE = "sendmail far@elsewhere.example <<<x"
 WAITING = "postqueue -c /etc/postfix-out -j | grep -c far@elsewhere.example"
 
-# While /root/armed exists, setup pauses in each step that /root/cut does not name: when the step
-# has run for a moment, or at its end. The test cuts the power then. The runner is wrapped on the
-# node, so that the product needs no hook.
+# While /root/armed exists, setup pauses in each step that is not listed in /root/cut. It pauses
+# half a second into the step, or at its end. The test then cuts the power. The runner is wrapped on
+# the node, so the product needs no hook.
 TRAP = """
 cat >>/usr/lib/ocf/lib/mailha/steps/runner.py <<'END'
 
@@ -73,10 +73,10 @@ class Mail:
 
     def send(self, address):
         self.sent.append(f"number{len(self.sent):02}")
-        letter_arrives(self.lab, self.sent[-1], ANNA, ANNA, PASSWORD, address)
+        message_arrives(self.lab, self.sent[-1], ANNA, ANNA, PASSWORD, address)
 
     def require(self, address):
-        """Each message is there once, and no other server answers."""
+        """Assert that each message is stored once, and that only one server runs."""
         wait_for("the mail", lambda: subjects(self.lab, ANNA, address) is not None)
         assert subjects(self.lab, ANNA, address) == self.sent
         serving = [node for node in self.lab.plan.nodes
@@ -86,12 +86,12 @@ class Mail:
 
 
 def arm(lab, *, armed=True):
-    """Switch the trap on or off. Only its files are written to the disk at once."""
+    """Turn the trap on or off. Only the trap's files are synced to disk."""
     sh(lab, "alice", f"{'touch' if armed else 'rm'} /root/armed; sync /root/cut /root")
 
 
 def reach_trap(lab, pool):
-    """Call setup until it has paused; return the call, or None if the move has ended instead."""
+    """Run setup until it pauses, and return that run; None if the migration has finished."""
     calls = [pool.submit(set_up_unattended, lab)]
     has_moved = f"{{ {COMMITTED}; }} && [ ! -e {STATE}/plan.json ]"
 
@@ -99,7 +99,7 @@ def reach_trap(lab, pool):
         if succeeds(lab, "alice", f"[ -s /run/paused ] || {{ {has_moved}; }}"):
             return True
         if calls[-1].done():
-            assert len(calls) < 5, "setup does not come to the next step"
+            assert len(calls) < 5, "setup does not reach the next step"
             calls.append(pool.submit(set_up_unattended, lab))
         return False
 
@@ -108,7 +108,7 @@ def reach_trap(lab, pool):
 
 
 def cut_power(lab, victim, call, *, committed):
-    """Cut the power of a node, and return when both are up and the call of setup has ended."""
+    """Cut the power of a node, and wait until both nodes are up and setup has exited."""
     if victim == "alice" or committed:
         lab.reset(victim)
     else:
@@ -116,8 +116,8 @@ def cut_power(lab, victim, call, *, committed):
     if victim == "bob":
         sh(lab, "alice", "rm /run/paused")
     if victim == "bob" and not committed:
-        # A standby that is back in time would let setup get through, with no step left to try.
-        wait_for("the way back", lambda: call.done() or succeeds(
+        # If the standby returned in time, setup would finish, and leave no step to test.
+        wait_for("the rollback", lambda: call.done() or succeeds(
             lab, "alice", f"[ -e {STATE}/plan.json ]; grep 'go back' {STATE}/move.log"),
             timeout=600)
         lab.poweron(victim)
@@ -129,24 +129,24 @@ def cut_power(lab, victim, call, *, committed):
 
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("victim", ["alice", "bob"])
-def test_a_power_cut_at_each_step_loses_no_message(image, victim):
+def test_power_cut_at_each_step_loses_no_message(image, victim):
     with ThreadPoolExecutor(64) as pool, \
             site(f"p{victim[0]}", FOR_TOWN, TOWN + TRAP + QUEUE) as lab:
-        mail, own = Mail(lab), lab.plan.address("alice")
+        mail, node_address = Mail(lab), lab.plan.address("alice")
         sh(lab, "alice", "sync")
-        mail.send(own)
+        mail.send(node_address)
         arm(lab)
         while call := reach_trap(lab, pool):
             print("power cut at", sh(lab, "alice", "tee -a /root/cut </run/paused"), flush=True)
             committed = succeeds(lab, "alice", COMMITTED)
-            # After the commit the move goes on by itself, and comes to the next step.
+            # After the commit, the migration resumes automatically and reaches the next step.
             arm(lab, armed=committed)
             cut_power(lab, victim, call, committed=committed)
             if not committed:
-                wait_for("the end of the move", lambda: succeeds(
+                wait_for("the end of the migration", lambda: succeeds(
                     lab, "alice", f"[ ! -e {STATE}/plan.json ]"), timeout=600)
-                mail.require(own)
-                mail.send(own)
+                mail.require(node_address)
+                mail.send(node_address)
                 arm(lab)
         arm(lab, armed=False)
         cut = sh(lab, "alice", "cat /root/cut")

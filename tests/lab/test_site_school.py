@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` with Exim and Courier, users of the system, and their mail in /home."""
+"""`mailha setup` with Exim and Courier, system users, and their mail in /home."""
 
 from __future__ import annotations
 
 import pytest
 
-from bare_machines import drill, letter_arrives, log_in, set_up_unattended
+from bare_machines import drill, log_in, message_arrives, set_up_unattended
 from mailserver.sites import FOR_SCHOOL, PASSWORD, SCHOOL
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
-pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
+pytestmark = pytest.mark.matrix     # test_site_town covers a whole site
 
 ADMINISTRATOR = """
 adduser --quiet --disabled-password --gecos '' admin; adduser --quiet admin sudo
@@ -24,8 +24,8 @@ printf 'Subject: waiting\\n\\nx\\n' | exim4 -odq far@elsewhere.example
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("u", FOR_SCHOOL, SCHOOL + ADMINISTRATOR) as made:
-        yield made
+    with site("u", FOR_SCHOOL, SCHOOL + ADMINISTRATOR) as lab:
+        yield lab
 
 
 def logs_in(lab, node):
@@ -33,19 +33,19 @@ def logs_in(lab, node):
                     f"-o UserKnownHostsFile=/dev/null admin@{node} true")
 
 
-def test_setup_says_what_the_general_protection_lacks(lab):
-    done = set_up_unattended(lab)
-    assert done.returncode == 0 and "mailha has no agent for Courier" in words(done)
-    assert words(done).count("is stored in the mailbox") == 2
+def test_setup_reports_limits_of_generic_protection(lab):
+    result = set_up_unattended(lab)
+    assert result.returncode == 0 and "mailha has no agent for Courier" in words(result)
+    assert words(result).count("is stored in the mailbox") == 2
     assert subjects(lab, "anna") == ["old"]
     assert check(lab, "alice").returncode == 0
 
 
-def test_the_administrator_logs_in_on_both_nodes(lab):
+def test_administrator_can_log_in_on_both_nodes(lab):
     assert logs_in(lab, "alice") and logs_in(lab, "bob")
 
 
-def test_mail_of_the_programs_of_the_standby_arrives(lab):
+def test_local_mail_of_standby_is_delivered(lab):
     sh(lab, "bob", "printf 'Subject: a disk is failing\\n\\nx\\n' | sendmail anna@town.example")
     wait_for("the message", lambda: "a disk is failing" in subjects(lab, "anna"))
 
@@ -56,19 +56,19 @@ def test_new_users_passwords_and_the_queue_survive_a_power_cut(lab):
        "echo bert:changed | chpasswd; sync")
     wait_for("the new user on the standby", lambda: succeeds(lab, "bob", "id carl"))
     drill(lab, "anna", PASSWORD, "--mail-to", "anna@town.example")
-    letter_arrives(lab, "welcome", "carl@town.example", "carl", PASSWORD)
+    message_arrives(lab, "welcome", "carl@town.example", "carl", PASSWORD)
     log_in(lab, "bert", "changed")
     assert "far@elsewhere.example" in sh(lab, "bob", "exim4 -bp")
     wait_for_pair(lab)
     assert logs_in(lab, "alice") and logs_in(lab, "bob")
 
 
-def test_a_dead_mail_server_is_restarted(lab):
+def test_dead_mail_server_is_restarted(lab):
     sh(lab, "bob", "systemctl kill --signal=KILL courier-imap")
     wait_for("Courier", lambda: subjects(lab, "carl") == ["welcome"])
 
 
-def test_a_shell_in_home_does_not_keep_the_mail_from_moving(lab):
+def test_shell_in_home_does_not_block_switchover(lab):
     sh(lab, "bob", "systemd-run --working-directory=/home/admin sleep 9999")
     switchover(lab, "mail", "alice")
     assert subjects(lab, "carl") == ["welcome"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from bare_machines import ADDRESS, letter_arrives, set_up_unattended
+from bare_machines import ADDRESS, message_arrives, set_up_unattended
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from waiting import wait_for
 from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_pair,
@@ -23,7 +23,7 @@ postconf -e transport_maps=texthash:/etc/postfix/routes; systemctl restart postf
 printf 'Subject: deferred\\n\\nx\\n' | sendmail far@down.example
 """
 
-# The id that Dovecot has on alice belongs to another account on bob.
+# Dovecot's uid on alice belongs to another account on bob.
 TAKEN_ID = "useradd --system --uid {} --user-group printer"
 
 WAITING = "postqueue -c /etc/postfix-out -j | grep -c far@elsewhere.example"
@@ -33,114 +33,115 @@ SRS = "postmap -q a@far.example tcp:127.0.0.1:10001"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("t", FOR_TOWN, TOWN + IN_USE) as made:
-        wait_for("the queued message", lambda: succeeds(made, "alice", WAITING))
-        wait_for("the deferred message", lambda: succeeds(made, "alice", DEFERRED))
-        sh(made, "bob", TAKEN_ID.format(sh(made, "alice", "id -u dovecot")))
-        for node in made.plan.nodes:
-            sh(made, node, f"echo 'address add {made.plan.address(node)}/24 dev eth0' >/etc/cards")
-        yield made
+    with site("t", FOR_TOWN, TOWN + IN_USE) as lab:
+        wait_for("the queued message", lambda: succeeds(lab, "alice", WAITING))
+        wait_for("the deferred message", lambda: succeeds(lab, "alice", DEFERRED))
+        sh(lab, "bob", TAKEN_ID.format(sh(lab, "alice", "id -u dovecot")))
+        for node in lab.plan.nodes:
+            sh(lab, node, f"echo 'address add {lab.plan.address(node)}/24 dev eth0' >/etc/cards")
+        yield lab
 
 
 def arrives(lab, subject, address=ADDRESS):
-    letter_arrives(lab, subject, ANNA, ANNA, PASSWORD, address)
+    message_arrives(lab, subject, ANNA, ANNA, PASSWORD, address)
 
 
 def refused(lab, *answers):
-    """Return what a setup says that must fail and leave the single server as it was."""
+    """Run a setup that must fail and leave the single server unchanged; return its output."""
     before = sh(lab, "alice", "cat /etc/postfix/*.cf /etc/redis/redis.conf | sha256sum")
-    done = set_up_unattended(lab, *answers)
-    assert done.returncode == 1
+    result = set_up_unattended(lab, *answers)
+    assert result.returncode == 1
     assert subjects(lab, ANNA, lab.plan.address("alice")) == ["old"]
     assert sh(lab, "alice", WAITING) == "1"
     assert sh(lab, "alice", "cat /etc/postfix/*.cf /etc/redis/redis.conf | sha256sum") == before
     for node in lab.plan.nodes:
         assert not sh(lab, node, f"ip -o address show to {ADDRESS}; findmnt -S /dev/san-mail || :")
-    return words(done)
+    return words(result)
 
 
 @pytest.mark.matrix
-def test_a_dry_run_shows_the_steps_and_changes_nothing(lab):
+def test_dry_run_shows_steps_and_changes_nothing(lab):
     state = "cat /etc/passwd /var/lib/dpkg/status | sha256sum; ls /etc/corosync /etc/mailha/* || :"
     before = [sh(lab, node, state) for node in lab.plan.nodes]
     refused(lab, "cluster: no")
     sh(lab, "alice", "rm /etc/mailha/bmc-password")
     sh(lab, "bob", "rm /etc/mailha/bmc-password")
-    said = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run")
-    assert "[open] bob: install the packages" in said and "[open] bob: rehearse" in said
+    output = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run")
+    assert "[open] bob: install the packages" in output and "[open] bob: rehearse" in output
     assert [sh(lab, node, state) for node in lab.plan.nodes] == before
 
 
 @pytest.mark.matrix
-def test_the_mail_server_cannot_belong_to_the_machine(lab):
+def test_mail_server_cannot_be_excluded(lab):
     assert "it is the mail server" in refused(lab, "machine: dovecot")
 
 
 @pytest.mark.matrix
-def test_a_listener_on_the_address_of_one_node_is_refused_before_any_change(lab):
-    own = lab.plan.address("alice")
-    sh(lab, "alice", f"postconf -e inet_interfaces=127.0.0.1,{own}; systemctl restart postfix@-")
-    said = refused(lab)
+def test_listener_on_node_address_is_refused(lab):
+    node_address = lab.plan.address("alice")
+    sh(lab, "alice",
+       f"postconf -e inet_interfaces=127.0.0.1,{node_address}; systemctl restart postfix@-")
+    output = refused(lab)
     sh(lab, "alice", "postconf -e inet_interfaces=all; systemctl restart postfix@-")
-    assert f"listens on {own}:25" in said and "/etc/postfix/main.cf" in said
+    assert f"listens on {node_address}:25" in output and "/etc/postfix/main.cf" in output
     assert not succeeds(lab, "bob", "id vmail")
 
 
 @pytest.mark.matrix
-def test_a_missing_resource_agent_is_refused_before_any_change(lab):
+def test_missing_resource_agent_is_refused(lab):
     agent = "/usr/lib/ocf/resource.d/heartbeat/Filesystem"
     sh(lab, "bob", f"mv {agent} /root")
-    said = refused(lab)
+    output = refused(lab)
     sh(lab, "bob", f"mv /root/Filesystem {agent}")
-    assert f"{agent} does not exist on bob" in said and not succeeds(lab, "bob", "id vmail")
+    assert f"{agent} does not exist on bob" in output and not succeeds(lab, "bob", "id vmail")
 
 
 @pytest.mark.matrix
-def test_a_version_that_the_standby_cannot_get_is_refused_before_any_change(lab):
+def test_version_unavailable_on_standby_is_refused(lab):
     sh(lab, "alice", "sed -i '/^Package: opendkim$/,/^Version/ s/^Version: .*/&+own/' "
        "/var/lib/dpkg/status")
-    said = refused(lab)
+    output = refused(lab)
     sh(lab, "alice", "sed -i 's/+own$//' /var/lib/dpkg/status")
-    assert "opendkim" in said and not succeeds(lab, "bob", "id vmail")
+    assert "opendkim" in output and not succeeds(lab, "bob", "id vmail")
 
 
 @pytest.mark.matrix
-def test_a_closed_firewall_of_the_standby_ends_with_the_single_server(lab):
+def test_closed_firewall_on_standby_rolls_back(lab):
     sh(lab, "bob", f"{INSTALL} nftables")
     sh(lab, "bob", "nft add table inet own; "
        "nft add chain inet own in '{ type filter hook input priority 0; }'; "
        "nft add rule inet own in iifname != lo tcp dport 993 drop")
-    said = refused(lab)
+    output = refused(lab)
     sh(lab, "bob", "nft delete table inet own")
-    assert f"alice cannot reach port 993 of {ADDRESS} on bob" in said
-    assert "The single server runs on alice as before" in said
+    assert f"alice cannot reach port 993 of {ADDRESS} on bob" in output
+    assert "The single server runs on alice as before" in output
 
 
 @pytest.mark.matrix
-def test_a_filter_that_does_not_start_on_the_standby_ends_with_the_single_server(lab):
+def test_filter_that_fails_on_standby_rolls_back(lab):
     drop_in = "/run/systemd/system/postsrsd.service.d"
     sh(lab, "bob", f"mkdir -p {drop_in}; printf '[Service]\\nExecStartPre=/bin/false\\n' "
        f">{drop_in}/broken.conf")
-    said = refused(lab)
+    output = refused(lab)
     sh(lab, "bob", f"rm -r {drop_in}")
-    assert "postsrsd.service does not listen on port 10001 on bob" in said
+    assert "postsrsd.service does not listen on port 10001 on bob" in output
 
 
 @pytest.mark.matrix
-def test_mail_that_would_stay_behind_ends_with_the_single_server(lab):
-    """Logs do not move, and this user has his mail among them."""
+def test_mail_outside_the_moved_directories_rolls_back(lab):
+    """Logs do not move, and the mail of this user is in /var/log."""
     sh(lab, "alice", "install -d -o vmail /var/log/odd; "
        "echo 'odd@town.example:{PLAIN}x:5000:5000::/var/log/odd/odd::' >>/etc/dovecot/users; "
        "doveadm reload; until echo x | doveadm save -u odd@town.example; do :; done")
-    said = refused(lab)
+    output = refused(lab)
     sh(lab, "alice", "sed -i '/^odd@/d' /etc/dovecot/users")
-    assert "odd@town.example has 1 messages on alice and 0 on bob" in said
+    assert "odd@town.example has 1 messages on alice and 0 on bob" in output
 
 
-def test_the_whole_site_moves_and_the_rehearsal_leaves_no_trace(lab):
-    done = set_up_unattended(lab)
-    assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(done)
-    assert words(done).count(f"a test message for {ANNA} is stored in the mailbox") == 2
+def test_whole_site_moves_and_rehearsal_leaves_no_trace(lab):
+    result = set_up_unattended(lab)
+    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(result)
+    assert words(result).count(f"a test message for {ANNA} is stored in the mailbox") == 2
     assert subjects(lab, ANNA) == ["old"] and sh(lab, "alice", WAITING) == "1"
     log = sh(lab, "alice", "journalctl --quiet --identifier=postfix/master")
     assert "daemon started" in log and "reload" not in log, "a reload delivers messages twice"
@@ -148,12 +149,12 @@ def test_the_whole_site_moves_and_the_rehearsal_leaves_no_trace(lab):
     assert sh(lab, "bob", "ss -Hltn | grep -v ':22 ' || :") == ""
 
 
-def test_the_standby_does_not_get_the_address_of_the_other_node_by_a_script(lab):
+def test_file_with_node_address_is_not_synced(lab):
     sh(lab, "alice", "mailha sync push")
     assert lab.plan.address("bob") in sh(lab, "bob", "cat /etc/cards")
 
 
-def test_a_dead_service_is_restarted_alone(lab):
+def test_dead_service_is_restarted_alone(lab):
     mail = "systemctl show --property=MainPID --value dovecot postfix@-"
     before = sh(lab, "alice", mail)
     for unit in ("redis-server", "notices"):
@@ -164,23 +165,23 @@ def test_a_dead_service_is_restarted_alone(lab):
     assert sh(lab, "alice", mail) == before
 
 
-def test_outgoing_mail_was_refused_by_the_second_instance(lab):
+def test_second_instance_accepts_outgoing_mail(lab):
     sh(lab, "alice", "echo x | sendmail new@abroad.example")
     wait_for("the message", lambda: succeeds(
         lab, "alice", "postqueue -c /etc/postfix-out -j | grep -c new@abroad.example"))
     assert ADDRESS in sh(lab, "alice", "postconf -c /etc/postfix-out -P")
 
 
-def test_a_dead_filter_was_no_danger(lab):
+def test_dead_filter_is_reported_as_outage(lab):
     assert "Mail is accepted, and bob can take over" in sh(lab, "alice", "mailha status --probe")
     sh(lab, "alice", "systemctl stop opendkim; for run in 1 2; do mailha watch; done")
-    said = lab.execute("bob", ["mailha"], timeout=60, check=False)
+    result = lab.execute("bob", ["mailha"], timeout=60, check=False)
     sh(lab, "alice", "systemctl start opendkim; mailha watch")
-    assert said.returncode == 4 and "answers '451 4.7.1 Service unavailable" in words(said)
-    assert "on alice: systemctl restart opendkim.service" in said.stdout
+    assert result.returncode == 4 and "answers '451 4.7.1 Service unavailable" in words(result)
+    assert "on alice: systemctl restart opendkim.service" in result.stdout
 
 
-def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):
+def test_whole_site_fails_over_after_power_cut(lab):
     sh(lab, "alice", "echo mbox >/var/mail/carl; touch /var/mail/carl.lock")
     sh(lab, "alice", "redis-cli set learnt yes; "
        f"echo 'new@town.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/new::' "
@@ -202,7 +203,7 @@ def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):
 
 
 @pytest.mark.matrix
-def test_jobs_run_on_the_active_node_alone(lab):
+def test_jobs_run_only_on_active_node(lab):
     wait_for_pair(lab)
     wait_for("the job", lambda: succeeds(lab, "bob", "grep bob /var/lib/notices/job"))
     sh(lab, "alice", "systemctl start cron redis-server notices")
@@ -210,7 +211,7 @@ def test_jobs_run_on_the_active_node_alone(lab):
 
 
 @pytest.mark.matrix
-def test_a_service_that_stays_down_is_reported_and_the_mail_moves_without_it(lab):
+def test_broken_service_is_reported_and_allows_switchover(lab):
     sh(lab, "bob", "chmod 644 /opt/notices/run; systemctl kill notices")
     wait_for("the finding", lambda: "notices.service" in check(lab, "bob").stdout)
     switchover(lab, "dovecot", "alice")
@@ -220,15 +221,16 @@ def test_a_service_that_stays_down_is_reported_and_the_mail_moves_without_it(lab
 
 
 @pytest.mark.matrix
-def test_a_new_service_is_a_finding_and_setup_takes_it_in_while_the_mail_runs(lab):
+def test_new_service_is_reported_and_added_without_restart(lab):
     sh(lab, "alice", f"{INSTALL} memcached; mkdir /var/lib/counter; "
        "echo 7 >/var/lib/counter/value; "
        "printf '[Service]\\nWorkingDirectory=/var/lib/counter\\nExecStart=python3 -m http.server "
        "8081\\n[Install]\\nWantedBy=multi-user.target\\n' >/etc/systemd/system/counter.service; "
        "systemctl enable --now counter")
-    said = check(lab, "bob")
-    assert said.returncode == 1 and "[site-service]" in said.stdout and "[site-data]" in said.stdout
-    assert "memcached.service" in said.stdout and "/var/lib/counter" in said.stdout
+    result = check(lab, "bob")
+    assert result.returncode == 1 and "[site-service]" in result.stdout \
+        and "[site-data]" in result.stdout
+    assert "memcached.service" in result.stdout and "/var/lib/counter" in result.stdout
     mail = "systemctl show --property=MainPID --value dovecot postfix@- redis-server"
     before = sh(lab, "alice", mail)
     assert set_up_unattended(lab).returncode == 0
@@ -240,8 +242,8 @@ def test_a_new_service_is_a_finding_and_setup_takes_it_in_while_the_mail_runs(la
 
 
 @pytest.mark.matrix
-def test_a_shutdown_of_the_active_node_is_a_switchover(lab):
-    """systemd holds each stop back until Pacemaker has ended, which waits for these stops."""
+def test_shutdown_of_active_node_is_a_switchover(lab):
+    """systemd delays each stop job until Pacemaker has exited, and Pacemaker waits for them."""
     lab.shutdown("bob", timeout=80)
     arrives(lab, "last")
     assert "bob" not in sh(lab, "alice", "stonith_admin --history '*' | grep -v 'reboot alice' "

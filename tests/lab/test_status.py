@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha status`, `check` and the alerts, on a site with Rspamd, greylisting and quotas.
 
-The tests start the timer's service themselves, in place of waiting a minute for each run.
-bench/alerts measures the real times.
+The tests start the timer's service directly, instead of waiting a minute for each run. bench/alerts
+measures the real times.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ STOP_POLICY, REPAIR_POLICY = down("postgrey")
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("f", FOR_FIRM, FIRM, mebibytes=1024) as made:
-        assert set_up_unattended(made).returncode == 0
-        yield made
+    with site("f", FOR_FIRM, FIRM, mebibytes=1024) as lab:
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 @pytest.fixture(scope="module")
@@ -43,7 +43,7 @@ def outside(lab):
 
 @pytest.fixture
 def relay(lab, outside):
-    """Return the relay without any message, while all is well."""
+    """Wait until the pair is healthy, and return the relay with no messages."""
     wait_for("a healthy pair", lambda: run_timer(lab) and status(lab).returncode == 0)
     run_timer(lab)
     outside.messages.clear()
@@ -65,7 +65,7 @@ def report(lab, *options, node="alice"):
 
 
 def alert(lab, relay):
-    """Return the subject of the first alert; two more runs send no other."""
+    """Return the subject of the first alert. Two more runs must not send another alert."""
     wait_for("the alert", lambda: run_timer(lab) and relay.messages)
     run_timer(lab)
     run_timer(lab)
@@ -80,16 +80,16 @@ def all_clear(lab, relay):
 
 def test_both_nodes_show_the_same_healthy_screen(lab, relay):
     for node in lab.plan.nodes:
-        said = lab.execute(node, ["mailha"], timeout=60)
-        assert said.stdout.startswith("Mail flows, and bob can take over.\n")
-        assert "Dovecot runs on alice" in said.stdout and len(said.stdout.splitlines()) < 24
-        assert "\x1b" not in said.stdout
+        result = lab.execute(node, ["mailha"], timeout=60)
+        assert result.stdout.startswith("Mail flows, and bob can take over.\n")
+        assert "Dovecot runs on alice" in result.stdout and len(result.stdout.splitlines()) < 24
+        assert "\x1b" not in result.stdout
     assert "\x1b[32m" in sh(lab, "bob", "TERM=xterm script -qc mailha /dev/null")
     assert "No danger" in check(lab, "bob").stdout
     assert subjects(lab, "probe@firm.example") is not None and not relay.messages
 
 
-def test_test_messages_do_not_pile_up_and_other_mail_in_that_mailbox_stays(lab, relay):
+def test_probe_deletes_only_its_test_messages(lab, relay):
     sh(lab, "alice", "printf 'Subject: mine\\n\\nx\\n' | doveadm save -u probe@firm.example")
     status(lab, "--probe", node="bob")
     wait_for("the mailbox", lambda: subjects(lab, "probe@firm.example") == ["mine"])
@@ -97,21 +97,21 @@ def test_test_messages_do_not_pile_up_and_other_mail_in_that_mailbox_stays(lab, 
 
 
 @pytest.mark.parametrize("outage", OUTAGES, ids=[outage.name for outage in OUTAGES])
-def test_a_fault_that_pacemaker_does_not_repair_sends_one_alert(lab, relay, outage):
+def test_fault_that_pacemaker_ignores_sends_one_alert(lab, relay, outage):
     sh(lab, "alice", outage.fault)
     try:
         assert outage.words in alert(lab, relay)
         for node in lab.plan.nodes:
-            said = status(lab, node=node)
-            assert said.returncode == outage.code and outage.words in words(said)
-        checked = words(check(lab, "bob"))
-        assert outage.words in checked and ("CRITICAL" in checked) == (outage.code == 4)
+            result = status(lab, node=node)
+            assert result.returncode == outage.code and outage.words in words(result)
+        check_result = words(check(lab, "bob"))
+        assert outage.words in check_result and ("CRITICAL" in check_result) == (outage.code == 4)
     finally:
         sh(lab, "alice", outage.repair)
     all_clear(lab, relay)
 
 
-def test_a_disk_without_inodes_is_full(lab, relay):
+def test_disk_without_free_inodes_is_full(lab, relay):
     sh(lab, "alice", f"mkdir {DISK}/many; cd {DISK}/many; seq 999999 | xargs touch 2>&- || :")
     try:
         alert(lab, relay)
@@ -121,7 +121,7 @@ def test_a_disk_without_inodes_is_full(lab, relay):
     all_clear(lab, relay)
 
 
-def test_mail_that_waits_for_a_full_mailbox_or_a_foreign_server_is_no_outage(lab, relay):
+def test_mail_deferred_by_quota_or_remote_server_is_not_outage(lab, relay):
     sh(lab, "alice", "for to in full@firm.example a@elsewhere.example b@elsewhere.example; do "
        "printf 'Subject: x\\n\\nx\\n' | sendmail $to; done")
     wait_for("the deferred mail", lambda: succeeds(lab, "alice", "postqueue -j | grep -ci quota"))
@@ -129,7 +129,7 @@ def test_mail_that_waits_for_a_full_mailbox_or_a_foreign_server_is_no_outage(lab
     assert flow["state"] == "ok" and flow["queue_age"] == 0
 
 
-def test_local_mail_that_is_stuck_is_found_without_a_test_mailbox(lab, relay):
+def test_stuck_local_mail_is_found_without_test_mailbox(lab, relay):
     before = sh(lab, "alice", f"cat {CONF}")
     for node in lab.plan.nodes:
         sh(lab, node, f"sed -i /^test-/d {CONF}")
@@ -147,7 +147,7 @@ def test_local_mail_that_is_stuck_is_found_without_a_test_mailbox(lab, relay):
         lab.copy_in(node, CONF, f"{before}\n".encode(), 0o600)
 
 
-def test_a_refused_password_is_tried_once(lab, relay):
+def test_refused_password_is_tried_once(lab, relay):
     failures = "journalctl --quiet --identifier=dovecot | grep -c 'auth failed.*probe@' || :"
     before = int(sh(lab, "alice", failures))
     sh(lab, "alice", f"sed -i 's/{PASSWORD}/wrong/' {CONF}")
@@ -157,7 +157,7 @@ def test_a_refused_password_is_tried_once(lab, relay):
     all_clear(lab, relay)
 
 
-def test_an_alert_waits_until_the_relay_takes_it(lab, relay):
+def test_alert_is_retried_until_relay_accepts_it(lab, relay):
     for node in lab.plan.nodes:
         sh(lab, node, f"sed -i 's/:2525/:2526/' {CONF}")
     sh(lab, "alice", STOP_POLICY)
@@ -170,7 +170,7 @@ def test_an_alert_waits_until_the_relay_takes_it(lab, relay):
     all_clear(lab, relay)
 
 
-def test_the_all_clear_comes_from_the_node_that_has_the_mail_by_then(lab, relay):
+def test_all_clear_comes_from_new_active_node(lab, relay):
     sh(lab, "alice", STOP_POLICY)
     alert(lab, relay)
     switchover(lab, "dovecot", "bob")
@@ -181,12 +181,13 @@ def test_the_all_clear_comes_from_the_node_that_has_the_mail_by_then(lab, relay)
     assert report(lab, "--probe")["last_failover"]["time"] is None
 
 
-def test_a_reboot_of_the_standby_shows_in_the_status_and_sends_no_alert(lab, relay):
+def test_standby_reboot_shows_in_status_without_alert(lab, relay):
     lab.shutdown("bob")
     for _ in range(3):
         run_timer(lab)
-    said = status(lab)
-    assert said.returncode == 1 and said.stdout.startswith("bob is off: no failover is possible.")
+    result = status(lab)
+    assert result.returncode == 1 \
+        and result.stdout.startswith("bob is off: no failover is possible.")
     lab.poweron("bob")
     wait_for("a healthy pair", lambda: run_timer(lab) and status(lab).returncode == 0)
     assert not relay.messages
@@ -200,7 +201,7 @@ def test_both_nodes_in_standby_send_one_alert(lab, relay):
     all_clear(lab, relay)
 
 
-def test_a_standby_that_has_lost_power_is_reported_at_once(lab, relay):
+def test_power_loss_of_standby_is_reported_at_once(lab, relay):
     sh(lab, "alice", "crm_attribute --name stonith-action --update off")
     lab.poweroff("bob")
     assert alert(lab, relay).endswith("bob is off: no failover is possible")
@@ -209,7 +210,7 @@ def test_a_standby_that_has_lost_power_is_reported_at_once(lab, relay):
     all_clear(lab, relay)
 
 
-def test_the_survivor_reports_that_it_cannot_fence_and_then_the_failover(lab, relay):
+def test_survivor_reports_failed_fencing_then_failover(lab, relay):
     lab.pull_plug("alice")
     assert "has not been fenced" in alert(lab, relay)
     assert status(lab, node="bob").returncode == 4
@@ -225,7 +226,7 @@ def test_the_survivor_reports_that_it_cannot_fence_and_then_the_failover(lab, re
              timeout=900)
 
 
-def test_a_node_that_boots_alone_says_so(lab, outside):
+def test_node_that_boots_alone_sends_an_alert(lab, outside):
     for node in lab.plan.nodes:
         lab.shutdown(node)
     outside.messages.clear()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha switchover`, `maintenance` and `takeover` on a pair that setup has made.
 
-Messages arrive during each test, and none that was acknowledged may be missing at its end.
+Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mirrored import Traffic, active, other, task
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.matrix     # test_cluster_switchover shows Pacemaker's own commands
+pytestmark = pytest.mark.matrix     # test_cluster_switchover covers Pacemaker's commands
 
 USER = "anna@town.example"
 
@@ -26,11 +26,11 @@ USER = "anna@town.example"
 @pytest.fixture(scope="module")
 def lab(image):
     with machines("o", dovecot_site.package_defaults, disks={"mail": 256},
-                  layers=(DOVECOT,)) as made:
-        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
-        let_in(made)
-        assert set_up_unattended(made).returncode == 0
-        yield made
+                  layers=(DOVECOT,)) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        let_in(lab)
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 @pytest.fixture(autouse=True)
@@ -51,17 +51,17 @@ def constraints(lab, node):
 
 
 @pytest.mark.parametrize("on_the_standby", [False, True])
-def test_a_switchover_returns_when_mail_flows_and_leaves_no_constraint(lab, on_the_standby):
+def test_switchover_waits_for_mail_and_leaves_no_constraint(lab, on_the_standby):
     node = active(lab)
     before = constraints(lab, node)
     sh(lab, node, f"echo {node} >/etc/dovecot/just-written")
-    done = task(lab, other(lab, node) if on_the_standby else node, "switchover", "--yes")
-    assert done.returncode == 0 and f"Mail is accepted, and {node} can take over" in done.stdout
+    result = task(lab, other(lab, node) if on_the_standby else node, "switchover", "--yes")
+    assert result.returncode == 0 and f"Mail is accepted, and {node} can take over" in result.stdout
     assert active(lab) == other(lab, node) and constraints(lab, node) == before
     assert sh(lab, other(lab, node), "cat /etc/dovecot/just-written") == node
 
 
-def test_a_dry_run_and_a_no_change_nothing(lab):
+def test_dry_run_and_answer_no_change_nothing(lab):
     node = active(lab)
     assert "[open]" in task(lab, node, "switchover", "--dry-run").stdout
     assert task(lab, node, "switchover", answer="n\n").returncode == 1
@@ -69,35 +69,36 @@ def test_a_dry_run_and_a_no_change_nothing(lab):
     assert task(lab, node, "switchover", node, "--yes").returncode == 0 and active(lab) == node
 
 
-def test_a_switchover_goes_on_when_its_terminal_is_gone(lab):
+def test_switchover_continues_without_its_terminal(lab):
     node = active(lab)
-    sh(lab, node, "mailha switchover --yes >/run/said 2>&1 & echo $! >/run/pid")
-    wait_for("the move", lambda: succeeds(lab, node, "grep -c '^[a-z]*: switch over' /run/said"))
+    sh(lab, node, "mailha switchover --yes >/run/output 2>&1 & echo $! >/run/pid")
+    wait_for("the switchover",
+             lambda: succeeds(lab, node, "grep -c '^[a-z]*: switch over' /run/output"))
     sh(lab, node, "kill -9 $(cat /run/pid)")
     for caller in lab.plan.nodes:
         assert "is running on" in task(lab, caller, "maintenance", "on", "--yes").stderr
-    done = task(lab, node, "switchover", "--yes")
-    assert done.returncode == 0 and "is already running" in done.stdout
+    result = task(lab, node, "switchover", "--yes")
+    assert result.returncode == 0 and "is already running" in result.stdout
     assert active(lab) == other(lab, node) and "cli-" not in constraints(lab, node)
 
 
-def test_a_target_that_could_not_serve_is_refused(lab):
+def test_unsuitable_target_is_refused(lab):
     node = active(lab)
     sh(lab, other(lab, node), "systemctl mask --runtime dovecot")
-    done = task(lab, node, "switchover", "--yes")
+    result = task(lab, node, "switchover", "--yes")
     sh(lab, other(lab, node), "systemctl unmask --runtime dovecot")
-    assert done.returncode == 1 and "systemctl unmask" in done.stderr and active(lab) == node
+    assert result.returncode == 1 and "systemctl unmask" in result.stderr and active(lab) == node
 
 
 @pytest.mark.parametrize("unit", ["dovecot.service", "postfix@-.service"])
-def test_the_mail_comes_back_if_it_does_not_start_there(lab, traffic, unit):
+def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
     node = active(lab)
     drop_in = f"/run/systemd/system/{unit}.d"
     sh(lab, other(lab, node), f"mkdir -p {drop_in}; printf '[Service]\\nExecStartPre=/bin/false\\n'"
        f" >{drop_in}/broken.conf; systemctl daemon-reload")
-    done = task(lab, node, "switchover", "--yes")
+    result = task(lab, node, "switchover", "--yes")
     try:
-        assert done.returncode == 1 and f"they run on {node} again" in done.stderr
+        assert result.returncode == 1 and f"they run on {node} again" in result.stderr
         traffic.flows("on the old node")
         assert "cli-" not in constraints(lab, node)
     finally:
@@ -105,39 +106,40 @@ def test_the_mail_comes_back_if_it_does_not_start_there(lab, traffic, unit):
            "systemctl reset-failed; crm_resource --cleanup")
 
 
-def test_a_node_in_maintenance_is_rebooted_and_the_last_node_is_refused(lab, traffic):
+def test_maintenance_survives_reboot_and_refuses_last_node(lab, traffic):
     node = active(lab)
-    rest = other(lab, node)
-    said = runbooks.play(lab, node, "maintenance.on", "mailha-dovecot", on="on --yes")
-    assert active(lab) == rest and "no failover is possible" in said
+    survivor = other(lab, node)
+    output = runbooks.play(lab, node, "maintenance.on", "mailha-dovecot", on="on --yes")
+    assert active(lab) == survivor and "no failover is possible" in output
     for command in (["maintenance", "on"], ["switchover"]):
-        refused = task(lab, rest, *command, "--yes")
+        refused = task(lab, survivor, *command, "--yes")
         assert refused.returncode == 1 and f"mailha maintenance off {node}" in refused.stderr
     lab.shutdown(node)
-    assert "is not online yet" in task(lab, rest, "maintenance", "off", "--yes").stderr
+    assert "is not online yet" in task(lab, survivor, "maintenance", "off", "--yes").stderr
     lab.poweron(node)
     wait_for_pair(lab)
-    runbooks.play(lab, rest, "maintenance.off", "mailha-dovecot", off="off --yes")
-    assert active(lab) == rest and not succeeds(lab, rest, "crm_mon -1 | grep standby")
+    runbooks.play(lab, survivor, "maintenance.off", "mailha-dovecot", off="off --yes")
+    assert active(lab) == survivor and not succeeds(lab, survivor, "crm_mon -1 | grep standby")
 
 
-def test_a_takeover_is_refused_while_the_other_node_answers(lab):
+def test_takeover_is_refused_while_other_node_responds(lab):
     node = active(lab)
     standby = other(lab, node)
     assert "is online" in task(lab, standby, "takeover", "--yes").stderr
     sh(lab, standby, "systemctl stop pacemaker corosync")
-    done = task(lab, node, "takeover", "--yes", answer=f"{standby}\n")
+    result = task(lab, node, "takeover", "--yes", answer=f"{standby}\n")
     sh(lab, standby, "systemctl start corosync pacemaker")
-    assert done.returncode == 1 and f"{standby} may still be running" in done.stderr
+    assert result.returncode == 1 and f"{standby} may still be running" in result.stderr
 
 
-def test_a_takeover_after_a_pulled_plug_needs_the_typed_name(lab, traffic):
+def test_takeover_after_pulled_plug_needs_typed_name(lab, traffic):
     node = active(lab)
     survivor = other(lab, node)
     lab.pull_plug(node)
     wait_for("the finding", lambda: "mailha takeover" in task(lab, survivor, "status").stdout)
     refused = task(lab, survivor, "takeover", "--yes", answer="yes\n")
-    assert refused.returncode == 1 and "unplugged all power cables" in words(refused) and not active(lab)
+    assert refused.returncode == 1 and "unplugged all power cables" in words(refused) \
+        and not active(lab)
     assert task(lab, survivor, "takeover", "--yes", answer=f"{node}\n").returncode == 0
     traffic.flows("after the takeover")
     wait_for("the end of all fencing", lambda: not succeeds(lab, survivor, "pgrep fence_ipmi"))
@@ -146,20 +148,20 @@ def test_a_takeover_after_a_pulled_plug_needs_the_typed_name(lab, traffic):
 
 
 @pytest.mark.parametrize("has_bmc", [True, False])
-def test_a_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
+def test_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
     node = active(lab)
     dead = other(lab, node)
     lab.poweroff(node)
     (lab.poweroff if has_bmc else lab.pull_plug)(dead)
     lab.poweron(node)
     if has_bmc:
-        # The administrator is quicker than the cluster.
+        # The administrator runs the command before the cluster has started.
         wait_for("the boot", lambda: succeeds(lab, node, "systemctl is-active basic.target"))
     else:
         wait_for("the boot", lambda: booted(lab, node))
         wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
-    done = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
-    assert done.returncode == 0 and ("cannot be fenced. If" in done.stdout) != has_bmc
+    result = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
+    assert result.returncode == 0 and ("cannot be fenced. If" in result.stdout) != has_bmc
     traffic.flows("after the takeover")
     wait_for("the end of all fencing", lambda: not succeeds(lab, node, "pgrep fence_ipmi"))
     lab.plug_in(dead)

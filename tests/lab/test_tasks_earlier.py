@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The tasks on a pair of an earlier release that is not converted, while messages arrive."""
+"""The tasks on an unconverted pair of an earlier release, while messages arrive."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ USER = "anna@town.example"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with earlier_pair("e") as made:
-        yield made
+    with earlier_pair("e") as lab:
+        yield lab
 
 
 @pytest.fixture(autouse=True)
@@ -36,26 +36,26 @@ def traffic(lab, monkeypatch):
     sent.require_all()
 
 
-def test_a_backup_has_the_mailboxes(lab):
+def test_backup_contains_the_mailboxes(lab):
     assert task(lab, "alice", "backup", "--", "tar", "-cf", "/root/mail.tar").returncode == 0
     assert succeeds(lab, "alice", "tar -tf /root/mail.tar | grep -c 'vmail/.*anna'")
 
 
-def test_a_node_is_taken_out_and_replaced(lab, traffic):
+def test_node_in_maintenance_is_replaced(lab, traffic):
     sh(lab, "bob", "echo '* * * * * root true' >/etc/cron.d/nightly")
     assert task(lab, "alice", "maintenance", "on", "--yes").returncode == 0 and active(lab) == "bob"
     lab.shutdown("alice")
     install_again(lab, "alice")
-    done = replace(lab, "bob", "alice")
-    assert done.returncode == 0 and "gets no cron jobs" in words(done)
+    result = replace(lab, "bob", "alice")
+    assert result.returncode == 0 and "gets no cron jobs" in words(result)
     assert not succeeds(lab, "alice", "ls /etc/mailha/site.json || ls /etc/cron.d/nightly")
-    assert "degraded" not in done.stdout
+    assert "degraded" not in result.stdout
     sh(lab, "bob", "rm /etc/cron.d/nightly")
     wait_for("a clean check", lambda: check(lab, "bob").returncode == 0)
     assert task(lab, "bob", "switchover", "--yes").returncode == 0 and active(lab) == "alice"
     traffic.flows("on the new machine")
 
 
-def test_the_way_back_to_one_machine(lab, traffic):
+def test_undo_leaves_one_working_machine(lab, traffic):
     assert task(lab, "bob", "setup", "--undo", "--yes").returncode == 0
     traffic.flows("on one machine")

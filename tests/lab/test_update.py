@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha update` on a pair that setup has made, with newer builds of its installed packages.
 
-Messages arrive during each test, and none that was acknowledged may be missing at its end.
+Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
 from failover import mailboxes
 from failover.mail import Postman, Smtp
 from mailserver.recipe import DOVECOT
-from mirrored import PATIENCE, Traffic, active, ask, other, task
+from mirrored import LONG_TIMEOUT, Traffic, active, other, query, task
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
@@ -77,11 +77,11 @@ def add_repository(lab):
 @pytest.fixture(scope="module")
 def lab(image):
     with machines("u", dovecot_site.package_defaults, disks={"mail": 256},
-                  layers=(DOVECOT,)) as made:
-        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
-        let_in(made)
-        assert set_up_unattended(made).returncode == 0
-        yield made
+                  layers=(DOVECOT,)) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        let_in(lab)
+        assert set_up_unattended(lab).returncode == 0
+        yield lab
 
 
 @pytest.fixture(scope="module")
@@ -114,7 +114,7 @@ def traffic(lab, relay, monkeypatch):
 
 
 def publish(lab, name, *, version="", script="", nodes=("alice", "bob")):
-    """Offer a newer build of a package. script: changes its tree."""
+    """Offer a newer build of a package. script: a shell script that changes the package's tree."""
     for node in nodes:
         for package in [name, *SIBLINGS.get(name, ())]:
             lab.execute(node, ["python3", "-c", BUILD, REPOSITORY, package, version,
@@ -148,15 +148,16 @@ def starts(lab):
 
 
 def finish(lab):
-    """Follow the update on whichever node it runs; return when no node has a task."""
+    """Wait until no node runs the update, and print its logs."""
     def is_over():
-        said = [ask(lab, node, "systemctl is-active mailha-task; attrd_updater -n mailha-task -QA "
-                    "| grep -o update; crm_mon -1 | grep -o standby") for node in lab.plan.nodes]
-        return said == ["inactive\n"] * 2
+        states = [query(lab, node, "systemctl is-active mailha-task; attrd_updater -n mailha-task "
+                        "-QA | grep -o update; crm_mon -1 | grep -o standby")
+                  for node in lab.plan.nodes]
+        return states == ["inactive\n"] * 2
 
-    wait_for("the end of the update", is_over, timeout=PATIENCE)
+    wait_for("the end of the update", is_over, timeout=LONG_TIMEOUT)
     for node in lab.plan.nodes:
-        print(ask(lab, node, "cat /run/mailha/task/log /run/mailha/task/record.json"))
+        print(query(lab, node, "cat /run/mailha/task/log /run/mailha/task/record.json"))
 
 
 def require_finished(lab, relay=None):
@@ -170,9 +171,9 @@ def require_finished(lab, relay=None):
     assert not relay or [message["Subject"] for message in relay.messages] == []
 
 
-def test_with_nothing_to_update_nothing_changes(lab):
-    done = task(lab, "bob", "update", "--yes")
-    assert done.returncode == 0 and "nothing to update" in done.stdout
+def test_nothing_to_update_changes_nothing(lab):
+    result = task(lab, "bob", "update", "--yes")
+    assert result.returncode == 0 and "nothing to update" in result.stdout
 
 
 @pytest.mark.parametrize("name, version, nodes, refusal", [
@@ -180,26 +181,26 @@ def test_with_nothing_to_update_nothing_changes(lab):
     ("dovecot-core", "1:9.1.0-1", ("alice", "bob"), "mailha accept-version dovecot_imapd"),
     ("mariadb-server", "1:99.1.0-1", ("alice", "bob"), "a major version"),
     ("rsync", "", ("alice",), "apt-cache policy rsync")])
-def test_it_refuses_before_any_change(lab, name, version, nodes, refusal):
+def test_unsafe_update_is_refused_before_any_change(lab, name, version, nodes, refusal):
     before = [packages(lab, node) for node in lab.plan.nodes]
     publish(lab, name, version=version, nodes=nodes)
-    done = task(lab, "alice", "update", "--yes")
+    result = task(lab, "alice", "update", "--yes")
     withdraw(lab)
-    assert done.returncode == 1 and refusal in words(done)
+    assert result.returncode == 1 and refusal in words(result)
     assert [packages(lab, node) for node in lab.plan.nodes] == before
 
 
-def test_the_sites_packages_and_mailha_need_no_switchover(lab, relay):
+def test_site_packages_and_mailha_need_no_switchover(lab, relay):
     node, before, started = active(lab), boots(lab), starts(lab)
     standby = other(lab, node)
     automatic = sh(lab, node, "apt-mark showauto")
     sh(lab, node, "mkdir -p /etc/dbconfig-common; "
        "echo \"dbc_upgrade='true'\" >/etc/dbconfig-common/webmail.conf")
     sshd = sh(lab, standby, "systemctl show -p MainPID ssh")
-    # The last three restart what the update itself works with.
+    # The last three packages restart programs that the update itself uses.
     for name in ("postfix", "zlib1g", "mailha", "openssh-server", "systemd"):
         publish(lab, name)
-    # Dovecot is down for longer than two of its monitors take.
+    # Dovecot is down for longer than two monitor intervals.
     publish(lab, "dovecot-core", script="sed -i '2i cp /etc/dbconfig-common/webmail.conf /root; "
             "[ $1 != configure ] || ! mailha here || { systemctl stop dovecot; sleep 25; }' "
             "DEBIAN/postinst")
@@ -232,9 +233,9 @@ def test_both_nodes_reboot_with_one_switchover(lab, relay, on_the_standby):
     else:
         publish(lab, "procps", script="echo '# newer' >>etc/sysctl.conf; "
                 + postinst("touch /run/reboot-required"))
-    done = task(lab, other(lab, node) if on_the_standby else node, "update", "--yes")
-    assert done.returncode == 3 and "to follow the remaining steps" in words(done)
-    assert ("Switchover: one" in done.stdout) == on_the_standby
+    result = task(lab, other(lab, node) if on_the_standby else node, "update", "--yes")
+    assert result.returncode == 3 and "to follow the remaining steps" in words(result)
+    assert ("Switchover: one" in result.stdout) == on_the_standby
     if not on_the_standby:
         followed = task(lab, other(lab, node), "update")
         assert followed.returncode == 0 and f"{node}: reboot" in followed.stdout
@@ -245,21 +246,21 @@ def test_both_nodes_reboot_with_one_switchover(lab, relay, on_the_standby):
     require_finished(lab, relay)
 
 
-def test_a_failing_script_on_the_standby_leaves_the_active_node_untouched(lab):
+def test_failing_script_on_standby_spares_active_node(lab):
     node = active(lab)
     standby, before = other(lab, node), packages(lab, node)
     publish(lab, "rsync", script=postinst("[ ! -e /root/broken ] || { echo no room; exit 1; }"))
     sh(lab, standby, "touch /root/broken")
-    done = task(lab, node, "update", "--yes")
-    assert done.returncode == 1 and packages(lab, node) == before
+    result = task(lab, node, "update", "--yes")
+    assert result.returncode == 1 and packages(lab, node) == before
     assert re.search(f"apt has failed on {standby} at rsync: .*no room.* Dovecot runs on {node}, "
-                     f"and {standby} is out of service.* 'mailha update' again", words(done))
+                     f"and {standby} is out of service.* 'mailha update' again", words(result))
     sh(lab, standby, "rm /root/broken")
     assert task(lab, standby, "update", "--yes").returncode == 0 and active(lab) == node
     require_finished(lab)
 
 
-def test_a_second_call_waits_for_the_apt_of_a_task_that_was_killed(lab):
+def test_second_run_waits_for_apt_of_killed_task(lab):
     node = active(lab)
     standby = other(lab, node)
     publish(lab, "rsync", script=postinst("[ ! -p /root/pipe ] || cat /root/pipe"))
@@ -267,14 +268,16 @@ def test_a_second_call_waits_for_the_apt_of_a_task_that_was_killed(lab):
     sh(lab, node, "mailha update --yes >/dev/null 2>&1 &")
     wait_for("dpkg", lambda: succeeds(lab, standby, "pgrep -fx 'cat /root/pipe'"))
     sh(lab, node, "systemctl stop mailha-task; "
-       "{ set +e; mailha update --yes; echo code $?; } >/root/said 2>&1 &")
-    wait_for("the second call", lambda: succeeds(lab, node, "grep 'apt is still running' /root/said"))
+       "{ set +e; mailha update --yes; echo code $?; } >/root/output 2>&1 &")
+    wait_for("the second run",
+             lambda: succeeds(lab, node, "grep 'apt is still running' /root/output"))
     sh(lab, standby, "echo >/root/pipe; rm /root/pipe")
-    assert wait_for("its end", lambda: ask(lab, node, "grep ^code /root/said")) == "code 0\n"
+    assert wait_for("the exit code",
+                    lambda: query(lab, node, "grep ^code /root/output")) == "code 0\n"
     require_finished(lab)
 
 
-def test_a_second_call_goes_on_after_a_power_cut_in_dpkg(lab):
+def test_second_run_continues_after_power_cut_in_dpkg(lab):
     node = active(lab)
     standby = other(lab, node)
     publish(lab, "rsync", script=postinst("! mv /root/hang /root/hangs || { sync; sleep 999; }"))
@@ -288,22 +291,22 @@ def test_a_second_call_goes_on_after_a_power_cut_in_dpkg(lab):
     require_finished(lab)
 
 
-def test_a_failing_script_on_the_active_node_leaves_the_mail_running(lab, traffic):
+def test_failing_script_on_active_node_keeps_mail_running(lab, traffic):
     node = active(lab)
     publish(lab, "postfix", script="sed -i '2i [ ! -e /root/broken ] || exit 1' DEBIAN/postinst")
     sh(lab, node, "touch /root/broken")
-    done = task(lab, other(lab, node), "update", "--yes")
-    assert done.returncode == 1 and f"apt has failed on {node} at postfix" in words(done)
+    result = task(lab, other(lab, node), "update", "--yes")
+    assert result.returncode == 1 and f"apt has failed on {node} at postfix" in words(result)
     traffic.flows("after the failure")
     sh(lab, node, "rm /root/broken")
     assert task(lab, node, "update", "--yes").returncode == 0 and active(lab) == node
     require_finished(lab)
 
 
-def test_an_approved_release_comes_with_a_switchover(lab):
+def test_approved_release_is_installed_with_switchover(lab):
     node = active(lab)
     standby = other(lab, node)
-    # The agent asks the program for its version.
+    # The agent gets the version from `dovecot --version`.
     lab.copy_in(node, "/usr/local/sbin/dovecot", b"""#!/bin/sh
 [ "$1" = --version ] || exec /usr/sbin/dovecot "$@"
 dpkg-query -W -f '${source:Upstream-Version}' dovecot-core
@@ -314,7 +317,7 @@ dpkg-query -W -f '${source:Upstream-Version}' dovecot-core
        "-o Dpkg::Options::=--force-confold upgrade")
     assert "mailha accept-version dovecot_imapd" in words(task(lab, node, "update", "--yes"))
     sh(lab, standby, "mailha accept-version dovecot_imapd")
-    done = task(lab, node, "update", "--yes")
-    assert done.returncode == 0 and "degraded" not in done.stdout and active(lab) == standby
+    result = task(lab, node, "update", "--yes")
+    assert result.returncode == 0 and "degraded" not in result.stdout and active(lab) == standby
     assert "9.1.0" in sh(lab, standby, "cat /var/lib/mailha-disk/.mailha-last-run")
     require_finished(lab)

@@ -12,15 +12,15 @@ pytestmark = pytest.mark.matrix
 
 @pytest.fixture(scope="module")
 def pair(image):
-    with watchdog_pair.running(with_disk=True) as made:
-        yield made
+    with watchdog_pair.running(with_disk=True) as pair:
+        yield pair
 
 
 def test_standby_takes_over_after_a_pulled_plug(pair):
     with pair.fault():
         pair.lab.pull_plug(pair.active)
         pair.wait_for_new_mount()
-        assert pair.mounts()[-1].node == pair.standby and not pair.deaths() and pair.away() < 60
+        assert pair.mounts()[-1].node == pair.standby and not pair.deaths() and pair.outage() < 60
 
 
 def test_active_node_wins_a_split_and_the_standby_returns(pair):
@@ -31,4 +31,4 @@ def test_active_node_wins_a_split_and_the_standby_returns(pair):
         wait_for("the fencing", lambda: pair.seen(pair.active, "fenced"))
         wait_for("the return after the boot delay", pair.cluster.all_run)
         assert set(pair.deaths()) == {pair.standby}
-        assert len(pair.mounts()) == 1 and pair.away() < 10
+        assert len(pair.mounts()) == 1 and pair.outage() < 10

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Faults of a pair with watchdogs and a witness. With -s each test prints what it has measured.
+"""Faults of a pair with watchdogs and a witness. With -s, each test prints its measurements.
 
-Pair.fault() proves for each one that the mounts never overlap, and that no message is lost.
+Pair.fault() asserts for each fault that the mounts never overlap, and that no message is lost.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 import watchdog_pair
 from waiting import wait_for
-from watchdog_pair import ISOLATED, SPLIT, at, lab, on, play, signal, stall
+from watchdog_pair import ISOLATED, SPLIT, at, lab, on, run_steps, signal, stall
 
 from failover.watchdogs import WITNESS
 
@@ -18,33 +18,33 @@ pytestmark = pytest.mark.matrix
 DETECTION, FENCING = 3.6, 20
 """Seconds: token + consensus, and stonith-watchdog-timeout."""
 
-HARDLY = 10.0
-"""Seconds for which a busy machine may accept no message."""
+MAX_PAUSE = 10.0
+"""Seconds without an accepted message that are tolerated on a busy machine."""
 
 
 @pytest.fixture(scope="module")
 def pair(image):
-    with watchdog_pair.running() as made:
-        yield made
+    with watchdog_pair.running() as lab:
+        yield lab
 
 
 def rows(table):
-    """Parametrise by a table: name -> steps, and what is expected. "BMC" in a name enables them."""
+    """Parametrize by a table: name -> (steps, expected). "BMC" in a name enables the BMCs."""
     return pytest.mark.parametrize("bmcs, steps, expected", [
         pytest.param("BMC" in name, steps, expected, id=name.replace(" ", "-"))
         for name, (steps, expected) in table.items()])
 
 
-WITNESS_AWAY = [lab("poweroff", WITNESS), at(8)]
+WITNESS_DOWN = [lab("poweroff", WITNESS), at(8)]
 STANDBY_OFF = [lab("shutdown", "standby"), at(10)]
 MAINTENANCE = on("active", "crm_attribute --name maintenance-mode --update true")
-DARK = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("poweroff", WITNESS)]
+BLACKOUT = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("poweroff", WITNESS)]
 
 
 @rows({
     "plug": ([lab("pull_plug", "active")], 60),
     "plug with BMC": ([lab("pull_plug", "active")], 60),
-    "power while the BMC lives": ([lab("poweroff", "active")], 25),
+    "power off while the BMC works": ([lab("poweroff", "active")], 25),
     "reset": ([lab("reset", "active")], 60),
     "frozen": ([lab("freeze", "active")], 60),
     "corosync hangs": ([signal("STOP", "corosync")], 60),
@@ -56,14 +56,14 @@ DARK = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("poweroff",
     "failed stop": ([on("active", "mount --bind /bin/false /usr/lib/ocf/resource.d/heartbeat/"
                                   "Filesystem; crm_resource --move --resource dovecot")], 70),
     "split and only the standby sees the witness": (ISOLATED, 60),
-    "the same and qdevice hangs": ([*ISOLATED, at(5), signal("STOP", "corosync-qdevice")], 60),
+    "isolated and qdevice hangs": ([*ISOLATED, at(5), signal("STOP", "corosync-qdevice")], 60),
     "update restarts corosync": ([on("active", "systemctl restart corosync")], 25)})
 def test_standby_takes_over(pair, bmcs, steps, expected):
     with pair.fault(bmcs=bmcs):
-        play(pair, steps)
+        run_steps(pair, steps)
         pair.wait_for_new_mount()
         assert [mount.node for mount in pair.mounts()] == [pair.active, pair.standby]
-        assert pair.standby not in pair.deaths() and pair.away() < expected
+        assert pair.standby not in pair.deaths() and pair.outage() < expected
 
 
 @rows({
@@ -74,10 +74,10 @@ def test_standby_takes_over(pair, bmcs, steps, expected):
     "split with BMC": ([SPLIT], True),
     "split and only the active sees the witness": (
         [SPLIT, lab("separate", "standby", WITNESS)], True),
-    "witness away": (WITNESS_AWAY, False),
+    "witness down": (WITNESS_DOWN, False),
     "witness restarts": ([lab("reset", WITNESS)], False),
-    "witness away and pacemaker stopped": (
-        [*WITNESS_AWAY, on("standby", "systemctl stop pacemaker")], False),
+    "witness down and pacemaker stopped": (
+        [*WITNESS_DOWN, on("standby", "systemctl stop pacemaker")], False),
     "update restarts corosync of the standby": ([on("standby", "systemctl restart corosync")],
                                                 False),
     "update restarts qdevice": ([on("active", "systemctl restart corosync-qdevice")], False),
@@ -89,23 +89,23 @@ def test_standby_takes_over(pair, bmcs, steps, expected):
 def test_mail_keeps_running(pair, bmcs, steps, expected):
     """expected: whether the standby is reset."""
     with pair.fault(bmcs=bmcs):
-        play(pair, steps)
+        run_steps(pair, steps)
         pair.wait_for_mail(DETECTION + FENCING + 4)
         assert set(pair.deaths()) == ({pair.standby} if expected else set())
-        assert len(pair.mounts()) == 1 and pair.away() < HARDLY
+        assert len(pair.mounts()) == 1 and pair.outage() < MAX_PAUSE
 
 
-def test_mail_disk_that_hangs_resets_no_node(pair):
+def test_hanging_mail_disk_resets_no_node(pair):
     with pair.fault():
         pair.sh(pair.active, "fsfreeze -f /srv/dovecot; sleep 18; fsfreeze -u /srv/dovecot")
         pair.wait_for_mail(18)
-        assert not pair.deaths() and len(pair.mounts()) == 1 and pair.away() > 17
+        assert not pair.deaths() and len(pair.mounts()) == 1 and pair.outage() > 17
 
 
 @rows({
-    "witness away and standby stopped": (
-        [*WITNESS_AWAY, on("standby", "systemctl stop corosync")], 30),
-    "witness away and standby lost": ([*WITNESS_AWAY, lab("pull_plug", "standby")], 30),
+    "witness down and standby stopped": (
+        [*WITNESS_DOWN, on("standby", "systemctl stop corosync")], 30),
+    "witness down and standby lost": ([*WITNESS_DOWN, lab("pull_plug", "standby")], 30),
     "standby off and qnetd restarts": (
         [*STANDBY_OFF, on(WITNESS, "systemctl restart corosync-qnetd")], 30),
     "standby off and qdevice restarts": (
@@ -113,9 +113,9 @@ def test_mail_disk_that_hangs_resets_no_node(pair):
     "standby off and witness lost": ([*STANDBY_OFF, lab("poweroff", WITNESS)], 40),
     "isolated in maintenance": ([MAINTENANCE, *ISOLATED], DETECTION + FENCING)})
 def test_active_node_without_quorum_resets_itself(pair, bmcs, steps, expected):
-    """The price of a witness. Pair.fault() also proves that the mail returns with the votes."""
+    """This is the drawback of a witness. Pair.fault() asserts that mail returns with the votes."""
     with pair.fault(bmcs=bmcs):
-        play(pair, steps)
+        run_steps(pair, steps)
         assert wait_for("the reset", lambda: pair.deaths().get(pair.active)) < expected
 
 
@@ -123,15 +123,15 @@ def test_active_node_without_quorum_resets_itself(pair, bmcs, steps, expected):
     pytest.param(False, ("standby", WITNESS), id="one-node-and-witness"),
     pytest.param(True, ("standby", WITNESS), id="one-node-and-witness-with-BMC"),
     pytest.param(False, ("active", "standby"), id="both-without-witness")])
-def test_mail_starts_by_itself_after_a_blackout(pair, bmcs, machines):
+def test_mail_starts_automatically_after_blackout(pair, bmcs, machines):
     with pair.fault(bmcs=bmcs):
-        play(pair, [*DARK, *(lab("poweron", machine) for machine in machines)])
+        run_steps(pair, [*BLACKOUT, *(lab("poweron", machine) for machine in machines)])
         pair.wait_for_new_mount()
-        assert not pair.deaths() and pair.away() < 120
+        assert not pair.deaths() and pair.outage() < 120
 
 
 def fence_standby_and_switch_over(pair):
-    """Make a node active that its watchdog has fenced. The switchover must not wait."""
+    """Fence the standby by its watchdog, then switch over to it. That must not be delayed."""
     with pair.fault():
         pair.lab.reset(pair.standby)
         wait_for("the fencing", lambda: pair.seen(pair.active, "fenced"))
@@ -139,7 +139,7 @@ def fence_standby_and_switch_over(pair):
     with pair.fault():
         pair.sh(pair.active, "crm_resource --move --resource dovecot")
         pair.wait_for_new_mount()
-        assert pair.margins()[0] < HARDLY and not pair.deaths()
+        assert pair.margins()[0] < MAX_PAUSE and not pair.deaths()
 
 
 def test_earlier_fencing_delays_no_switchover_and_no_shutdown(pair):
@@ -147,20 +147,20 @@ def test_earlier_fencing_delays_no_switchover_and_no_shutdown(pair):
     with pair.fault():
         pair.lab.shutdown(pair.active)
         pair.wait_for_new_mount()
-        assert pair.margins()[0] < HARDLY and not pair.deaths()
+        assert pair.margins()[0] < MAX_PAUSE and not pair.deaths()
 
 
 def test_earlier_fencing_does_not_hide_a_new_one(pair):
     fence_standby_and_switch_over(pair)
     with pair.fault():
-        play(pair, [stall(5), at(DETECTION + FENCING - 2), signal("STOP", "corosync")])
+        run_steps(pair, [stall(5), at(DETECTION + FENCING - 2), signal("STOP", "corosync")])
         pair.wait_for_new_mount()
-        assert pair.margins()[0] > HARDLY
+        assert pair.margins()[0] > MAX_PAUSE
 
 
-def test_guard_reports_a_witness_that_is_away(pair):
+def test_guard_reports_missing_witness_vote(pair):
     with pair.fault():
         pair.lab.poweroff(WITNESS)
         wait_for("the report", lambda: "the witness 198.51.100.13 gives no vote"
                  in pair.sh(pair.active, "crm_mon -1"))
-        assert len(pair.mounts()) == 1 and pair.away() < HARDLY
+        assert len(pair.mounts()) == 1 and pair.outage() < MAX_PAUSE

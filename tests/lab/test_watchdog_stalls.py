@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node with a watchdog stalls, and rejoins while the other one waits for its reset.
+"""A node with a watchdog stalls, and rejoins while the other node waits for its reset.
 
-Pair.fault() proves for each stall that the mounts never overlap, and that no message is lost.
-With -s each test prints what it has measured.
+Pair.fault() asserts for each stall that the mounts never overlap, and that no message is lost. With
+-s, each test prints its measurements.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import re
 
 import pytest
 import watchdog_pair
-from watchdog_pair import ISOLATED, at, lab, play, signal, stall
+from watchdog_pair import ISOLATED, at, lab, run_steps, signal, stall
 
 from mailha.steps.node_timeout import with_timeout
 
@@ -25,19 +25,19 @@ TIMEOUTS = {
     "setup": (3, 3.6, str),
     "setup-virtual": (10, 10.6, lambda text: with_timeout(text, 10)),
     "corosync-defaults": (3, 6.6, lambda text: re.sub(r"(?m)^ *(consensus|knet_ping).*", "", text))}
-"""The token and the detection time in seconds, and what makes them of the example's file."""
+"""Token timeout and detection time in seconds, and a function that edits the example's file."""
 
 
 @pytest.fixture(scope="module")
 def pair(image, request):
-    with watchdog_pair.running(timeouts=TIMEOUTS[request.param][2]) as made:
-        yield made
+    with watchdog_pair.running(timeouts=TIMEOUTS[request.param][2]) as lab:
+        yield lab
 
 
 def stalls(name):
-    """Return the steps of each fault by its name, and whether the standby must take over."""
+    """Return a dict: fault name -> (steps, True if the standby must take over)."""
     token, detection, _ = TIMEOUTS[name]
-    # Shortly before the node would hear that it was fenced.
+    # `late` is shortly before the node would be notified of its fencing.
     late, lost = at(detection + FENCING - 2), math.ceil(detection) + 1
     faults = {}
     for seconds in range(token, math.ceil(detection) + 6):
@@ -59,6 +59,6 @@ def stalls(name):
     indirect=["pair"], scope="module")
 def test_stall_never_gives_two_mounts(pair, steps, takes_over):
     with pair.fault():
-        play(pair, steps)
-        pair.wait_for_new_mount() if takes_over else pair.wait_for_calm()
-        assert pair.away() < 120
+        run_steps(pair, steps)
+        pair.wait_for_new_mount() if takes_over else pair.wait_until_idle()
+        assert pair.outage() < 120

@@ -36,10 +36,10 @@ def pair(image, tmp_path_factory):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(watchdog_pair, "WatchdogCluster", Paired)
-        with watchdog_pair.running() as made:
+        with watchdog_pair.running() as pair:
             for node in NODES:
-                made.sh(node, "mailha guards on dovecot_imapd; mailha guards on postfix")
-            yield made
+                pair.sh(node, "mailha guards on dovecot_imapd; mailha guards on postfix")
+            yield pair
 
 
 def mailha(pair, node, *arguments):
@@ -56,14 +56,14 @@ def chassis(pair):
     return [(entry.node, entry.who, entry.what) for entry in pair.lab.chassis_log(since=pair.start)]
 
 
-def test_a_sound_pair_has_no_findings_and_survives_every_single_fault(pair):
+def test_healthy_pair_has_no_findings_and_passes_prove(pair):
     with pair.fault(bmcs=True):
         assert not findings(pair, pair.active)
         assert "ready: fence_ipmi, watchdog; the witness" in words(mailha(pair, "bob", "status"))
         assert mailha(pair, "bob", "prove").returncode == 0
 
 
-def test_the_drill_uses_the_watchdog_and_gives_the_bmc_back(pair):
+def test_watchdog_drill_restores_bmc_fencing(pair):
     with pair.fault(bmcs=True):
         before = pair.sh(pair.standby, "cibadmin --query --scope configuration")
         drill(pair.lab, USER, PASSWORD, "--watchdog", node=pair.standby)
@@ -76,7 +76,7 @@ def test_the_drill_uses_the_watchdog_and_gives_the_bmc_back(pair):
         assert (pair.active, "ipmi", "power off") in chassis(pair)
 
 
-def test_a_witness_that_is_away_sends_one_alert_and_only_a_switchover_is_allowed(pair):
+def test_lost_witness_alerts_once_and_allows_only_switchover(pair):
     def run_timer():
         return pair.sh(pair.lab.mounts("dovecot")[-1].node, "mailha watch; echo ran")
 
@@ -95,8 +95,8 @@ def test_a_witness_that_is_away_sends_one_alert_and_only_a_switchover_is_allowed
         for command in ("maintenance", "on", "--yes"), ("drill",), ("drill", "--watchdog"):
             assert "the witness does not vote, so" in words(mailha(pair, pair.standby, *command))
         assert mailha(pair, pair.active, "switchover", "--yes").returncode == 0
-        said = words(mailha(pair, pair.active, "why", "--all"))
-        assert "could not reach the witness" in said and "was moved by a switchover" in said
+        output = words(mailha(pair, pair.active, "why", "--all"))
+        assert "could not reach the witness" in output and "was moved by a switchover" in output
         run_timer()
         pair.repair()
         wait_for("the all-clear", lambda: run_timer() and relay.messages[1:], timeout=400)
@@ -105,16 +105,16 @@ def test_a_witness_that_is_away_sends_one_alert_and_only_a_switchover_is_allowed
         assert "all clear" in all_clear and not pair.deaths()
 
 
-def test_why_explains_an_active_node_that_has_lost_the_quorum(pair):
+def test_why_explains_reset_after_lost_quorum(pair):
     with pair.fault():
         pair.lab.separate(pair.active, WITNESS)
         pair.lab.separate(*NODES)
         pair.wait_for_new_mount()
-    said = words(mailha(pair, pair.standby, "why"))
-    assert f"{pair.active} reset itself at" in said and "because it had lost the quorum" in said
+    output = words(mailha(pair, pair.standby, "why"))
+    assert f"{pair.active} reset itself at" in output and "because it had lost the quorum" in output
 
 
-def test_a_cluster_that_is_stopped_under_running_mail_is_critical_on_both_nodes(pair):
+def test_cluster_stopped_under_running_mail_is_critical(pair):
     with pair.fault():
         pair.sh(pair.active, "crm_attribute --name maintenance-mode --update true; "
                              "crm_resource --wait; systemctl stop pacemaker corosync")
@@ -123,7 +123,7 @@ def test_a_cluster_that_is_stopped_under_running_mail_is_critical_on_both_nodes(
                 assert findings(pair, node, command)["watchdog-disarmed"]["level"] == "critical"
 
 
-def test_a_node_without_any_second_vote_says_how_to_go_on(pair):
+def test_node_without_second_vote_shows_how_to_take_over(pair):
     with pair.fault():
         pair.lab.pull_plug(pair.standby)
         wait_for("the fencing", lambda: pair.seen(pair.active, "fenced"))
@@ -133,8 +133,9 @@ def test_a_node_without_any_second_vote_says_how_to_go_on(pair):
         wait_for("the node alone", lambda: pair.active in pair.lab.online(pair.active))
         alone = time.time()
         assert ALONE in words(mailha(pair, pair.active, "takeover", "--yes"))
-        said = words(mailha(pair, pair.active, "why"))
-        assert "because it had lost the quorum" in said and "could not reach the witness" in said
+        output = words(mailha(pair, pair.active, "why"))
+        assert "because it had lost the quorum" in output \
+            and "could not reach the witness" in output
         pair.sh(pair.active, ALONE)
         assert mailha(pair, pair.active, "takeover", "--yes").returncode == 0
         pair.wait_for_mail(alone - pair.start)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair with watchdogs and with mail running, on which one fault after the other is played."""
+"""A pair with watchdogs and running mail, for testing one fault after the other."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from failover.watchdogs import MAIL_DISK, NODES, WITNESS, WatchdogCluster
 from twonode.lab import LabError
 
 DEATHS = {("watchdog", "reset"), ("node", "reboots"), ("node", "sysrq"), ("ipmi", "power off")}
-"""Lines of the chassis log in which the cluster ends a node."""
+"""The entries of the chassis log that show that the cluster has reset or powered off a node."""
 
 WITHOUT_BMCS = """
 cibadmin --delete-all --force --xpath //fencing-level
@@ -36,7 +36,7 @@ systemctl start --no-block pacemaker
 
 @contextlib.contextmanager
 def running(**options):
-    """Have a healthy pair. options: as of WatchdogCluster."""
+    """Start a healthy pair. options: passed to WatchdogCluster."""
     cluster = WatchdogCluster(f"t{os.getpid()}-w", SUITE, post_seconds=5.0, **options)
     with keep(cluster.lab):
         cluster.up()
@@ -52,7 +52,7 @@ class Pair:
 
     @contextlib.contextmanager
     def fault(self, *, bmcs=False):
-        """Play one fault. It must never give two mounts, nor lose an acknowledged message."""
+        """Test one fault. It must not cause two mounts, or lose an acknowledged message."""
         self.repair()
         if not self.cluster.with_disk and bmcs != self._has_bmcs:
             self.cluster.load_fencing() if bmcs else self.sh(NODES[0], WITHOUT_BMCS)
@@ -78,14 +78,14 @@ class Pair:
         self.sh(where["postfix"], "doveadm expunge -A mailbox INBOX all")
 
     def sh(self, machine, script):
-        """Return the output of a script; "" if the machine is not there or dies meanwhile."""
+        """Return the output of a script; "" if the machine is down or dies meanwhile."""
         try:
             return self.lab.execute(machine, ["sh", "-c", script], timeout=180, check=False).stdout
         except (LabError, subprocess.CalledProcessError):
             return ""
 
     def at(self, seconds):
-        """Return at this time after the fault, for its next step."""
+        """Sleep until this many seconds after the fault."""
         time.sleep(max(0.0, self.start + seconds - time.time()))
 
     def repair(self):
@@ -113,10 +113,10 @@ class Pair:
             return False
         return self.cluster.all_run() and (self.cluster.with_disk or self.cluster.witness_votes())
 
-    # -- what has happened since the fault
+    # Observations since the fault
 
     def deaths(self):
-        """Return the seconds after which the cluster has first ended each node."""
+        """Return the seconds from the fault to the first reset or power-off of each node."""
         return {entry.node: entry.when - self.start
                 for entry in reversed(self.lab.chassis_log(since=self.start))
                 if (entry.who, entry.what) in DEATHS}
@@ -131,50 +131,50 @@ class Pair:
         return [later.begin - min(earlier.end, time.time())
                 for earlier, later in zip(mounts, mounts[1:])]
 
-    def away(self):
+    def outage(self):
         """Return the longest time in seconds in which no message was accepted."""
         times = [self.start, *(receipt.when for receipt in
                                self.postman.acknowledged_since(self.start)), time.time()]
         return max(later - earlier for earlier, later in zip(times, times[1:]))
 
     def seen(self, node, kind):
-        """Return the seconds after which a node has logged a kind of record.Happening."""
+        """Return the seconds from the fault to each record.Happening of this kind on a node."""
         return [happening.when - self.start for happening in
                 record.since(self.lab, [node], self.start, node) if happening.kind == kind]
 
     def figures(self):
-        """Return what was measured, in one line."""
+        """Return the measurements as one line."""
         def seconds(values):
             return " ".join(f"{value:.1f}" for value in values) or "-"
 
         deaths = ", ".join(f"{'active' if node == self.active else 'standby'} {when:.1f}"
                            for node, when in self.deaths().items())
-        return (f"mail away {self.away():.1f}; reset {deaths or '-'}; "
+        return (f"outage {self.outage():.1f}; reset {deaths or '-'}; "
                 f"rejoined {seconds(self.seen(self.standby, 'back'))}; "
                 f"fenced {seconds(self.seen(self.standby, 'fenced'))}; "
                 f"mount {seconds(mount.begin - self.start for mount in self.mounts()[1:])}; "
                 f"margin {seconds(self.margins())}; load {os.getloadavg()[0]:.0f}")
 
-    # -- waiting for the outcome
+    # Waiting for the outcome
 
     def wait_for_mail(self, after=0.0):
-        """Wait for a message that is accepted so many seconds after the fault, or later."""
+        """Wait for a message that is accepted at least `after` seconds after the fault."""
         wait_for("an accepted message",
                  lambda: self.postman.acknowledged_since(self.start + after))
 
     def wait_for_new_mount(self):
-        """Wait until a node has mounted the disk again, and serves."""
+        """Wait until a node has mounted the disk again, and accepts mail."""
         mount = wait_for("a new mount", lambda: self.mounts()[1:])[0]
         self.wait_for_mail(mount.begin - self.start)
 
-    def wait_for_calm(self):
-        """Wait until no fencing is due, and mail is accepted."""
-        wait_for("the end of all fencing", self._is_calm)
+    def wait_until_idle(self):
+        """Wait until no fencing is pending, and mail is accepted."""
+        wait_for("the end of all fencing", self._is_idle)
         self.wait_for_mail(time.time() - self.start)
 
-    def _is_calm(self):
-        said = [self.sh(node, "crm_mon -1 --output-as=xml --include=fencing") for node in NODES]
-        views = [ElementTree.fromstring(text) for text in said if "<nodes>" in text]
+    def _is_idle(self):
+        outputs = [self.sh(node, "crm_mon -1 --output-as=xml --include=fencing") for node in NODES]
+        views = [ElementTree.fromstring(text) for text in outputs if "<nodes>" in text]
         return views and not any(view.find(path) is not None for view in views for path in (
             "nodes/node[@unclean='true']", ".//fence_event[@status='pending']",
             ".//resource[@id='postfix'][@active='false']"))
@@ -203,7 +203,7 @@ def stall(seconds):
     return on("active", f"set -- $(pidof corosync); kill -STOP $1; sleep {seconds}; kill -CONT $1")
 
 
-def play(pair, steps):
+def run_steps(pair, steps):
     for step in steps:
         step(pair)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A site on alice and an empty bob, and what the tests of a whole site do with them."""
+"""A site on alice and an empty bob, with helpers for the tests of a whole site."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from waiting import wait_for
 
 @contextlib.contextmanager
 def site(suffix, archive, script, mebibytes=256, disks={}, **options):
-    """Have two machines: alice with a site, and bob without mail software."""
+    """Start two machines: alice with a site, and bob without mail software."""
     with machines(suffix, lambda node, disk: None, disks={"mail": mebibytes, **disks},
                   layers=(archive,), **options) as lab:
         sh(lab, "alice", script)
@@ -24,32 +24,32 @@ def site(suffix, archive, script, mebibytes=256, disks={}, **options):
 
 
 def sh(lab, node, script):
-    """Return what a script prints; it must succeed."""
-    done = lab.execute(node, ["bash", "-euc", script], timeout=900, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout.strip()
+    """Run a script, assert that it succeeds, and return its output."""
+    result = lab.execute(node, ["bash", "-euc", script], timeout=900, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout.strip()
 
 
 def succeeds(lab, node, script):
-    """Return whether a script succeeds; not on a node that is down."""
+    """Return True if a script succeeds; False also if the node is down."""
     try:
         return not lab.execute(node, ["bash", "-euc", script], timeout=120, check=False).returncode
     except (LabError, subprocess.TimeoutExpired, OSError):
         return False
 
 
-def words(done):
-    """Return all that a command has said, on one line."""
-    return " ".join((done.stdout + done.stderr).split())
+def words(result):
+    """Return the stdout and stderr of a command as one line."""
+    return " ".join((result.stdout + result.stderr).split())
 
 
 def check(lab, node):
-    """Return `mailha check` of a node."""
+    """Run `mailha check` on a node, and return the result."""
     return lab.execute(node, ["mailha", "check"], timeout=120, check=False)
 
 
 def subjects(lab, user, address=ADDRESS):
-    """Return the subjects in the inbox of a user, None while the server does not answer."""
+    """Return the subjects in a user's inbox; None if the server does not respond."""
     try:
         client = log_in(lab, user, PASSWORD, address)
         count = int(client.select("INBOX")[1][0])
@@ -61,26 +61,26 @@ def subjects(lab, user, address=ADDRESS):
 
 
 def wait_for_site(lab, node):
-    """Return when the whole site runs on a node. Its jobs start last."""
+    """Wait until the whole site runs on a node. Its jobs start last."""
     wait_for(f"the site on {node}", lambda: succeeds(
         lab, node, f"crm_mon -1 | grep -c 'site_jobs.*Started {node}'"))
 
 
 def power_cut(lab, node, other):
-    """Cut the power of the active node, and return when the other one has the site."""
+    """Cut the power of the active node, and wait until the other node runs the site."""
     lab.poweroff(node)
     wait_for_site(lab, other)
 
 
 def wait_for_pair(lab):
-    """Return when both nodes are up and in the cluster."""
+    """Wait until both nodes are up and in the cluster."""
     for node in lab.plan.nodes:
         wait_for(f"the boot of {node}", lambda: booted(lab, node))
     wait_for("both nodes online", lambda: lab.online("bob") == {"alice", "bob"})
 
 
 def switchover(lab, group, node):
-    """Move the site to a node, as an administrator does with Pacemaker's commands."""
+    """Switch the site over to a node with Pacemaker's commands."""
     sh(lab, node, f"crm_resource -r {group} --move -N {node}; crm_resource --wait; "
        f"crm_resource -r {group} --clear")
     wait_for_site(lab, node)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the tests have in common in which `mailha setup` gives a pair its watchdogs."""
+"""Helpers for the tests in which `mailha setup` configures the watchdogs of a pair."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bare_machines import ADDRESS, booted
 from failover import mailboxes
 from failover.mail import Postman, Smtp
 from mailserver.sites import FOR_WITNESSED_TOWN, PASSWORD, TOWN
-from mirrored import PATIENCE, Traffic, active, ask, other, task
+from mirrored import LONG_TIMEOUT, Traffic, active, other, query, task
 from waiting import wait_for
 from whole_sites import sh, site, succeeds
 
@@ -24,24 +24,24 @@ HANDED_OVER = 3
 ANNA = "anna@town.example"
 
 
-def be_metal(lab, node):
-    """Hide the hypervisor on which the laboratory may run."""
+def hide_hypervisor(lab, node):
+    """Hide the hypervisor on which the lab may run."""
     sh(lab, node, "printf '#!/bin/sh\\necho none; exit 1\\n' >/usr/bin/systemd-detect-virt")
 
 
 @contextlib.contextmanager
 def town(suffix):
-    """Have a site on alice, an empty bob, a small shared disk, and a third machine."""
+    """Start a site on alice, an empty bob, a small shared disk, and a third machine."""
     with site(suffix, FOR_WITNESSED_TOWN, TOWN, disks={"sbd": 16}, watchdogs=("alice", "bob"),
               witness=WITNESS) as lab:
         for node in lab.plan.nodes:
-            be_metal(lab, node)
+            hide_hypervisor(lab, node)
         yield lab
 
 
 @contextlib.contextmanager
 def messages(lab, monkeypatch):
-    """Let messages arrive; in the end none may be lost, and no disk was mounted twice."""
+    """Send messages. At the end, assert that none is lost and no disk was mounted twice."""
     def port(number):
         return lambda timeout: lab.connect(ADDRESS, number, timeout)
 
@@ -59,29 +59,29 @@ def write_answers(lab, node, *lines):
     return "--answers", "/root/watchdog"
 
 
-def prepare_witness(lab, done):
-    """Call the command on the witness that a call of setup has printed; return that command."""
-    line = re.search(r"mailha witness .*'", done.stdout)
-    assert line, done
+def prepare_witness(lab, result):
+    """Run the command that setup has printed on the witness, and return that command."""
+    line = re.search(r"mailha witness .*'", result.stdout)
+    assert line, result
     assert "This machine is the witness" in sh(lab, WITNESS, line.group())
     return line.group()
 
 
 def change(lab, node, *lines):
-    """Call setup with some answers; prepare the witness if it asks for that."""
-    done = task(lab, node, "setup", *write_answers(lab, node, *lines))
-    if "mailha witness" in done.stdout:
-        prepare_witness(lab, done)
-        done = task(lab, node, "setup", "--answers", "/root/watchdog")
-    return done
+    """Run setup with some answers, and prepare the witness if setup asks for it."""
+    result = task(lab, node, "setup", *write_answers(lab, node, *lines))
+    if "mailha witness" in result.stdout:
+        prepare_witness(lab, result)
+        result = task(lab, node, "setup", "--answers", "/root/watchdog")
+    return result
 
 
-def follow(lab, node, done):
-    """Follow a change from node to node; return the last call."""
-    while done.returncode == HANDED_OVER:
+def follow(lab, node, result):
+    """Follow a change from node to node, and return the result of the last run."""
+    while result.returncode == HANDED_OVER:
         node = other(lab, node)
-        done = task(lab, node, "setup")
-    return done
+        result = task(lab, node, "setup")
+    return result
 
 
 def resets(lab, since):
@@ -98,14 +98,14 @@ def mounted(lab, since):
 def wait_for_both(lab):
     wait_for("both nodes", lambda: all(
         booted(lab, node) and lab.online(node) == set(lab.plan.nodes) for node in lab.plan.nodes),
-        timeout=PATIENCE)
+        timeout=LONG_TIMEOUT)
     sh(lab, "alice", "crm_resource --wait")
 
 
 def wait_for_votes(lab):
     wait_for("three votes", lambda: all(
-        re.search(r"Total votes: +3", ask(lab, node, "corosync-quorumtool -s"))
-        for node in lab.plan.nodes), timeout=PATIENCE)
+        re.search(r"Total votes: +3", query(lab, node, "corosync-quorumtool -s"))
+        for node in lab.plan.nodes), timeout=LONG_TIMEOUT)
 
 
 def has_sbd(lab):
@@ -115,7 +115,7 @@ def has_sbd(lab):
 
 
 def pull_plug(lab, traffic):
-    """Take the power from the active node and its BMC; return that node when mail flows again."""
+    """Cut the power of the active node and its BMC; return that node when mail flows again."""
     node = active(lab)
     traffic.flows("before the plug is pulled")
     lab.pull_plug(node)
