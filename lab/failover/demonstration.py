@@ -14,7 +14,7 @@ from typing import List, Optional, Sequence, Set
 
 from failover import configuration, drawing, products, timeline
 from failover.cluster import Cluster, NotInTime
-from failover.faults import (Fault, NotPassed, changeover, node_failure, pulled_plug,
+from failover.faults import (Fault, NotPassed, switchover, node_failure, pulled_plug,
                              resource_failure)
 from failover.guardian import Guardian
 from failover.mail import Postman, Receipt
@@ -121,10 +121,10 @@ class Demonstration:
                 self._add(pulled_plug(self._cluster, postmen, self.say))
                 return []
             for move in self._cluster.product.moves_before:
-                self._add(changeover(self._cluster, postmen, move, self.say))
+                self._add(switchover(self._cluster, postmen, move, self.say))
             self._add(node_failure(self._cluster, postmen, self.say))
             for move in self._cluster.product.moves_after:
-                self._add(changeover(self._cluster, postmen, move, self.say))
+                self._add(switchover(self._cluster, postmen, move, self.say))
             for service in self._cluster.product.killed:
                 self._add(resource_failure(self._cluster, postmen, service, self.say))
         except (NotInTime, NotPassed, LabError, subprocess.SubprocessError) as error:

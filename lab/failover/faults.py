@@ -93,7 +93,7 @@ def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault
     return fault
 
 
-def changeover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Say) -> Fault:
+def switchover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Say) -> Fault:
     """Move a group as an administrator does, and wait until mail is accepted again.
 
     The group must move without fencing, and stay when the constraint is cleared. An IMAP client

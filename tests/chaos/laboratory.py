@@ -14,7 +14,7 @@ from chaos.harm import NODES, wake
 from chaos.judge import Spell
 from failover import products, record
 from failover.cluster import Cluster, NotInTime
-from failover.faults import NotPassed, changeover
+from failover.faults import NotPassed, switchover
 from failover.mail import Postman
 from failover.product import CannotLook, Move, places
 from twonode.lab import LabError
@@ -246,4 +246,4 @@ class Laboratory:
             last = members[1].split()[-1]
             state = self.cluster.state()
             if state is None or state.only_place(last) != home:
-                changeover(self.cluster, self.postmen, Move(group, last, home), lambda line: None)
+                switchover(self.cluster, self.postmen, Move(group, last, home), lambda line: None)

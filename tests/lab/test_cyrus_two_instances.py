@@ -16,7 +16,7 @@ from typing import Callable, Generator, List, Set
 import pytest
 
 from failover.cluster import Cluster
-from failover.faults import changeover, node_failure
+from failover.faults import switchover, node_failure
 from failover.mail import Postman
 from failover.product import Move
 from failover.products.buddies import SERVERS, Server, product
@@ -91,7 +91,7 @@ class Buddies:
 
     def move(self, server: Server, node: str) -> None:
         """Switch an instance over to a node."""
-        changeover(self.cluster, self.postmen, Move(server.name, server.resource, node), say)
+        switchover(self.cluster, self.postmen, Move(server.name, server.resource, node), say)
 
     def agent(self, action: str, *, level: int = 0) -> "tuple[int, str]":
         """Call the first instance's agent on its home node; return the exit code and stderr."""

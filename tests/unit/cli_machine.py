@@ -17,7 +17,7 @@ SERVICES = ("server", "spooler", "dagent", "monitor", "gateway", "ical")
 VERSION = "11.0.0-0+1.1"
 
 
-class Said(NamedTuple):
+class CliResult(NamedTuple):
     """The exit code and the output of one run of `mailha`."""
 
     code: int
@@ -25,11 +25,11 @@ class Said(NamedTuple):
     err: str
 
 
-def call(machine: FakeMachine, *argv: str) -> Said:
+def call(machine: FakeMachine, *argv: str) -> CliResult:
     """Run `mailha` on a machine, and assert that its error output is well-formed."""
     out, err = io.StringIO(), io.StringIO()
     code = perform(argv, machine, Terminal(out, err))  # type: ignore[arg-type]
-    result = Said(code, out.getvalue(), err.getvalue())
+    result = CliResult(code, out.getvalue(), err.getvalue())
     assert "Traceback" not in result.err and "internal error" not in result.err, result.err
     assert all(line.startswith("mailha: ") for line in result.err.splitlines()), result.err
     assert result.err == "" or result.err.endswith("\n")

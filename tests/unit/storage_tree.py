@@ -8,7 +8,7 @@ Names, links and contents are those of the kernel's /proc and /sys. Example::
     tree.disk("sdb", "8:16", place="platform/host3/session1/target3:0:0/3:0:0:1")
     tree.partition("sdb", "sdb1", "8:17")
     tree.mount("/var/spool/cyrus", "ext4", "/dev/sdb1", device="8:17")
-    examine(tree, "/var/spool/cyrus")
+    check_path(tree, "/var/spool/cyrus")
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ class NoChildren:
         return function()
 
 
-def examine(tree: StorageTree, path: str = "/var/spool/cyrus", *, rule: StorageRule = BLOCK,
-            survey: Optional[Survey] = None, **more: Any) -> Verdict:
+def check_path(tree: StorageTree, path: str = "/var/spool/cyrus", *, rule: StorageRule = BLOCK,
+               survey: Optional[Survey] = None, **more: Any) -> Verdict:
     """Check a path. The default is the strictest rule."""
     return storage_check.check_path(survey or Survey(tree.machine), StoragePath(path, rule), **more)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Callable, Iterable
 
 import cli_machine
-from cli_machine import Said
+from cli_machine import CliResult
 
 from mailha.node.machine import Machine
 from mailha.sync import link, receiving
@@ -87,7 +87,7 @@ def replicate(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYT
         return receiving.apply(target.machine, request, staging)
 
 
-def call(node: SyncNode, *argv: str) -> Said:
+def call(node: SyncNode, *argv: str) -> CliResult:
     """Run `mailha sync` on a node. Line breaks in its stdout become spaces."""
     result = cli_machine.call(node.machine, "sync", *argv)
     return result._replace(out=" ".join(result.out.split()))

@@ -25,7 +25,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     return node
 
 
-def storage(node: CyrusNode, *arguments: str) -> cli_machine.Said:
+def storage(node: CyrusNode, *arguments: str) -> cli_machine.CliResult:
     """Call the tool."""
     return cli_machine.call(node.machine, "storage", *arguments)     # type: ignore[arg-type]
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from storage_tree import StorageTree, examine
+from storage_tree import StorageTree, check_path
 
 from mailha.common import errors
 from mailha.node import disks, mounts
@@ -45,7 +45,7 @@ def test_disk_is_named_with_its_transport(tree: StorageTree, name: str, place: s
                                           words: str) -> None:
     tree.disk(name, "8:16", place=place)
     mount(tree, "8:16", f"/dev/{name}")
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and result.chain == [words] and not result.warnings
 
 
@@ -53,14 +53,14 @@ def test_nvme_over_fabrics_is_recognized(tree: StorageTree) -> None:
     tree.disk("nvme1n1", "259:0", place="virtual/nvme-fabrics/ctl/nvme1", state="live",
               device__transport="tcp")
     mount(tree, "259:0", "/dev/nvme1n1")
-    assert examine(tree).fit and examine(tree).chain == ["nvme1n1 (NVMe over tcp)"]
+    assert check_path(tree).fit and check_path(tree).chain == ["nvme1n1 (NVMe over tcp)"]
 
 
 def test_a_partition_of_an_nvme_disk_leads_to_it(tree: StorageTree) -> None:
     tree.disk("nvme0n1", "259:0", place="pci0000:00/0000:00:05.0/nvme/nvme0", state="live")
     tree.partition("nvme0n1", "nvme0n1p2", "259:2")
     mount(tree, "259:2", "/dev/nvme0n1p2")
-    assert examine(tree).fit and examine(tree).chain == ["nvme0n1p2", "nvme0n1 (NVMe)"]
+    assert check_path(tree).fit and check_path(tree).chain == ["nvme0n1p2", "nvme0n1 (NVMe)"]
 
 
 def test_encrypted_lvm_on_multipath_is_followed_to_every_path(
@@ -72,7 +72,7 @@ def test_encrypted_lvm_on_multipath_is_followed_to_every_path(
     tree.mapped("dm-2", "253:2", ["dm-1"], identity="LVM-abc", label="vg-mail")
     tree.mapped("dm-3", "253:3", ["dm-2"], identity="CRYPT-LUKS2-abc", label="mail")
     mount(tree, "253:3", "/dev/mapper/mail", "xfs")
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and not result.warnings
     assert result.chain == [
         "dm-3 (encrypted mail)", "dm-2 (LVM vg-mail)", "dm-1 (multipath mpatha1)",
@@ -84,7 +84,7 @@ def test_bcache_is_followed_to_both_of_its_disks(tree: StorageTree) -> None:
     tree.disk("sdc", "8:32")
     tree.mapped("bcache0", "252:0", ["sdb", "sdc"])
     mount(tree, "252:0", "/dev/bcache0")
-    assert examine(tree).fit and examine(tree).chain == ["bcache0 (bcache)", "sdb", "sdc"]
+    assert check_path(tree).fit and check_path(tree).chain == ["bcache0 (bcache)", "sdb", "sdc"]
 
 
 @pytest.mark.parametrize("state", ["offline", "transport-offline", "cancel", "deleted", "dead",
@@ -95,10 +95,10 @@ def test_one_dead_path_warns_and_all_dead_paths_refuse(tree: StorageTree,
     tree.disk("sdc", "8:32", place=FIBRE, state=state)
     tree.mapped("dm-0", "253:0", ["sdb", "sdc"], identity="mpath-1", label="mpatha")
     mount(tree, "253:0", "/dev/mapper/mpatha")
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and result.warnings == [f"sdc is {state}; other disks are left"]
     tree.write(f"/sys/devices/{FIBRE}/block/sdb/device/state", f"{state}\n")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and f"sdb is {state}; sdc is {state}" in result.reason
 
 
@@ -107,24 +107,24 @@ def test_temporarily_blocked_disk_is_only_a_warning(tree: StorageTree,
                                                     state: str) -> None:
     tree.disk("sdb", "8:16", place=ISCSI, state=state)
     mount(tree, "8:16", "/dev/sdb")
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and result.warnings == [f"sdb does not answer at the moment: it is {state}"]
 
 
 def test_nbd_warns_if_connected_and_is_refused_if_not(tree: StorageTree) -> None:
     tree.disk("nbd0", "43:0")
     mount(tree, "43:0", "/dev/nbd0")
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and result.chain == ["nbd0 (network block device)"]
     assert "network block device" in result.warnings[0]
     tree.write("/sys/devices/virtual/block/nbd0/size", "0\n")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and "nbd0 has size 0" in result.reason
 
 
 def test_a_device_that_is_gone_while_mounted_is_refused(tree: StorageTree) -> None:
     mount(tree, "8:16", "/dev/sdb")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and "device 8:16 is gone" in result.reason
 
 
@@ -132,7 +132,7 @@ def test_device_without_underlying_disks_is_refused(tree: StorageTree) -> None:
     """Examples are dmsetup's targets error and zero, and a stopped md array."""
     tree.mapped("dm-0", "253:0", [], identity="", label="hole")
     mount(tree, "253:0", "/dev/mapper/hole")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and "dm-0 has no underlying disk" in result.reason
 
 
@@ -141,14 +141,14 @@ def test_volume_suspended_for_a_snapshot_is_only_a_warning(
     tree.disk("sdb", "8:16")
     tree.mapped("dm-0", "253:0", ["sdb"], identity="LVM-a", label="vg-mail", dm__suspended="1")
     mount(tree, "253:0", "/dev/mapper/vg-mail")
-    assert examine(tree).fit and "dm-0 is suspended" in examine(tree).warnings[0]
+    assert check_path(tree).fit and "dm-0 is suspended" in check_path(tree).warnings[0]
 
 
 def test_a_device_that_became_read_only_is_refused(tree: StorageTree) -> None:
     """A DRBD that was demoted, or a LUN that the storage has locked."""
     tree.disk("drbd0", "147:0", read_only=True)
     mount(tree, "147:0", "/dev/drbd0")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and "device drbd0 is read-only" in result.reason
 
 
@@ -157,8 +157,8 @@ def test_ram_disk_is_accepted_only_for_ephemeral_data(
         tree: StorageTree, name: str) -> None:
     tree.disk(name, "251:0")
     mount(tree, "251:0", f"/dev/{name}")
-    assert "memory" in examine(tree).reason
-    assert examine(tree, rule=EPHEMERAL).fit
+    assert "memory" in check_path(tree).reason
+    assert check_path(tree, rule=EPHEMERAL).fit
 
 
 def test_too_deep_device_stack_is_refused(tree: StorageTree) -> None:
@@ -168,7 +168,7 @@ def test_too_deep_device_stack_is_refused(tree: StorageTree) -> None:
         tree.mapped(f"dm-{number}", f"253:{number}", [below])
         below = f"dm-{number}"
     mount(tree, f"253:{disks.MAX_DEPTH + 1}", "/dev/mapper/tower")
-    assert "are stacked" in examine(tree).reason
+    assert "are stacked" in check_path(tree).reason
 
 
 def test_device_cycle_terminates(tree: StorageTree) -> None:
@@ -179,7 +179,7 @@ def test_device_cycle_terminates(tree: StorageTree) -> None:
     tree.link("/sys/devices/virtual/block/dm-0/slaves/dm-1",
               f"{tree.machine.root}/sys/devices/virtual/block/dm-1")
     mount(tree, "253:1", "/dev/mapper/ring")
-    assert examine(tree).chain == ["dm-1 (device mapper)", "dm-0 (device mapper)"]
+    assert check_path(tree).chain == ["dm-1 (device mapper)", "dm-0 (device mapper)"]
 
 
 def test_missing_sys_is_an_error(tree: StorageTree) -> None:
@@ -187,7 +187,7 @@ def test_missing_sys_is_an_error(tree: StorageTree) -> None:
     mount(tree, "8:16", "/dev/sdb")
     (tree.root / "sys").rename(tree.root / "not-mounted")
     with pytest.raises(errors.Failed) as caught:
-        examine(tree)
+        check_path(tree)
     assert "mount /sys" in str(caught.value)
 
 
@@ -203,7 +203,7 @@ def test_loop_file_on_a_disk_is_accepted(tree: StorageTree) -> None:
     tree.disk("sdb", "8:16")
     tree.mount("/srv", "xfs", "/dev/sdb", device="8:16")
     loop(tree, "/srv/spool.img")
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and result.chain == ["loop3 (loop)", "'/srv/spool.img' on xfs /dev/sdb",
                                            "sdb"]
 
@@ -212,7 +212,7 @@ def test_loop_file_on_a_disk_is_accepted(tree: StorageTree) -> None:
 def test_a_loop_file_on_a_server_is_refused(tree: StorageTree, fstype: str) -> None:
     tree.mount("/srv", fstype, "filer:/export", device="0:50")
     loop(tree, "/srv/spool.img")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and result.type == "ext4"
     assert f"'/srv/spool.img', is on {fstype} 'filer:/export' at '/srv'" in result.reason
 
@@ -220,14 +220,14 @@ def test_a_loop_file_on_a_server_is_refused(tree: StorageTree, fstype: str) -> N
 def test_a_loop_file_in_memory_is_refused(tree: StorageTree) -> None:
     tree.mount("/srv", "tmpfs", "tmpfs", device="0:50")
     loop(tree, "/srv/spool.img")
-    assert "tmpfs" in examine(tree).reason and "memory" in examine(tree).reason
-    assert examine(tree, rule=EPHEMERAL).fit
+    assert "tmpfs" in check_path(tree).reason and "memory" in check_path(tree).reason
+    assert check_path(tree, rule=EPHEMERAL).fit
 
 
 @pytest.mark.parametrize("file", ["/srv/spool.img (deleted)", "", "spool.img"])
 def test_a_loop_without_its_file_is_refused(tree: StorageTree, file: str) -> None:
     loop(tree, file)
-    assert "the file of its device loop3 is gone" in examine(tree).reason
+    assert "the file of its device loop3 is gone" in check_path(tree).reason
 
 
 def test_a_loop_file_in_a_loop_file_on_nfs_is_refused(tree: StorageTree) -> None:
@@ -235,13 +235,13 @@ def test_a_loop_file_in_a_loop_file_on_nfs_is_refused(tree: StorageTree) -> None
     tree.loop("loop1", "7:1", "/srv/outer.img")
     tree.mount("/mnt", "ext4", "/dev/loop1", device="7:1")
     loop(tree, "/mnt/inner.img")
-    assert "/srv/outer.img" in examine(tree).reason
+    assert "/srv/outer.img" in check_path(tree).reason
 
 
 def test_loop_file_of_the_host_is_accepted_in_a_container(tree: StorageTree) -> None:
     tree.mount("/", "overlay", "overlay", device="0:60", super_options="rw,lowerdir=/l,upperdir=/u")
     loop(tree, "/host/only/spool.img")
-    assert examine(tree).fit
+    assert check_path(tree).fit
 
 
 # --- file systems without a single device ---------------------------------------------------------
@@ -254,13 +254,13 @@ def test_btrfs_over_several_disks_is_followed_to_all_of_them(tree: StorageTree) 
         tree.link(f"/sys/fs/btrfs/0d4b-uuid/devices/{name}",
                   f"{tree.machine.root}/sys/devices/{where}")
     mount(tree, "0:52", "/dev/sdb", "btrfs")
-    result = examine(tree)
+    result = check_path(tree)
     assert not result.fit and "/srv/second.img" in result.reason
 
 
 def test_btrfs_whose_device_is_gone_is_refused(tree: StorageTree) -> None:
     mount(tree, "0:52", "/dev/sdb", "btrfs")
-    assert "its device /dev/sdb is gone" in examine(tree).reason
+    assert "its device /dev/sdb is gone" in check_path(tree).reason
 
 
 @pytest.mark.parametrize("fstype, source", [("zfs", "tank/mail"),
@@ -268,7 +268,7 @@ def test_btrfs_whose_device_is_gone_is_refused(tree: StorageTree) -> None:
 def test_pool_is_accepted_with_unchecked_disks(tree: StorageTree, fstype: str,
                                                source: str) -> None:
     mount(tree, "0:52", source, fstype)
-    result = examine(tree)
+    result = check_path(tree)
     assert result.fit and result.chain == [f"{fstype} {source}"]
     assert "not checked" in result.warnings[0]
 

@@ -24,8 +24,8 @@
 <version>1.1</version>
 <longdesc lang="en">Runs the services of BlueMind 3.x, 4.x and 5.x (bm-core, Cyrus or the core's own IMAP, Postfix,
 PostgreSQL, Elasticsearch, nginx and all others) as one resource. Put it last in a group, after
-ocf:mailha:fencing-guard, the Filesystems with the shared directories, the IPaddr2 with the address
-in bm.ini, and ocf:mailha:cyrus-storage.
+ocf:mailha:fencing-guard, the Filesystem resources for the shared directories, the IPaddr2 resource
+for the address in bm.ini, and ocf:mailha:cyrus-storage.
 
 start starts the units in dependency order, and returns when every service is ready. It never starts
 bluemind.target. If an administrator has set bm-core to UPGRADE, MAINTENANCE, CLONING or DEMOTED,
@@ -49,7 +49,7 @@ mailbox is damaged, or if that unit has failed.
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout. Other services are killed after 90 s, or after 30 s if they write no data.
 
-A guard in each unit lets only the cluster start it, so a package update on the standby starts
+A guard in each unit allows only the cluster to start it, so a package update on the standby starts
 nothing. Disable the units to avoid a warning. systemd continues to run bm-pimp, bm-iptables,
 memcached and telegraf on every node.</longdesc>
 <shortdesc lang="en">Runs the services of a BlueMind mail server</shortdesc>
@@ -70,23 +70,23 @@ the resource does not run are ignored. Set to none if all services are required.
 <content type="string" default="tika keydb eas mapi xmpp ips sds-proxy xivobridge php-fpm syncclient0 syncclient1 syncclient2 syncclient3" />
 </parameter>
 <parameter name="version" required="0">
-<longdesc lang="en">The release of BlueMind, which determines the services and how they are checked. auto reads the
-version of the package bm-core. Set a release such as 4.9 if BlueMind was not installed as a
-package. It is then compared with the version that last ran on the data.</longdesc>
-<shortdesc lang="en">release of BlueMind</shortdesc>
+<longdesc lang="en">The BlueMind release, which determines the services and how they are checked. auto reads the version
+of the bm-core package. Specify a release such as 4.9 if BlueMind was not installed as a package.
+That release is then compared with the version that last ran on the data.</longdesc>
+<shortdesc lang="en">BlueMind release</shortdesc>
 <content type="string" default="auto" />
 </parameter>
 <parameter name="data_dir" required="0">
 <longdesc lang="en">The directory on the shared disk in which the version that last ran is recorded. It must exist on
 every node where bm-core runs.</longdesc>
-<shortdesc lang="en">shared directory for the record of versions</shortdesc>
+<shortdesc lang="en">shared directory for the version record</shortdesc>
 <content type="string" default="/var/spool/bm-docs" />
 </parameter>
 <parameter name="shared_dirs" required="0" reloadable="1">
 <longdesc lang="en">The directories that must be mounted before a start (see require_mount), separated by spaces. The
-default is the list for the release in BlueMind's documentation on high availability, limited to the
-directories that the resource's services use. If one were not mounted, BlueMind would silently
-create an empty directory.</longdesc>
+default is the list that BlueMind's high availability documentation gives for the release, limited
+to the directories that the resource's services use. If one were not mounted, BlueMind would
+silently create an empty directory.</longdesc>
 <shortdesc lang="en">directories that must be mounted</shortdesc>
 <content type="string" default="" />
 </parameter>
@@ -98,13 +98,14 @@ data is on the node's local disk.</longdesc>
 <content type="boolean" default="true" />
 </parameter>
 <parameter name="config_dir" required="0">
-<longdesc lang="en">The directory with bm.ini, bm-core.tok and mcast.id.</longdesc>
-<shortdesc lang="en">directory of BlueMind's configuration</shortdesc>
+<longdesc lang="en">The directory that contains bm.ini, bm-core.tok and mcast.id.</longdesc>
+<shortdesc lang="en">BlueMind's configuration directory</shortdesc>
 <content type="string" default="/etc/bm" />
 </parameter>
 <parameter name="update_timeout" required="0" reloadable="1">
-<longdesc lang="en">Missing services are "degraded" and not recovered for this long, if the package manager holds its
-lock and a BlueMind package is half configured. 0 disables this.</longdesc>
+<longdesc lang="en">How long services may be down during a package update. While the package manager holds its lock and
+a BlueMind package is half configured, the resource is "degraded" and is not recovered. 0 disables
+this.</longdesc>
 <shortdesc lang="en">how long a package update is tolerated</shortdesc>
 <content type="string" default="30min" />
 </parameter>

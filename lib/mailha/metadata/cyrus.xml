@@ -22,62 +22,63 @@
 ]>
 <resource-agent name="cyrus" version="0.3.0">
 <version>1.1</version>
-<longdesc lang="en">Without parameters it runs the distribution's Cyrus IMAP. Unlike systemd, it also detects that Cyrus
-hangs or that one of its services is missing. Put it into a group after ocf:mailha:fencing-guard,
-the Filesystem resources of its data, and ocf:mailha:cyrus-storage.
+<longdesc lang="en">Without parameters, this agent runs the distribution's Cyrus IMAP. Unlike systemd, it also detects
+when Cyrus hangs or when one of its services is missing. Put it in a group after
+ocf:mailha:fencing-guard, the Filesystem resources for its data, and ocf:mailha:cyrus-storage.
 
-With ip and instance_root it runs one of several Cyrus instances: a master process with its own
+With ip and instance_root, it runs one of several Cyrus instances: a master process with its own
 imapd.conf, cyrus.conf, disk and floating address. Each instance has a home node, and runs on
 another node while the home node is down. Put it last in a group, after ocf:mailha:fencing-guard,
 its Filesystem, ocf:mailha:cyrus-storage and its IPaddr2.
 
-start returns when every service in cyrus.conf sends its banner. If the commands in the START
-section of cyrus.conf outlast the timeout, they continue, and monitor reports "degraded" until they
-end. start refuses if STONITH does not work, if the disk or the address is missing, if the user's
-uid does not own the data, or if the software is older than the data. A newer release waits for
-'mailha accept-version RESOURCE'. With several instances, start also refuses settings that make them
-interfere with each other, and names the file and line: a listener on "*" or localhost, a command
-without "-C FILE", a path or socket of another instance, a port that is in use or not in
-/etc/services, or a START section that does not recover the databases.
+The start action returns when every service in cyrus.conf sends its banner. If the commands in the
+START section of cyrus.conf outlast the timeout, they keep running, and the monitor action reports
+"degraded" until they finish. The start is refused if STONITH is not working, if the disk or the
+address is missing, if the user's uid does not own the data, or if the software is older than the
+data. A newer release does not start until you run 'mailha accept-version RESOURCE'. With several
+instances, the start action also rejects settings that would make them interfere with each other,
+and reports the file and line: a listener on "*" or localhost, a command without "-C FILE", a path
+or socket that belongs to another instance, a port that is in use or not in /etc/services, or a
+START section that does not recover the databases.
 
-monitor checks the unit, the master process and its listeners (depth 0), or the banners of IMAP,
-POP3, LMTP, sieve and HTTP (depth 10). If all maxchild processes of a service are busy, it reports
-"degraded", because a restart would disconnect all users. If imapd.conf uses saslauthd, start and
-the depth 10 monitor start that daemon. If that fails, no user can log in, and the resource is
-"degraded".
+The monitor action checks the unit, the master process and its listeners (depth 0), or the IMAP,
+POP3, LMTP, sieve and HTTP banners (depth 10). If all of a service's maxchild processes are busy, it
+only reports "degraded", because a restart would disconnect all users. If imapd.conf uses saslauthd,
+the start action and the depth 10 monitor start that daemon. If that fails, no user can log in, and
+the resource is "degraded".
 
-After each start, a separate unit repairs mailboxes that a power cut has damaged ("Mailbox has an
-invalid format"), while Cyrus serves all others. Depth 10 reports "degraded" while a mailbox is
-damaged, or if that unit has failed. With manager=direct, run 'mailha mailboxes --repair RESOURCE'
-yourself.
+After each start, a separate unit repairs any mailboxes damaged by a power cut ("Mailbox has an
+invalid format"), while Cyrus serves all other mailboxes. The depth 10 monitor reports "degraded"
+while a mailbox is damaged, or if that unit has failed. With manager=direct, run
+'mailha mailboxes --repair RESOURCE' yourself.
 
-stop succeeds when the master and all its processes have exited, including any that a crash has left
-behind. It does not touch other instances.
+The stop action succeeds when the master and all its processes have exited, including any left
+behind by a crash. It does not touch other instances.
 
-With several instances, systemd runs each as mailha-cyrus@RESOURCE.service, which comes with this
-package and is never enabled. The distribution's cyrus-imapd.service must not run on these nodes,
-because it would listen on every address.</longdesc>
+With several instances, systemd runs each one as mailha-cyrus@RESOURCE.service, which comes with
+this package and is never enabled. The distribution's cyrus-imapd.service must not run on these
+nodes, because it would listen on every address.</longdesc>
 <shortdesc lang="en">Runs the Cyrus IMAP server of a node, or one of several</shortdesc>
 <parameters>
 <parameter name="ip" required="0" unique-group="ip">
-<longdesc lang="en">If not set, the resource is the only Cyrus on its node, and the distribution's cyrus-imapd.service
-runs it with /etc/imapd.conf and /etc/cyrus.conf. With several instances, set it to the floating
-address that only this instance uses. Every TCP service in its cyrus.conf must listen on this
-address. If the instance has both an IPv4 and an IPv6 address, services may also listen on the other
-one. Each address needs an IPaddr2 resource before this resource.</longdesc>
+<longdesc lang="en">If not set, the resource is the only Cyrus instance on its node, and is run by the distribution's
+cyrus-imapd.service with /etc/imapd.conf and /etc/cyrus.conf. With several instances, set this to
+the floating address that only this instance uses. Every TCP service in its cyrus.conf must listen
+on this address. If the instance has both an IPv4 and an IPv6 address, services may also listen on
+the second address. Each address needs an IPaddr2 resource that starts before this resource.</longdesc>
 <shortdesc lang="en">floating address of this instance</shortdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="instance_root" required="0" unique-group="instance_root">
-<longdesc lang="en">The directory where the disk of the instance is mounted. It contains etc/imapd.conf, etc/cyrus.conf,
-data, and bin if the instance has its own programs. If it is set, set imapd_conf, cyrus_conf,
-binary_dir and data_dir only where they differ from this layout.</longdesc>
+<longdesc lang="en">The directory where the instance's disk is mounted. It contains etc/imapd.conf, etc/cyrus.conf and
+data, and also bin if the instance has its own programs. If you set this parameter, you need to set
+imapd_conf, cyrus_conf, binary_dir and data_dir only where they differ from this layout.</longdesc>
 <shortdesc lang="en">directory of this instance</shortdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="imapd_conf" required="0" unique-group="imapd_conf">
 <longdesc lang="en">The imapd.conf of this instance. Default: etc/imapd.conf in instance_root. Unless it is
-/etc/imapd.conf, each command in cyrus.conf must name it with -C.</longdesc>
+/etc/imapd.conf, each command in cyrus.conf must specify it with -C.</longdesc>
 <shortdesc lang="en">imapd.conf of this instance</shortdesc>
 <content type="string" default="" />
 </parameter>
@@ -87,15 +88,15 @@ binary_dir and data_dir only where they differ from this layout.</longdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="binary_dir" required="0">
-<longdesc lang="en">The directory with the master and the programs that it runs. Default: bin in instance_root if it
-contains a master, else the distribution's directory.</longdesc>
+<longdesc lang="en">The directory that contains the master and the programs that it runs. Default: bin in instance_root
+if it contains a master, otherwise the distribution's directory.</longdesc>
 <shortdesc lang="en">directory of Cyrus's programs</shortdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="data_dir" required="0">
-<longdesc lang="en">The directory where the data disk is mounted. The version of Cyrus that ran last is recorded in it.
-Default: data in instance_root if a disk is mounted there, else instance_root, else the
-configdirectory of imapd.conf.</longdesc>
+<longdesc lang="en">The directory where the data disk is mounted. The last Cyrus version to run on the data is recorded
+there. Default: data in instance_root if a disk is mounted there, otherwise instance_root. If that
+is not set either, the configdirectory in imapd.conf is used.</longdesc>
 <shortdesc lang="en">data directory, which must be mounted</shortdesc>
 <content type="string" default="" />
 </parameter>
@@ -114,7 +115,7 @@ the uid that owns the data.</longdesc>
 </parameter>
 <parameter name="manager" required="0">
 <longdesc lang="en">systemd: use mailha-cyrus@RESOURCE.service, which comes with this package. direct: the agent runs
-the master itself, for nodes without systemd.</longdesc>
+the master itself; use this on nodes without systemd.</longdesc>
 <shortdesc lang="en">how the master is run</shortdesc>
 <content type="select" default="systemd">
 <option value="systemd" />
@@ -122,8 +123,8 @@ the master itself, for nodes without systemd.</longdesc>
 </content>
 </parameter>
 <parameter name="require_stonith" required="0" reloadable="1">
-<longdesc lang="en">start fails unless STONITH is enabled and covers every other node. Two Cyrus servers on the same
-data destroy it, and lose mail that they have acknowledged.
+<longdesc lang="en">start fails unless STONITH is enabled and covers every other node. Two Cyrus servers running on the
+same data destroy it, and lose mail that they have acknowledged.
 Set to false only if a fencing-guard earlier in the group makes the same check.</longdesc>
 <shortdesc lang="en">require that the other nodes can be fenced</shortdesc>
 <content type="boolean" default="true" />

@@ -24,38 +24,39 @@
 <version>1.1</version>
 <longdesc lang="en">Runs the distribution's Dovecot 2.3 or 2.4. It needs no parameters: it reads the mail location, the
 listen addresses and the users from doveconf and from the user database. Put it last in a group,
-after ocf:mailha:fencing-guard, the Filesystem resources of the mail and the IPaddr2 with the
-floating address. Postfix is a separate resource, ocf:mailha:postfix.
+after ocf:mailha:fencing-guard, the Filesystem resources for the mail, and the IPaddr2 resource for
+the floating address. Postfix is a separate resource, ocf:mailha:postfix.
 
-start returns when Dovecot sends its banners and finds its users. Dovecot permanently rejects mail
-for a user that it does not find, and Postfix bounces that mail. So start refuses an empty user
-file, and stops a Dovecot that does not find the users that its database lists. start also refuses
-if STONITH does not work, if mail is on a system disk, if a certificate does not match its key, or
-if the software is older than the release that last ran on the data. A newer release waits for
+The start action returns when Dovecot sends its banners and can look up its users. Dovecot
+permanently rejects mail for a user that it cannot find, and Postfix bounces that mail. The start
+action therefore rejects an empty user file, and stops Dovecot if it cannot look up the users that
+its database lists. The start is also refused if STONITH is not working, if mail is on a system
+disk, if a certificate does not match its key, or if the software is older than the release that
+last ran on the data. A newer release does not start until you run
 'mailha accept-version RESOURCE'.
 
-monitor checks the unit, its main process and its listeners (depth 0). At depth 10 it also reads the
-banners of IMAP, POP3, LMTP and sieve, and looks up users. It does not connect to a listener with
-TLS or with haproxy = yes. A user database that does not answer is only "degraded", because Dovecot
-reconnects automatically.
+The monitor action checks the unit, its main process and its listeners (depth 0). At depth 10 it
+also reads the IMAP, POP3, LMTP and sieve banners, and looks up users. It does not connect to
+listeners that use TLS or haproxy = yes. An unresponsive user database is only reported as
+"degraded", because Dovecot reconnects automatically.
 
-stop ends every Dovecot process, including those whose master has died, and verifies that no process
-still uses the disk.
+The stop action terminates every Dovecot process, including those whose master has died, and
+verifies that no process is still using the disk.
 
-systemd runs the unit, and a drop-in prevents any start outside the cluster. The drop-in also gives
-Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does not wait for the locks
-of a dead node.</longdesc>
-<shortdesc lang="en">Runs the Dovecot of a node</shortdesc>
+Dovecot runs as a systemd unit, and a drop-in prevents it from being started outside the cluster.
+The drop-in also gives Dovecot the same host name on all nodes (DOVECOT_HOSTNAME), so that it does
+not wait for locks held by a dead node.</longdesc>
+<shortdesc lang="en">Runs the Dovecot server on a node</shortdesc>
 <parameters>
 <parameter name="require_mount" required="0" reloadable="1">
-<longdesc lang="en">If true, start requires that mail, indexes and attachments are on separately mounted disks. Set it
-to false only if they are meant to be on the node's system disk.</longdesc>
+<longdesc lang="en">If true, the start action requires mail, indexes and attachments to be on separately mounted disks.
+Set this to false only if they are meant to be on the node's system disk.</longdesc>
 <shortdesc lang="en">require that the mail is on a mounted disk</shortdesc>
 <content type="boolean" default="true" />
 </parameter>
 <parameter name="require_stonith" required="0" reloadable="1">
-<longdesc lang="en">start fails unless STONITH is enabled and covers every other node. Two Dovecots on the same
-disk lose mail that they have acknowledged.
+<longdesc lang="en">start fails unless STONITH is enabled and covers every other node. Two Dovecot servers using the
+same disk lose mail that they have acknowledged.
 Set to false only if a fencing-guard earlier in the group makes the same check.</longdesc>
 <shortdesc lang="en">require that the other nodes can be fenced</shortdesc>
 <content type="boolean" default="true" />

@@ -1,6 +1,6 @@
 <?xml version="1.0"?>
 <resource-agent name="fence_bmc_redfish" shortdesc="Fence agent for Redfish that verifies the power-off">
-  <longdesc>fence_bmc_redfish controls the power of a node through its BMC (iDRAC, iLO, XCC, OpenBMC and others) with Redfish, which is enabled on BMCs that have IPMI disabled. off and reboot succeed only after the power state has been read as off twice, half a second apart. The command is repeated while the node stays on. The action ends within 25 seconds, also under Pacemaker, and reports a failure in one line. The agent verifies the BMC's certificate. For a self-signed certificate, set certificate_sha256 to the fingerprint that the agent prints when it rejects the certificate. The user needs the role Operator. The agent replaces fence_redfish. Set node to the name of the cluster node that this BMC belongs to; the agent then refuses to act on any other node.</longdesc>
+  <longdesc>fence_bmc_redfish controls the power of a node through its BMC (iDRAC, iLO, XCC, OpenBMC and others) using Redfish, which is available on BMCs that have IPMI disabled. off and reboot succeed only after the power state has been read as off twice, half a second apart. The command is repeated while the node stays on. The action ends within 25 seconds, even under Pacemaker, and reports any failure in one line. The agent verifies the BMC's certificate. For a self-signed certificate, set certificate_sha256 to the fingerprint that the agent prints when it rejects the certificate. The user needs the Operator role. The agent replaces fence_redfish. Set node to the name of the cluster node that this BMC belongs to; the agent then refuses to act on any other node.</longdesc>
   <vendor-url>https://www.dmtf.org/standards/redfish</vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -81,7 +81,7 @@
     <parameter name="certificate_sha256" unique="0" required="0">
       <getopt mixed="--certificate-sha256=[fingerprint]" />
       <content type="string" />
-      <shortdesc lang="en">SHA-256 fingerprint of the BMC's certificate; during a renewal, the old and the new one, separated by a comma</shortdesc>
+      <shortdesc lang="en">SHA-256 fingerprint of the BMC's certificate; during a renewal, the old and new fingerprints, separated by a comma</shortdesc>
     </parameter>
     <parameter name="ca_file" unique="0" required="0">
       <getopt mixed="--ca-file=[path]" />
@@ -134,7 +134,7 @@
         <option value="onoff" />
         <option value="cycle" />
       </content>
-      <shortdesc lang="en">Method to fence; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
+      <shortdesc lang="en">Fencing method; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
     </parameter>
     <parameter name="delay" unique="0" required="0">
       <getopt mixed="--delay=[seconds]" />
@@ -144,7 +144,7 @@
     <parameter name="race_delay" unique="0" required="0">
       <getopt mixed="--race-delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Maximum delay before off or reboot if the other node is lost, still has power, and runs resources of a higher priority; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
+      <shortdesc lang="en">Maximum delay before off or reboot if the other node has left the cluster, still has power, and is running higher-priority resources; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
     </parameter>
     <parameter name="power_timeout" unique="0" required="0">
       <getopt mixed="--power-timeout=[seconds]" />

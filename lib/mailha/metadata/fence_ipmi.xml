@@ -1,6 +1,6 @@
 <?xml version="1.0"?>
 <resource-agent name="fence_ipmi" shortdesc="Fence agent for IPMI 2.0 that verifies the power-off">
-  <longdesc>fence_ipmi controls the power of a node through its BMC (iDRAC, iLO, XCC, IMM and others) with IPMI 2.0 over LAN. off and reboot succeed only after the power state has been read as off twice, half a second apart, in one session. The command is repeated while the node stays on. Within 25 seconds, also under Pacemaker, the node is off or the agent reports the reason in one line: wrong password, insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for up to 10 more seconds to power the node on. The agent replaces fence_ipmilan: in a working definition, only the agent name needs to change. Set node to the name of the cluster node that this BMC belongs to; the agent then refuses to act on any other node.</longdesc>
+  <longdesc>fence_ipmi controls the power of a node through its BMC (iDRAC, iLO, XCC, IMM and others) using IPMI 2.0 over LAN. off and reboot succeed only after the power state has been read as off twice, half a second apart, in one session. The command is repeated while the node stays on. Within 25 seconds, even under Pacemaker, either the node is off or the agent reports the reason in one line: wrong password, insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for up to 10 more seconds to power the node on. The agent replaces fence_ipmilan: in a working definition, only the agent name needs to change. Set node to the name of the cluster node that this BMC belongs to; the agent then refuses to act on any other node.</longdesc>
   <vendor-url>https://www.intel.com/content/www/us/en/products/docs/servers/ipmi/ipmi-home.html</vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -81,7 +81,7 @@
     <parameter name="lanplus" unique="0" required="0">
       <getopt mixed="-P, --lanplus" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">IPMI 2.0, which is always used</shortdesc>
+      <shortdesc lang="en">Use IPMI 2.0 (always enabled)</shortdesc>
     </parameter>
     <parameter name="cipher" unique="0" required="0">
       <getopt mixed="-C, --cipher=[cipher]" />
@@ -148,7 +148,7 @@
         <option value="onoff" />
         <option value="cycle" />
       </content>
-      <shortdesc lang="en">Method to fence; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
+      <shortdesc lang="en">Fencing method; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
     </parameter>
     <parameter name="delay" unique="0" required="0">
       <getopt mixed="--delay=[seconds]" />
@@ -158,7 +158,7 @@
     <parameter name="race_delay" unique="0" required="0">
       <getopt mixed="--race-delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Maximum delay before off or reboot if the other node is lost, still has power, and runs resources of a higher priority; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
+      <shortdesc lang="en">Maximum delay before off or reboot if the other node has left the cluster, still has power, and is running higher-priority resources; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
     </parameter>
     <parameter name="power_timeout" unique="0" required="0">
       <getopt mixed="--power-timeout=[seconds]" />

@@ -1,6 +1,6 @@
 <?xml version="1.0"?>
 <resource-agent name="fence_libvirt" shortdesc="Fence agent for KVM virtual machines that verifies the power-off">
-  <longdesc>fence_libvirt powers off a virtual machine through its KVM host. It logs in over SSH with a key and runs virsh managedsave-remove, destroy, start --force-boot and dominfo. off and reboot succeed only after virsh has reported "shut off" and "Managed save: no" twice, half a second apart. So a saved virtual machine loses its saved state and never resumes with its disks mounted. The command is sent regardless of the previous state, and is repeated while the virtual machine stays on. Within 25 seconds, also under Pacemaker, the virtual machine is off or the agent reports the reason in one line. ip must be the host on which the virtual machine runs, because a host that it has left keeps reporting it as off. If the host itself is dead, the agent cannot confirm the power-off. Set node to the name of the cluster node in this virtual machine; the agent then refuses to act on any other node.</longdesc>
+  <longdesc>fence_libvirt powers off a virtual machine through its KVM host. It logs in over SSH with a key and runs virsh managedsave-remove, destroy, start --force-boot and dominfo. off and reboot succeed only after virsh has reported "shut off" and "Managed save: no" twice, half a second apart. So a saved virtual machine loses its saved state and never resumes with its disks mounted. The command is sent regardless of the previous state, and is repeated while the virtual machine stays on. Within 25 seconds, even under Pacemaker, either the virtual machine is off or the agent reports the reason in one line. ip must be the host on which the virtual machine is running, because after a migration the previous host keeps reporting it as off. If the host itself is dead, the agent cannot confirm the power-off. Set node to the name of the cluster node that runs in this virtual machine; the agent then refuses to act on any other node.</longdesc>
   <vendor-url>https://libvirt.org/</vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -119,17 +119,17 @@
     <parameter name="ssh" unique="0" required="0" obsoletes="secure">
       <getopt mixed="-x, --ssh" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">SSH, which is always used; 0 is rejected</shortdesc>
+      <shortdesc lang="en">Use SSH (always enabled; 0 is rejected)</shortdesc>
     </parameter>
     <parameter name="secure" unique="0" required="0" deprecated="1">
       <getopt mixed="-x, --ssh" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">SSH, which is always used; 0 is rejected</shortdesc>
+      <shortdesc lang="en">Use SSH (always enabled; 0 is rejected)</shortdesc>
     </parameter>
     <parameter name="ssh_options" unique="0" required="0">
       <getopt mixed="--ssh-options=[options]" />
       <content type="string" />
-      <shortdesc lang="en">ssh options that enable the algorithms of old hosts</shortdesc>
+      <shortdesc lang="en">ssh options to enable algorithms that old hosts need</shortdesc>
     </parameter>
     <parameter name="ssh_path" unique="0" required="0">
       <getopt mixed="--ssh-path=[path]" />
@@ -167,7 +167,7 @@
         <option value="onoff" />
         <option value="cycle" />
       </content>
-      <shortdesc lang="en">Method to fence; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
+      <shortdesc lang="en">Fencing method; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
     </parameter>
     <parameter name="delay" unique="0" required="0">
       <getopt mixed="--delay=[seconds]" />
@@ -177,7 +177,7 @@
     <parameter name="race_delay" unique="0" required="0">
       <getopt mixed="--race-delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Maximum delay before off or reboot if the other node is lost, still has power, and runs resources of a higher priority; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
+      <shortdesc lang="en">Maximum delay before off or reboot if the other node has left the cluster, still has power, and is running higher-priority resources; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
     </parameter>
     <parameter name="power_timeout" unique="0" required="0">
       <getopt mixed="--power-timeout=[seconds]" />

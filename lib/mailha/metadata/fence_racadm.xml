@@ -1,6 +1,6 @@
 <?xml version="1.0"?>
 <resource-agent name="fence_racadm" shortdesc="Fence agent for Dell iDRAC over SSH that verifies the power-off">
-  <longdesc>fence_racadm controls the power of a Dell server through its iDRAC. It logs in over SSH and runs racadm serveraction powerdown, powerup and powerstatus. off and reboot succeed only after the power state has been read as off twice, half a second apart, in one session. The command is repeated while the node stays on. Within 25 seconds, also under Pacemaker, the node is off or the agent reports the reason in one line. A reboot then tries for up to 10 more seconds to power the node on. The agent verifies the iDRAC's host key, so add it to known_hosts_file on every node. The user needs the privileges to log in and to execute server control commands (role Operator). Use this agent if IPMI is disabled, or as the second level of a fencing topology. Set node to the name of the cluster node that this iDRAC belongs to; the agent then refuses to act on any other node.</longdesc>
+  <longdesc>fence_racadm controls the power of a Dell server through its iDRAC. It logs in over SSH and runs racadm serveraction powerdown, powerup and powerstatus. off and reboot succeed only after the power state has been read as off twice, half a second apart, in one session. The command is repeated while the node stays on. Within 25 seconds, even under Pacemaker, either the node is off or the agent reports the reason in one line. A reboot then tries for up to 10 more seconds to power the node on. The agent verifies the iDRAC's host key, so add that key to known_hosts_file on every node. The user needs the privileges to log in and to execute server control commands (the Operator role). Use this agent if IPMI is disabled, or as the second level of a fencing topology. Set node to the name of the cluster node that this iDRAC belongs to; the agent then refuses to act on any other node.</longdesc>
   <vendor-url>https://www.dell.com/</vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -108,7 +108,7 @@
         <option value="DRAC CMC" />
         <option value="DRAC MC" />
       </content>
-      <shortdesc lang="en">With DRAC CMC, plug names the server in the chassis; otherwise not needed</shortdesc>
+      <shortdesc lang="en">If DRAC CMC, plug specifies the server in the chassis; otherwise not needed</shortdesc>
     </parameter>
     <parameter name="command_prompt" unique="0" required="0" obsoletes="cmd_prompt">
       <getopt mixed="-c, --command-prompt=[prompt]" />
@@ -123,17 +123,17 @@
     <parameter name="ssh" unique="0" required="0" obsoletes="secure">
       <getopt mixed="-x, --ssh" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">SSH, which is always used; 0 is rejected</shortdesc>
+      <shortdesc lang="en">Use SSH (always enabled; 0 is rejected)</shortdesc>
     </parameter>
     <parameter name="secure" unique="0" required="0" deprecated="1">
       <getopt mixed="-x, --ssh" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">SSH, which is always used; 0 is rejected</shortdesc>
+      <shortdesc lang="en">Use SSH (always enabled; 0 is rejected)</shortdesc>
     </parameter>
     <parameter name="ssh_options" unique="0" required="0">
       <getopt mixed="--ssh-options=[options]" />
       <content type="string" />
-      <shortdesc lang="en">ssh options that enable the algorithms of old iDRACs, such as '-o KexAlgorithms=+diffie-hellman-group14-sha1'</shortdesc>
+      <shortdesc lang="en">ssh options to enable algorithms that old iDRACs need, such as '-o KexAlgorithms=+diffie-hellman-group14-sha1'</shortdesc>
     </parameter>
     <parameter name="ssh_path" unique="0" required="0">
       <getopt mixed="--ssh-path=[path]" />
@@ -166,7 +166,7 @@
         <option value="onoff" />
         <option value="cycle" />
       </content>
-      <shortdesc lang="en">Method to fence; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
+      <shortdesc lang="en">Fencing method; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
     </parameter>
     <parameter name="delay" unique="0" required="0">
       <getopt mixed="--delay=[seconds]" />
@@ -176,7 +176,7 @@
     <parameter name="race_delay" unique="0" required="0">
       <getopt mixed="--race-delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Maximum delay before off or reboot if the other node is lost, still has power, and runs resources of a higher priority; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
+      <shortdesc lang="en">Maximum delay before off or reboot if the other node has left the cluster, still has power, and is running higher-priority resources; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
     </parameter>
     <parameter name="power_timeout" unique="0" required="0">
       <getopt mixed="--power-timeout=[seconds]" />
@@ -191,12 +191,12 @@
     <parameter name="login_timeout" unique="0" required="0">
       <getopt mixed="--login-timeout=[seconds]" />
       <content type="second" default="5" />
-      <shortdesc lang="en">Time limit of the login, at least 15; a value above 20 also extends the whole action</shortdesc>
+      <shortdesc lang="en">Login timeout; at least 15 seconds are always allowed, and a value above 20 also extends the action's time limit</shortdesc>
     </parameter>
     <parameter name="shell_timeout" unique="0" required="0">
       <getopt mixed="--shell-timeout=[seconds]" />
       <content type="second" default="3" />
-      <shortdesc lang="en">Time limit of each command, at least 12; a value above 20 also extends the whole action</shortdesc>
+      <shortdesc lang="en">Timeout for each command; at least 12 seconds are always allowed, and a value above 20 also extends the action's time limit</shortdesc>
     </parameter>
     <parameter name="disable_timeout" unique="0" required="0">
       <getopt mixed="--disable-timeout=[true/false]" />

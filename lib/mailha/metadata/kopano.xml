@@ -23,13 +23,13 @@
 <resource-agent name="kopano" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the services of Kopano Core 8.x to 11.x (server, spooler, dagent, monitor, gateway, ical and
-others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem with
-/var/lib/kopano and the IPaddr2 with Kopano's address. Use an order constraint to start the database
-first.
+others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem
+resource for /var/lib/kopano and the IPaddr2 resource for Kopano's address. Use an order constraint
+to start the database first.
 
 start returns when every service is ready. It refuses to start if STONITH does not work, if the disk
-or the address is missing, if the configuration has keys of another Kopano release, or if the
-software is older than the data. A newer release needs 'mailha accept-version RESOURCE', because
+or the address is missing, if the configuration contains keys from a different Kopano release, or if
+the software is older than the data. A newer release needs 'mailha accept-version RESOURCE', because
 Kopano then upgrades its database irreversibly.
 
 monitor checks units, processes and listening sockets (depth 0), the banner of every service and the
@@ -44,9 +44,9 @@ it, or if another service has died five times within ten minutes.
 
 stop succeeds when no process is left. It sends one SIGTERM to each service, and kills a service
 that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
-end of the timeout. The timeouts of start and stop are long, so that an upgrade is not interrupted.
+end of the timeout. The start and stop timeouts are long, so that an upgrade is not interrupted.
 
-A guard in each unit lets only the cluster start it. Disable the units to avoid a warning.</longdesc>
+A guard in each unit allows only the cluster to start it. Disable the units to avoid a warning.</longdesc>
 <shortdesc lang="en">Runs the services of a Kopano groupware server</shortdesc>
 <parameters>
 <parameter name="services" required="0">
@@ -63,9 +63,9 @@ the other services are not restarted. A start does not fail because of such a se
 <content type="string" default="" />
 </parameter>
 <parameter name="data_dir" required="0">
-<longdesc lang="en">The directory with Kopano's attachments and search index. The version that last ran is also recorded
-here. If it were not mounted, Kopano would silently create an empty one.</longdesc>
-<shortdesc lang="en">directory of Kopano's data</shortdesc>
+<longdesc lang="en">The directory that holds Kopano's attachments and search index. The version that last ran is also
+recorded here. If it were not mounted, Kopano would silently create an empty one.</longdesc>
+<shortdesc lang="en">Kopano's data directory</shortdesc>
 <content type="string" default="/var/lib/kopano" />
 </parameter>
 <parameter name="require_mount" required="0" reloadable="1">
@@ -76,18 +76,18 @@ data is on the node's local disk.</longdesc>
 <content type="boolean" default="true" />
 </parameter>
 <parameter name="config_dir" required="0">
-<longdesc lang="en">The directory with server.cfg, gateway.cfg and the others.</longdesc>
-<shortdesc lang="en">directory of Kopano's configuration files</shortdesc>
+<longdesc lang="en">The directory that contains server.cfg, gateway.cfg and the other .cfg files.</longdesc>
+<shortdesc lang="en">Kopano's configuration directory</shortdesc>
 <content type="string" default="/etc/kopano" />
 </parameter>
 <parameter name="binary_dir" required="0">
-<longdesc lang="en">The directory with kopano-server, kopano-gateway and the others.</longdesc>
-<shortdesc lang="en">directory of Kopano's programs</shortdesc>
+<longdesc lang="en">The directory that contains kopano-server and the other Kopano programs.</longdesc>
+<shortdesc lang="en">Kopano's program directory</shortdesc>
 <content type="string" default="/usr/sbin" />
 </parameter>
 <parameter name="manager" required="0">
-<longdesc lang="en">systemd runs the units kopano-SERVICE.service. Use it if your Kopano has units. With direct, the
-agent runs the programs itself. Use that for a Kopano without units.</longdesc>
+<longdesc lang="en">With systemd, the services run as the kopano-SERVICE.service units. Use this if your installation
+has units. With direct, the agent runs the programs itself. Use this if it has none.</longdesc>
 <shortdesc lang="en">what runs the services</shortdesc>
 <content type="select" default="systemd">
 <option value="systemd" />

@@ -37,7 +37,7 @@ monitor logs in as root. If root needs a password, MariaDB logs "Access denied" 
 unix_socket authentication prevents that.
 
 monitor writes an unnamed temporary file to the data directory. A full or unresponsive disk is
-"degraded". A disk that stays unresponsive fails after two minutes, or later with iSCSI or
+"degraded". If the disk stays unresponsive, monitor fails after two minutes, or later with iSCSI or
 multipath.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
@@ -45,11 +45,11 @@ monitor also reads the server's settings, after a start and then every ten minut
 that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
 
 stop succeeds when no process of the unit is left. It kills the processes shortly before its
-timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB survives
-that like a power cut.
+timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB recovers
+from that as it does from a power cut.
 
-A guard lets only the cluster start the unit. Add a drop-in with AssertPathIsMountPoint= for the
-data directory; the examples have one.</longdesc>
+A guard allows only the cluster to start the unit. Add a drop-in with AssertPathIsMountPoint= for
+the data directory; the examples include one.</longdesc>
 <shortdesc lang="en">Runs MariaDB and restarts it when it hangs</shortdesc>
 <parameters>
 <parameter name="unit" required="0" unique-group="unit">
@@ -60,7 +60,7 @@ on RHEL.</longdesc>
 </parameter>
 <parameter name="socket" required="0" reloadable="1">
 <longdesc lang="en">The unix socket on which the server listens, as set in its configuration. The default is the first
-that exists of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL) and
+of these that exists: /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL),
 /run/mysql/mysql.sock (SUSE).</longdesc>
 <shortdesc lang="en">The server's unix socket</shortdesc>
 <content type="string" default="" />

@@ -26,27 +26,27 @@
 the mail disk, so after a failover the other node delivers the messages that were accepted but not
 yet delivered.
 
-Postfix is a separate resource on the node with the floating address. So it keeps accepting mail
-while only the mail server restarts.
+Postfix is a separate resource on the node with the floating address, so it keeps accepting mail
+while the mail server is being restarted.
 
 start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages in the node's
 local queue are moved to the shared queue. If Postfix has a different uid on this node, start first
 changes the owner of the queue; if a power cut interrupts that, the next start finishes it.
 
-Mounts below the queue directory stay visible, such as the directory of saslauthd that /etc/fstab
-binds into the chroot. They belong to the node, so both nodes need the line in /etc/fstab. Sockets
-that Dovecot, OpenDKIM or saslauthd have in the queue directory stay where they are: these services
-may start before Postfix, and are not restarted.
+Mounts below the queue directory stay visible, such as the saslauthd directory that /etc/fstab binds
+into the chroot. These mounts belong to the node, so both nodes need the line in /etc/fstab. Sockets
+that Dovecot, OpenDKIM or saslauthd create in the queue directory stay where they are, so these
+services can start before Postfix and are not restarted.
 
 monitor checks the unit, its master process, one port and the mount (depth 0), and reads the banner
-of that port (depth 10). The port is 25, or another one of master.cf if Postfix does not listen on
-25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS wrapper
-mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
+on that port (depth 10). The port is 25, or another port from master.cf if Postfix does not listen
+on 25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS
+wrapper mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
 
-stop stops Postfix, verifies that none of its processes runs, and unmounts queue_dir. Any other file
-system at the queue directory stays mounted.
+stop stops Postfix, verifies that none of its processes is still running, and unmounts queue_dir.
+Any other file system at the queue directory stays mounted.
 
-On the standby, mailha-postfix.service sends the mail of local programs, such as cron, to the
+On the standby, mailha-postfix.service sends mail from local programs, such as cron, to the
 floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
 active node; 'mailha setup' adds them.</longdesc>
 <shortdesc lang="en">Runs Postfix with a queue that moves with the mail</shortdesc>

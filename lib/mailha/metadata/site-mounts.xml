@@ -23,18 +23,18 @@
 <resource-agent name="site-mounts" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Mounts every directory that moves with the mail from the mail disk to its usual place, as a bind
-mount. Put it into the group after the Filesystem resource of the disk. 'mailha setup' does that,
+mount. Put it in the group after the disk's Filesystem resource. 'mailha setup' does that,
 and writes the list of directories to /etc/mailha/site.json on both nodes. The list is not a
-parameter, so a new directory restarts nothing.
+parameter, so adding a directory does not restart anything.
 
 start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
-the machine stay visible below a directory that moves. Stale locks of mbox files in /var/mail are
+the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
 removed.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
-and after five seconds SIGKILL. Nothing is unmounted lazily.</longdesc>
+and, five seconds later, SIGKILL. Nothing is unmounted lazily.</longdesc>
 <shortdesc lang="en">Mounts the directories of a mail site from the mail disk</shortdesc>
 <parameters />
 <actions>

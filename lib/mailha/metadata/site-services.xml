@@ -24,21 +24,21 @@
 <version>1.1</version>
 <longdesc lang="en">Runs systemd units that move with the mail and have no dedicated agent: databases, directory
 servers, filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
-/etc/mailha/site.json on both nodes. The list is not a parameter, so a new service restarts
-nothing. A guard keeps each unit from starting on the standby.
+/etc/mailha/site.json on both nodes. The list is not a parameter, so adding a service does
+not restart anything. A guard keeps each unit from starting on the standby.
 
-start starts all units of its part together, and waits until each listens on a socket that it had on
-the single server, for one minute at most. A service that does not come up causes only a warning.
+start starts all units of its part together, and waits up to one minute until each listens on a
+socket that it had on the single server. A service that does not come up causes only a warning.
 
-monitor restarts only a dead service, and reports "degraded" (190) if it stays down. A service that
-the administrator has stopped is started again after a minute. While dpkg or rpm runs, nothing is
-started. A dead service never causes a restart of the mail server or a failover.
+monitor restarts only the dead services, and reports "degraded" (190) if one stays down. A service
+that the administrator has stopped is started again after a minute. While dpkg or rpm is running,
+nothing is started. A dead service never causes a restart of the mail server or a failover.
 
-The parts mailserver and mta are the exception: they fail if a listening unit does not start, or is
+The mailserver and mta parts are the exception: they fail if a listening unit does not start, or is
 down for two minutes. Pacemaker then restarts the resource or fails over.
 
-stop stops the units, and all other units of their packages. Processes that still run after 90
-seconds are killed.
+stop stops the units, and all other units in their packages. Processes that are still running after
+90 seconds are killed.
 
 The agent does not connect to a service, so it does not notice one that hangs.</longdesc>
 <shortdesc lang="en">Runs the services or the jobs of a mail site</shortdesc>
@@ -46,7 +46,7 @@ The agent does not connect to a service, so it does not notice one that hangs.</
 <parameter name="part" required="0" unique-group="part">
 <longdesc lang="en">services: all units that start before the mail server. mailserver, mta: the units of an IMAP server
 or an MTA for which mailha has no agent. jobs: cron, timers and path units, which start last.</longdesc>
-<shortdesc lang="en">which units of the site it runs</shortdesc>
+<shortdesc lang="en">which of the site's units to run</shortdesc>
 <content type="select" default="services">
 <option value="services" />
 <option value="mailserver" />
