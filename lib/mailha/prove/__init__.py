@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Simulate every single and double fault of a Pacemaker cluster before its configuration is loaded.
 
-Pacemaker's own scheduler decides. This package simulates the nodes and the fence devices, because
-the scheduler assumes that every fencing succeeds. It works for any cluster.
+Pacemaker's own scheduler makes the decisions. This package simulates the nodes and the fence
+devices, because the scheduler assumes that fencing always succeeds. It works for any cluster.
 
-    cib = reading.read(machine.children, "new.crm").cib     # or reading.running(), parse()
+    cib = reading.read(machine.children, "new.crm").cib     # or reading.read_running(), parse()
     report = proof.prove(cib)
     for finding in report.counter_examples:
         print(finding.story, finding.remedy)
@@ -15,7 +15,7 @@ configuration        the model of the configuration; bundles and remote handle s
 agent_traits         what is known about resource agents
 world                the real state of the cluster, and Pacemaker's view of it
 scheduler            runs Pacemaker's scheduler and returns the planned actions
-simulation           executes these actions; fencing decides if a node can be powered off
+simulation           executes these actions; the fencing module decides if a node can be powered off
 faults               the faults that are simulated
 verdict              finds the flaws after a fault. The severity is "data" if a resource is active
                      on two nodes and agent_traits.holds_data() is true for it

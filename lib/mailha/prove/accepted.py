@@ -23,7 +23,7 @@ class Accepted(NamedTuple):
 
 
 def parse(text: str) -> Accepted:
-    """Parse a value of --ignore ("unwatched", "unwatched:address"). Raises Invalid."""
+    """Parse an --ignore value ("unwatched", "unwatched:address"). Raises Invalid."""
     cause, _, about = text.partition(":")
     if cause not in verdict.CAUSES:
         raise Invalid(f"--ignore: '{cause}' is not one of {', '.join(verdict.CAUSES)}")
@@ -34,11 +34,14 @@ def parse(text: str) -> Accepted:
 
 
 class FindingSelection:
-    """Decides which findings of a configuration are reported.
+    """Decides which of a configuration's findings are reported.
 
-    accepted: the findings to omit. baseline: the flaws of another configuration, which are also
-    omitted. used: the accepted entries that matched a finding. dropped: how many findings the
-    baseline has too. Raises Invalid for a name that is not in the configuration.
+    accepted: the findings to omit.
+    baseline: the flaws of another configuration, which are also omitted.
+    used: the accepted entries that matched a finding.
+    dropped: the number of findings that were omitted because they are in the baseline.
+
+    Raises Invalid if an accepted entry names something that is not in the configuration.
     """
 
     def __init__(self, configuration: ProvedConfiguration, accepted: Collection[Accepted]) -> None:
@@ -84,8 +87,8 @@ class BaselineFlaws:
     def has(self, finding: Case | Hazard) -> bool:
         """Return True if the baseline has the same flaw.
 
-        New resources may share an old flaw. The flaw counts as new if it now affects a resource
-        that the baseline has and that it did not affect there.
+        A flaw is still the same if it also affects newly added resources. It counts as new if it
+        affects a resource that already existed in the baseline and was not affected then.
         """
         kind, about = _comparison_key(finding)
         old = about & self._names
@@ -93,9 +96,9 @@ class BaselineFlaws:
 
 
 def _comparison_key(finding: Case | Hazard) -> tuple[object, AbstractSet[str]]:
-    """Return a key that is equal for the same flaw in two configurations, and its resources.
+    """Return a key that identifies a flaw across configurations, and the affected resources.
 
-    The key omits the node, because the active node before the fault is arbitrary.
+    The key omits the node, because it is arbitrary which node is active before the fault.
     """
     if isinstance(finding, Hazard):
         return (finding.severity, finding.cause, finding.about or finding.story), finding.about

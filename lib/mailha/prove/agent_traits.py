@@ -12,13 +12,13 @@ import re
 from typing import Mapping
 
 ADDRESSES = ("IPaddr*", "IPv6addr", "awsvip", "awseip", "aws-vpc*", "gcp-vpc*")
-"""Agents of the addresses that clients connect to."""
+"""Agents that manage the addresses that clients connect to."""
 
 FRONT_ENDS = ("apache*", "httpd*", "nginx*", "haproxy*", "squid*", "varnish*", "pound")
-"""Agents of servers that only pass on data from other servers."""
+"""Agents for servers that only pass on data from other servers."""
 
 FILE_SERVERS = ("nfsserver", "nfs-server*", "nfs-kernel-server*", "smb*", "iSCSITarget")
-"""Agents of servers that export their disks."""
+"""Agents for servers that export their disks."""
 
 STATELESS = (
     # addresses, routes, and their equivalents in clouds
@@ -31,23 +31,24 @@ STATELESS = (
     *FRONT_ENDS, "ldirectord", "keepalived*", "conntrackd*", "named*", "bind9*", "ntp*", "chrony*",
     # for tests
     "Dummy", "Stateful", "Delay", "anything")
-"""Agents that can run on two nodes at once without data loss. All other agents count as holding
-data, because a list of the agents that write to a disk can never be complete."""
+"""Agents that can run on two nodes at once without data loss. All other agents are assumed to hold
+data, because a list of the agents that write to a disk can never be complete.
+"""
 
 MACHINES = ("VirtualDomain", "Xen*", "lxc", "ManageVE", "vmware")
 
 MAIL = ("kopano*", "cyrus*", "bluemind*", "dovecot*", "zarafa*", "zimbra*")
-"""Agents of mail servers."""
+"""Agents for mail servers."""
 
 STORES = (
     # databases and directories
     "*sql*", "*maria*", "galera*", "oracle*", "db2", "informix", "SAPHana*", "SAPDatabase",
     "sybaseASE", "redis*", "mongo*", "slapd*", "etcd*", *MAIL, *MACHINES)
-"""Agents that store data, even if the configuration has no disk."""
+"""Agents that store data, even if the configuration contains no disk resource."""
 
 DISKS = ("Filesystem", "drbd", "LVM*", "lvm*", "ZFS*", "zfs*", "Raid1", "mdraid", "iSCSI*",
          "iscsi*", "SCST*", "nvmet*", "AoEtarget", "crypt", "vdo-vol", "gcp-pd-move")
-"""Agents of disks."""
+"""Agents that manage disks."""
 
 NETWORK_FILE_SYSTEMS = ("nfs*", "cifs", "smb*", "glusterfs", "ceph*", "fuse*", "davfs*", "9p",
                         "efs", "moosefs", "beegfs")
@@ -60,7 +61,7 @@ SHARED_FILE_SYSTEMS = (*CLUSTER_FILE_SYSTEMS, *NETWORK_FILE_SYSTEMS)
 """File systems that several nodes may mount at once."""
 
 _EXCLUSIVE_DISKS = {"ZFS": "pool", "Raid1": "raiddev", "mdraid": "md_dev"}
-"""Agents of disks that two active nodes would destroy, and the parameter that names the disk."""
+"""Agents for disks that two active nodes would destroy, each with the parameter naming the disk."""
 
 LOCAL_FILE_SYSTEMS = ("tmpfs", "ramfs", "none", "bind", "overlay", "proc", "sysfs")
 """File systems that are local to each node."""
@@ -69,17 +70,17 @@ GATEWAYS = {"kopano": {"gateway", "ical"}}
 """For agents that run several services: the services that hold no data."""
 
 OBSERVERS = ("SAPHanaTopology*", "SAPHanaFilesystem*")
-"""Agents that only record a state. Their restart interrupts no service."""
+"""Agents that only record a state. Restarting them does not interrupt any service."""
 
 MONITORED_BY_OTHERS = ("SAPStartSrv",)
-"""Agents that the monitor of another resource restarts. SAPInstance restarts sapstartsrv."""
+"""Agents that are restarted by another resource's monitor. SAPInstance restarts sapstartsrv."""
 
 PROMOTION_SCORES = {"drbd": 10000, "pgsql": 1000, "pgsqlms": 1001, "Stateful": 10, "mysql": 3601,
                     "SAPHana": 150, "SAPHanaController": 150}
 """The promotion score that each agent sets.
 
-Without a score nothing is promoted. With a lower score than the real one, the stickiness of the
-dependent resources wins, and the promoted role never moves.
+Without a score, nothing is promoted. If the simulated score were lower than the real one, the
+stickiness of the dependent resources would outweigh it, and the promoted role would never move.
 """
 
 REPLICA_SCORES = {"SAPHana": 100, "SAPHanaController": 100}
@@ -91,7 +92,7 @@ PING = ("ping", "pingd")
 """Agents that count the reachable hosts and store the result in a node attribute."""
 
 PINGD = "pingd"
-"""The default name of that attribute. The parameter "name" overrides it."""
+"""The default name of that attribute. The "name" parameter overrides it."""
 
 
 def matches(kind: str, patterns: tuple[str, ...]) -> bool:
@@ -102,7 +103,7 @@ def matches(kind: str, patterns: tuple[str, ...]) -> bool:
 def holds_data(kind: str, parameters: Mapping[str, str], *, has_storage: bool) -> bool:
     """Return True if two active instances can destroy data.
 
-    has_storage: True if the cluster has a disk or a database, which an unknown agent may write to.
+    has_storage: True if the cluster has a disk or a database that an unknown agent might write to.
     """
     services = set(parameters.get("services", "").split())
     if matches(kind, STATELESS) or services and services <= GATEWAYS.get(kind, set()):
@@ -135,7 +136,7 @@ def is_cluster_file_system(kind: str, parameters: Mapping[str, str]) -> bool:
 
 
 def _has_type(parameters: Mapping[str, str], types: tuple[str, ...]) -> bool:
-    """Return True if a mount has one of these types. Without fstype, the device shows the type."""
+    """Return True if a mount is of one of these types. Without fstype, infer it from the device."""
     kind, options = parameters.get("fstype", ""), parameters.get("options", "").split(",")
     if not kind and re.match(r"[\w.\[\]:-]+:/|//", parameters.get("device", "")):
         kind = "nfs"

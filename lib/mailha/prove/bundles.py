@@ -12,7 +12,8 @@ TECHNOLOGIES = ("docker", "podman", "rkt")
 def unpack(configuration: Element) -> list[str]:
     """Replace each bundle with a clone of its service, and return the names of the bundles.
 
-    Constraints treat both alike, and the same number of instances runs on the same nodes.
+    Constraints treat bundles and clones alike, so the same number of instances runs on the same
+    nodes.
     """
     names = []
     for parent in list(configuration.iter()):

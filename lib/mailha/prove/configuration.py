@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The configuration to simulate: the model of mailha.cluster, plus the facts that a proof needs."""
+"""The configuration to simulate: the mailha.cluster model, plus the facts that a proof needs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _RENAMED = ("enabled", "action", "timeout", "watchdog-timeout")
 
 
 class UnsupportedConfiguration(errors.Failed):
-    """The configuration is too large, or the CIB contains none."""
+    """The configuration is too large, or the CIB does not contain a configuration."""
 
 
 def require_size(nodes: int, resources: int) -> None:
@@ -48,15 +48,21 @@ def require_size(nodes: int, resources: int) -> None:
 class SimulatedResource:
     """A resource, with the precomputed facts that the simulation needs.
 
-    kind: the type of its agent. device: the details of a fence device, otherwise None. top: its
-    outermost group or clone, or its own name. cloned: True if several instances may run. needs: the
-    resources that must run before it or with it. colocated: those that must run on the same node.
-    promoted_max: 0 if it has no promoted role. threshold: the number of failures that bans it from
-    a node, 0 for never. ignores_stop_failure: True if its stop has on-fail=ignore. on_failure: the
-    on-fail value of its monitor if that prevents a recovery, otherwise "". critical: True if its
-    group moves to a node where it can run. monitored: True if it has a recurring monitor for any
-    role. notified: True if its clone sends notifications. holds_data: True if two active instances
-    can destroy data. exclusive: the disk or the address that only one node may use, or "".
+    kind: the type of its agent.
+    device: the details if it is a fence device, otherwise None.
+    top: the name of its outermost group or clone, or its own name.
+    cloned: True if several instances may run.
+    needs: the resources that must run before it or with it.
+    colocated: the resources that must run on the same node.
+    promoted_max: the maximum number of promoted instances; 0 if it is not promotable.
+    threshold: the number of failures after which it is banned from a node; 0 means never.
+    ignores_stop_failure: True if its stop operation specifies on-fail=ignore.
+    on_failure: the on-fail value of its monitor if that value prevents recovery, otherwise "".
+    critical: True if its group moves to a node where it can run.
+    monitored: True if it has a recurring monitor for any role.
+    notified: True if its clone sends notifications.
+    holds_data: True if two active instances can destroy data.
+    exclusive: the disk or the address that only one node may use, or "".
     """
 
     name: str
@@ -100,17 +106,22 @@ class SimulatedResource:
 class ProvedConfiguration:
     """A cluster's configuration, prepared for the simulation.
 
-    cib: the element <cib>; it is modified. quorum: the quorum settings. assumed: the assumptions,
-    as sentences without a full stop. nodes: the id of each node, by name. remotes: the remote and
-    guest nodes, each with its virtual machine resource, or "" for a remote node. fencing: True if
-    fencing is enabled. watchdog_nodes: the nodes that reset themselves when they are lost (diskless
-    SBD). levels: the fencing topology of each node, as lists. ignores_quorum: True if a node keeps
-    running without quorum. depends_on_time: True if time changes anything, for example through a
-    failure-timeout. tickets: the tickets of a geo cluster, assumed to be granted. fencing_option:
-    the property that enables fencing. tie_breakers: see Quorum.
+    cib: the <cib> element, which is modified in place.
+    quorum: the quorum settings.
+    limited: if False, the size limits are not enforced, because a remedy may add resources.
+    assumed: the assumptions, as sentences without a full stop.
+    nodes: the id of each node, by name.
+    remotes: maps each guest node to its virtual machine resource, and each remote node to "".
+    fencing: True if fencing is enabled.
+    watchdog_nodes: the nodes that reset themselves when they are lost (diskless SBD).
+    levels: the fencing topology of each node, as lists.
+    ignores_quorum: True if a node keeps running without quorum.
+    depends_on_time: True if the passage of time has an effect, as with a failure-timeout.
+    tickets: the tickets of a geo cluster, which are assumed to be granted.
+    fencing_option: the property that enables fencing.
+    tie_breakers: see Quorum.
 
-    limited: False skips the size limits, because a remedy may add resources. Raises
-    UnsupportedConfiguration.
+    Raises UnsupportedConfiguration.
     """
 
     def __init__(self, cib: Element, quorum: Quorum, *, limited: bool = True) -> None:
@@ -172,9 +183,9 @@ class ProvedConfiguration:
 
     @property
     def needs_both_nodes(self) -> bool:
-        """True if one of two nodes resets itself when it loses the other node.
+        """True if each node of a pair resets itself when it loses the other node.
 
-        SBD does this if it has no disk, no third vote and no tie breaker, even if there are BMCs.
+        SBD does this if there is no disk, third vote or tie breaker, even if the nodes have BMCs.
         """
         return bool(self.watchdog_nodes) and not self.sbd_disks and len(self.nodes) == 2 \
             and not self.quorum.device_votes and not self.tie_breakers
@@ -238,7 +249,7 @@ class ProvedConfiguration:
             ElementTree.SubElement(self._section("nodes"), "node", id=str(number), uname=name)
 
     def _named_nodes(self) -> list[str]:
-        """Return the nodes that constraints and fence devices name."""
+        """Return the nodes that are named in constraints and fence devices."""
         names = {str(constraint.get("node"))
                  for constraint in self._configuration.iter("rsc_location")
                  if constraint.get("node")}
@@ -254,7 +265,7 @@ class ProvedConfiguration:
                                              id="prove-watchdog")
             ElementTree.SubElement(options, "nvpair", id="prove-have-watchdog",
                                    name="have-watchdog", value="true")
-            self.assumed.append("each node has a watchdog, and SBD runs")
+            self.assumed.append("each node has a watchdog, and SBD is running")
 
     def _add_missing_witness(self) -> None:
         """Assume a quorum device if corosync.conf is unknown and the CIB is designed for one."""
@@ -281,8 +292,8 @@ class ProvedConfiguration:
     def _use_old_names(self) -> None:
         """Rename the fencing options to the names that all Pacemaker versions know.
 
-        The cluster's version decides which name counts. If the version is unknown, both values
-        stay.
+        The cluster's Pacemaker version determines which name takes effect. If the version is
+        unknown, both values are kept.
         """
         pairs = [(attributes, pair) for attributes in self._section("crm_config")
                  for pair in attributes]
@@ -348,9 +359,9 @@ class ProvedConfiguration:
     def _forbidden(self) -> dict[tuple[str, str], str]:
         """Return the id of the constraint that bans a resource from a node, by (resource, node).
 
-        A rule counts only if it tests nothing but the node's name or kind. In an opt-in cluster
-        (symmetric-cluster=false), a missing constraint is a ban too; its value is the resource's
-        id.
+        A rule is considered only if it tests nothing but the node's name or kind. In an opt-in
+        cluster (symmetric-cluster=false), a missing constraint is also a ban; the resource's id is
+        then returned in place of a constraint id.
         """
         bans: dict[tuple[str, str], str] = {}
         enabled: set[tuple[str, str]] = set()
@@ -374,7 +385,7 @@ class ProvedConfiguration:
         return bans
 
     def _kind(self, node: str) -> str:
-        """Return the node's attribute #kind."""
+        """Return the node's #kind attribute."""
         return "cluster" if node in self.nodes else "container" if self.remotes[node] else "remote"
 
     def _texts(self) -> tuple[str, str]:
@@ -397,8 +408,9 @@ def _simulated(resource: Resource, device: Device | None, dependencies: list[con
                colocations: list[constraints.Pair], *, has_storage: bool) -> SimulatedResource:
     """Return the facts that the simulation needs about a resource.
 
-    dependencies: pairs in which the first resource needs the second. colocations: pairs in which it
-    needs the second on the same node. has_storage: True if the cluster has a disk or a database.
+    dependencies: pairs in which the first resource needs the second.
+    colocations: pairs in which the first resource needs the second on the same node.
+    has_storage: True if the cluster has a disk or a database.
     """
     name, parameters = resource.identifier, resource.parameters()
     is_device = resource.standard == "stonith"
@@ -440,8 +452,8 @@ def _matches_node(rule: Element, node: str, kind: str) -> bool:
     """Return True if a rule tests only the node's name or kind, and matches this node."""
     attributes, holds = {"#uname": node, "#kind": kind}, []
     for expression in rule:
-        actual, operation = attributes.get(expression.get("attribute",
-                                                          "")), expression.get("operation", "")
+        actual = attributes.get(expression.get("attribute", ""))
+        operation = expression.get("operation", "")
         if actual is None or operation not in _EQUAL:
             return False
         holds.append((expression.get("value") == actual) == _EQUAL[operation])

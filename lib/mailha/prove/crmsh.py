@@ -14,12 +14,12 @@ _SESSION_COMMANDS = ("commit", "end", "exit", "quit", "bye", "up", "verify", "co
 """Commands in the input of "crm configure < FILE" that configure nothing."""
 
 _SETS = ("property", "rsc_defaults", "op_defaults")
-"""Statements that a file may contain once, but a session any number of times."""
+"""Statements that may occur only once in a file, but any number of times in a session."""
 
 _DROPPED = ("default-resource-stickiness", "default-resource-failure-stickiness",
             "default-migration-threshold", "default-action-timeout", "is-managed-default",
             "expected-quorum-votes", "notification-agent", "notification-recipient")
-"""Options that Pacemaker 2 refuses."""
+"""Options that Pacemaker 2 rejects."""
 
 
 _ELEMENTS = re.compile(
@@ -30,16 +30,19 @@ _ELEMENTS = re.compile(
 
 _COMMENT = re.compile(r"""^[ \t]*#.*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<comment>(?<=[ \t])#(?!\S).*)""",
                       re.MULTILINE)
-"""Matches a trailing comment, and text whose "#" starts none. "#uname" is an attribute."""
+"""Matches a trailing comment, and any text in which "#" does not start one.
+
+"#uname" is an attribute, not a comment.
+"""
 
 
 def is_configuration(text: str) -> bool:
-    """Return True if a text may be a configuration for crmsh."""
+    """Return True if the text looks like a crmsh configuration."""
     return _ELEMENTS.search(text) is not None
 
 
 def without_comments(text: str) -> str:
-    """Return a file for crmsh without the comments after its commands."""
+    """Return the text of a crmsh file without the comments that follow its commands."""
     return _COMMENT.sub(lambda match: "" if match["comment"] else match[0], text)
 
 

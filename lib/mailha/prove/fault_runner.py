@@ -37,7 +37,8 @@ class FaultResult(NamedTuple):
 class Advice(NamedTuple):
     """How to recover from a case, and how to prevent it.
 
-    until: how long a resource stays down, or "" if none does. remedy: "" if none is known.
+    until: how long a resource stays down, or "" if no resource stays down.
+    remedy: how to prevent the case, or "" if no remedy is known.
     """
 
     until: str
@@ -45,7 +46,10 @@ class Advice(NamedTuple):
 
 
 class FaultRunner:
-    """Simulates faults of one configuration. now: the time at which they happen."""
+    """Simulates faults in one configuration.
+
+    now: the time at which the faults occur.
+    """
 
     def __init__(self, configuration: ProvedConfiguration, scheduler: Scheduler, now: int) -> None:
         self._configuration = configuration
@@ -67,7 +71,7 @@ class FaultRunner:
             self._simulation.run_until_idle(world)
             if any(history.failure for history in world.history.values()) \
                     and not verdict.not_started(self._configuration, world):
-                # All resources run. Assume that the administrator has cleaned up earlier failures.
+                # All resources are running. Assume that earlier failures have been cleaned up.
                 verdict.clean_up(world)
                 self._simulation.run_until_idle(world)
             world.doubled_at_start, world.doubled = tuple(world.doubled), []
@@ -107,9 +111,12 @@ class FaultRunner:
 
     def doubles(self, first: Fault, world: World, seconds: Sequence[Fault]
                 ) -> tuple[int, list[Case]]:
-        """Simulate each second fault after the first. Node faults also occur during the failover.
+        """Simulate each of the second faults after the first fault.
 
-        world: the state after the first fault. Return the number of simulations, and the cases.
+        Node faults are also injected during the failover. Return the number of simulations, and the
+        cases.
+
+        world: the state after the first fault.
         """
         count, cases = 0, []
         halfway = self._healthy()
@@ -166,7 +173,7 @@ class FaultRunner:
         return []
 
     def _replay(self, injected: Sequence[Fault]) -> World:
-        """Return the world after faults."""
+        """Return the world after the given faults."""
         return self._steps(injected)[-1][0]
 
     def _steps(self, injected: Sequence[Fault]) -> list[tuple[World, bool]]:
@@ -201,7 +208,10 @@ class FaultRunner:
         return Advice(until, remedies.fallback(self._configuration, case.flaw.cause))
 
     def is_affected(self, case: Case, required: set[str]) -> bool:
-        """Return True if a case still does harm. required: what must run before the faults."""
+        """Return True if a case still does harm.
+
+        required: the resources that must be running before the faults.
+        """
         if not required <= self.start.serving(self._configuration):
             return True
         if not case.injected:
@@ -209,7 +219,7 @@ class FaultRunner:
         world = self._replay(case.injected)
         if case.flaw.cause in (verdict.FAILBACK, verdict.RESTARTS):
             return any(verdict.on_return(self._simulation, world, case.injected[0].target))
-        # Skip ONE_NODE, because no remedy changes a resource that may run on only one node.
+        # Skip ONE_NODE, because no remedy helps a resource that is restricted to one node.
         return any(flaw.severity != verdict.HINT and flaw.cause != verdict.ONE_NODE
                    or flaw.cause == case.flaw.cause for flaw in self._judge(world, case.injected))
 
@@ -221,7 +231,7 @@ class FaultRunner:
                 for fault, (world, hit) in zip(injected, self._steps(injected))]
 
     def _format_state(self, world: World) -> str:
-        """Return what runs on each node, in one line."""
+        """Return a one-line summary of what is running on each node."""
         nodes = []
         for node, powered in world.powered.items():
             running = sorted(name + (" (promoted)" if role == PROMOTED else "")

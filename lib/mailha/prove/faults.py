@@ -14,7 +14,7 @@ from mailha.prove.world import (DONE, LOST, MEMBER, REMOTE, UNSEEN, Operation, O
                                 World)
 
 BMC_OWN, BMC_SHARED = "own", "shared"
-"""Values of --bmc-power: a BMC keeps its power when its node loses power, or it does not."""
+"""Values of --bmc-power: a BMC has its own power supply, or loses power together with its node."""
 
 
 MIDWAY = "midway:"
@@ -24,8 +24,9 @@ MIDWAY = "midway:"
 class Fault(NamedTuple):
     """One fault.
 
-    target: a node, a device or a resource. node: the node of a resource. midway: True if it occurs
-    during the failover that the previous fault caused.
+    target: a node, a device or a resource.
+    node: if the target is a resource, the node on which the fault occurs.
+    midway: True if the fault occurs during the failover that the previous fault caused.
     """
 
     kind: str
@@ -143,9 +144,9 @@ def repair(configuration: ProvedConfiguration, world: World) -> None:
 
 
 def _failed_starts(configuration: ProvedConfiguration, start: World) -> Iterator[Fault]:
-    """Yield a failed start for the first member of each group, on a node that does not run it.
+    """Yield a failed start for the first member of each group, on a node where it is not running.
 
-    A failed start bans the whole group from the node, so one member represents all.
+    A failed start bans the whole group from the node, so one member stands for all of them.
     """
     seen_groups = set()
     for (name, node) in sorted(start.active):
@@ -190,7 +191,7 @@ def _cut(configuration: ProvedConfiguration, world: World, fault: Fault) -> bool
         return False
     loser = fault.target
     if loser == world.tie_breaker and len(world.members()) == world.expected == 2:
-        # The tie breaker keeps the quorum, so its partition decides what happens.
+        # The tie breaker keeps quorum, so its partition decides what happens.
         [loser] = set(world.members()) - {loser}
     world.seen[loser] = LOST
     return True
@@ -215,7 +216,8 @@ def _black_out(configuration: ProvedConfiguration, world: World, fault: Fault) -
         world.reset_view(node, UNSEEN)
     world.boot(fault.target)
     world.had_quorum = False
-    # Corosync takes the lowest or highest id from the last quorate membership, and has none yet.
+    # Corosync takes the lowest or highest id from the last quorate membership, and there has not
+    # been one yet.
     is_listed = configuration.quorum.tie_breaker not in (LOWEST, HIGHEST) \
         and fault.target in configuration.tie_breakers
     world.tie_breaker = fault.target if is_listed else ""
@@ -300,7 +302,7 @@ def _stacked_on(configuration: ProvedConfiguration, name: str) -> list[str]:
 UNWATCHED = "the failure is not detected: there is no monitor operation"
 
 DAY = 90000
-"""Seconds after which every usual failure-timeout has passed."""
+"""A period, in seconds, that is longer than any typical failure-timeout."""
 
 _INJECTORS: dict[str, Callable[[ProvedConfiguration, World, Fault], bool]] = {
     "power": _lose_power, "power+bmc": _lose_power, "cut": _cut, "reboot": _shut_down,

@@ -15,13 +15,13 @@ from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard
 
 _UNITS = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
-"""The seconds of each duration unit. Smaller units count as zero."""
+"""The length of each duration unit in seconds. Smaller units count as zero."""
 
 _DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
-    """Yield all problems of the fence devices."""
+    """Yield all problems with the fence devices."""
     yield from _without_device(configuration)
     yield from _for_the_wrong_node(configuration)
     yield from _with_one_address(configuration)
@@ -107,7 +107,7 @@ def _fixed_machine(device: SimulatedResource) -> str:
 
 
 def _can_fence_majority(configuration: ProvedConfiguration) -> bool:
-    """Return True if one of three or more nodes may fence all others."""
+    """Return True if a single node can fence all the others in a cluster of three or more."""
     return configuration.ignores_quorum and len(configuration.nodes) > 2 \
         and any(_devices_for(configuration, node) for node in configuration.nodes)
 
@@ -159,7 +159,7 @@ def _devices_for(configuration: ProvedConfiguration, target: str) -> list[Simula
 
 
 def _delay(device: SimulatedResource, node: str) -> str:
-    """Return the delay of a device before it fences a node, or "max" if the delay is random."""
+    """Return how long a device waits before it fences a node, or "max" if the delay is random."""
     delays = {name: device.parameters.get(name, "0") for name in _DELAYS}
     if any(delays[name].rstrip("smin") not in ("", "0")
            for name in ("pcmk_delay_max", "race_delay")):

@@ -14,11 +14,12 @@ from mailha.prove.world import World
 
 
 class FencingResult(NamedTuple):
-    """The result of a fencing.
+    """The result of a fencing attempt.
 
-    obstacle: why it fails, or "" if it reports success. off: True if the node is really off.
-    diskless: True if the node has only lost its disks and keeps running. by_watchdog: True if the
-    node has reset itself and the other nodes have only waited.
+    obstacle: why the attempt fails, or "" if it reports success.
+    off: True if the node is really off.
+    diskless: True if the node has only lost its disks and keeps running.
+    by_watchdog: True if the node has reset itself and the other nodes have merely waited.
     """
 
     obstacle: str
@@ -28,7 +29,7 @@ class FencingResult(NamedTuple):
 
 
 def attempt(configuration: ProvedConfiguration, world: World, target: str) -> FencingResult:
-    """Simulate the fencing of a node. The first level whose devices all succeed decides."""
+    """Simulate fencing a node. The first level whose devices all succeed determines the result."""
     members = world.members()
     others = [node for node in members if node != target] or members
     if not others:
@@ -73,7 +74,10 @@ def _listed_hosts(resource: SimulatedResource) -> str:
 
 def _obstacle(configuration: ProvedConfiguration, world: World, name: str, target: str,
               executors: list[str]) -> str:
-    """Return why a device cannot fence a node, or "". executors: the nodes that can use it."""
+    """Return why a device cannot fence a node, or "".
+
+    executors: the nodes that are available to run the device.
+    """
     resource = configuration.resources.get(name)
     if name == LEVEL and (resource is None or resource.device is None):
         return "" if target in configuration.watchdog_nodes else \

@@ -24,7 +24,11 @@ def write(path: str, text: str, mode: str = "w") -> None:
 
 
 def document(report: Proof, name: str, error: str = "") -> str:
-    """Return the XML. name: of the configuration. error: why there is no result, or ""."""
+    """Return the report as JUnit XML.
+
+    name: the name of the configuration.
+    error: why there is no result, or "".
+    """
     failures_by_test: dict[str, list[tuple[str, str]]] = {"configuration": []}
     for fault in report.simulated:
         failures_by_test[fault] = []

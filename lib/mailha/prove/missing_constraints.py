@@ -55,14 +55,14 @@ def _without_address(configuration: ProvedConfiguration, tied: dict[str, set[str
                and not agent_traits.matches(resource.kind, agent_traits.MACHINES)}
     unused = sorted(name for name in addresses - reported
                     if tied[name] & configuration.resources.keys() <= addresses)
-    lacking = sorted(name for name in servers if not tied[name] & addresses)
-    if unused and lacking:
+    without_address = sorted(name for name in servers if not tied[name] & addresses)
+    if unused and without_address:
         labels = [PROMOTED_PREFIX + resource.top if resource.promoted_max else resource.name
-                  for resource in map(configuration.resource, lacking)]
-        yield Hazard(SERVICE, APART, f"{join_names(unused)} may run on another node than "
+                  for resource in map(configuration.resource, without_address)]
+        yield Hazard(SERVICE, APART, f"{join_names(unused)} may run on a different node from "
                      f"{join_names(labels)}: no constraint keeps them together",
                      f"a colocation of {unused[0]} with {labels[0]}",
-                     f"users reach {lacking[0]} through {unused[0]}", frozenset(unused))
+                     f"users reach {without_address[0]} through {unused[0]}", frozenset(unused))
 
 
 def _without_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]
@@ -82,17 +82,17 @@ def _without_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]
                     and not tied[name] & users)
     mirrors = {resource.name for resource in configuration.resources.values()
                if resource.kind == "drbd"}
-    lacking = sorted(name for name in users if not tied[name] & (disks | mirrors))
-    if unused and lacking:
-        yield Hazard(SERVICE, APART, f"{join_names(lacking)} may run on another node than "
+    without_disk = sorted(name for name in users if not tied[name] & (disks | mirrors))
+    if unused and without_disk:
+        yield Hazard(SERVICE, APART, f"{join_names(without_disk)} may run on a different node from "
                      f"{join_names(unused)}: no constraint keeps them together",
                      "a group with the disk first, then the resources that use it",
-                     f"{lacking[0]} has its data on {unused[0]}", frozenset(lacking))
+                     f"{without_disk[0]} has its data on {unused[0]}", frozenset(without_disk))
         return
-    alone = [name for name in lacking if len(tied[name]) == 1]
+    alone = [name for name in without_disk if len(tied[name]) == 1]
     if alone and disks:
-        yield Hazard(HINT, APART, f"{join_names(alone)} may run on another node than the disks and "
-                     "the addresses: there is no colocation with any other resource",
+        yield Hazard(HINT, APART, f"{join_names(alone)} may run on a different node from the disks "
+                     "and the addresses: there is no colocation with any other resource",
                      "a colocation with the resources that it needs", about=frozenset(alone))
 
 
@@ -122,8 +122,8 @@ def _before_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]) 
                             for order in orders) for mount in mounts):
             yield Hazard(SERVICE, UNORDERED, f"{resource.name} may start before "
                          f"{join_names([mount.name for mount in mounts])} is mounted: no "
-                         "constraint sets the order", f"an order: {mounts[0].name}, then "
-                                                      f"{resource.name}",
+                         "constraint sets the order",
+                         f"an order constraint: {mounts[0].name}, then {resource.name}",
                          f"{resource.name} has its data on it", frozenset((resource.name,)))
 
 
@@ -134,9 +134,10 @@ def _is_cloned(configuration: ProvedConfiguration, name: str) -> bool:
 
 
 def _ties(model: Cib) -> dict[str, set[str]]:
-    """Return the colocated names for each resource, group and clone. Any score above 0 counts.
+    """Return the names that each resource, group and clone is colocated with.
 
-    A colocation with a promotable clone counts only if it refers to the promoted instance.
+    Any positive score counts. A colocation with a promotable clone counts only if it refers to the
+    promoted instance.
     """
     primaries = {name for resource in all_resources(model) if resource.promoted_max == 1
                  for name in resource.containers}

@@ -21,11 +21,11 @@ _IGNORED_SUBJECTS = ("status", "config", "host", "auth", "acl", "alert", "client
 _IGNORED_VERBS = ("cleanup", "refresh", "show", "config", "status", "list", "describe", "standards",
                   "agents", "providers", "debug-start", "debug-stop", "debug-monitor", "failcount",
                   "restart", "relocate", "relations", "history", "sbd", "fence", "confirm")
-"""Verbs that change no configuration."""
+"""Verbs that do not change the configuration."""
 
 _PROVIDERS = {"drbd": "linbit", "ping": "pacemaker", "controld": "pacemaker", "remote": "pacemaker",
               "ClusterMon": "pacemaker", "attribute": "pacemaker", "Stateful": "pacemaker"}
-"""The providers of agents that are given without one. The default is heartbeat."""
+"""The provider to assume if an agent is specified without one. The default is heartbeat."""
 
 _ROLES = {"master": "Master", "promoted": "Master", "slave": "Slave", "unpromoted": "Slave",
           "started": "Started", "stopped": "Stopped"}
@@ -55,7 +55,7 @@ class CibBuilder:
             _child(self._configuration, section)
 
     def run(self, command: Command) -> None:
-        """Apply one pcs command. Raises errors.Failed with its line number."""
+        """Apply one pcs command. Raises errors.Failed, citing the command's line number."""
         options, words = _options(command.words[1:])
         if len(words) < 2 or words[0] in _IGNORED_SUBJECTS or words[1] in _IGNORED_VERBS \
                 or words[0] == "cluster" and words[1] != "setup" and words[1:3] not in _REMOTE:
@@ -82,8 +82,8 @@ class CibBuilder:
                 raise LookupError
         except _UnknownResource as error:
             raise errors.Failed(f"line {command.line}: the resource {error} does not exist",
-                                remedy="if another configuration defines it, specify that file "
-                                "first") from None
+                                remedy="if another configuration defines it, "
+                                       "specify that file first") from None
         except (LookupError, ValueError):
             raise errors.Failed(
                 f"line {command.line}: cannot interpret 'pcs {' '.join(words)[:80]}'",
@@ -110,7 +110,7 @@ class CibBuilder:
             if nodes.find(f"node[@uname='{name}']") is None:
                 ElementTree.SubElement(nodes, "node", id=str(len(nodes) + 1), uname=name)
 
-    # The subcommands of pcs
+    # The pcs subcommands
 
     def _property(self, words: list[str]) -> None:
         if words[0] in ("set", "unset"):
@@ -123,7 +123,10 @@ class CibBuilder:
                   "cib-bootstrap-options", _values(words))
 
     def _setup(self, words: list[str], *, named: bool) -> None:
-        """Add the nodes of a new cluster. The first word is its name, unless old pcs has --name."""
+        """Add the nodes of a new cluster.
+
+        The first word is the cluster's name, unless the --name option of older pcs is used.
+        """
         names = []
         for word in words if named else words[1:]:
             if word in ("transport", "totem", "quorum"):
@@ -493,7 +496,7 @@ def _child(element: Element, tag: str) -> Element:
 
 
 def _options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
-    """Return the options of a command of pcs, and its other words."""
+    """Return the options of a pcs command, and its remaining words."""
     options, others = {}, []
     rest = list(words)
     while rest:
@@ -509,7 +512,7 @@ def _options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
 
 
 def _sections(words: Sequence[str]) -> dict[str, list[str]]:
-    """Return the words after each keyword of "create"; "" has those before the first one."""
+    """Split the words of "create" by keyword. The key "" holds those before the first keyword."""
     sections: dict[str, list[str]] = {"": []}
     current = sections[""]
     for word in words:

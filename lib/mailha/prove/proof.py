@@ -31,7 +31,7 @@ Progress = Callable[[str], None]
 """A callback that receives the current task and its progress, and "" when the task has ended."""
 
 TICK = 0.5
-"""Seconds between two reports of progress."""
+"""The interval between progress reports, in seconds."""
 
 Result = TypeVar("Result")
 
@@ -42,11 +42,14 @@ _SEVERITIES = (verdict.DATA, verdict.SERVICE, verdict.HINT)
 class ProofFinding:
     """One finding. It is reported once, even if several faults lead to it.
 
-    severity: "data", "service" or "hint". cause: the name of the finding, for scripts. fault: the
-    sequence of faults; empty if the configuration alone shows the problem. story: what happens.
-    remedy: how to prevent it, or what to do; a configuration change has been simulated. depends_on:
-    a condition outside the configuration that must hold for the finding to apply. alike: other
-    fault sequences with the same result.
+    severity: "data", "service" or "hint".
+    cause: the name of the finding, for scripts.
+    fault: the sequence of faults; empty if the configuration alone shows the problem.
+    story: what happens.
+    remedy: how to prevent it, or what to do. A configuration change is recommended only after it
+        has been simulated.
+    depends_on: a condition outside the configuration that must hold for the finding to apply.
+    alike: other fault sequences with the same result.
     """
 
     severity: str
@@ -62,12 +65,16 @@ class ProofFinding:
 class Proof:
     """The result of a proof.
 
-    single, double: how many faults were simulated; a double fault also counts if it is equivalent
-    to a simulated one. simulated: the names of the single faults. starts: True if any resource runs
-    in the healthy cluster. with_outage: how many single faults leave a service down. missed: why
-    some faults were not simulated, or "". severities: of all findings, including omitted ones.
-    accepted, unused: the --ignore values that matched a finding, and those that did not.
-    in_baseline: how many findings were omitted because the baseline has them too.
+    single, double: the number of faults simulated. A double fault is also counted if it is
+        equivalent to a simulated one.
+    simulated: the names of the single faults.
+    starts: True if any resource runs in the healthy cluster.
+    with_outage: the number of single faults that leave a service down.
+    missed: why some faults were not simulated, or "".
+    severities: the severities of all findings, including omitted ones.
+    accepted: the --ignore values that matched a finding.
+    unused: the --ignore values that did not match any finding.
+    in_baseline: the number of findings that were omitted because they are in the baseline.
     """
 
     single: int = 0
@@ -90,7 +97,7 @@ class Proof:
         return [finding for finding in self.findings if finding.severity != verdict.HINT]
 
     def document(self, pacemaker: str) -> dict[str, Any]:
-        """Return the report for JSON."""
+        """Return the report for --json."""
         return {"pacemaker": pacemaker, "faults": {"single": self.single, "double": self.double},
                 "findings": [asdict(finding) for finding in self.findings], "assumed": self.assumed,
                 "accepted": self.accepted, "unused": self.unused, "known": self.in_baseline,
@@ -102,11 +109,17 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
           accepted: Sequence[Accepted] = (), baseline: Element | None = None) -> Proof:
     """Simulate every single fault of a configuration, and with `double` every pair of faults.
 
-    cib: from mailha.prove.reading; it is modified. quorum: from mailha.cluster.quorum. bmc_power:
-    "own" if a BMC keeps its power when its node loses power, "shared" if not, "" if unknown. limit:
-    seconds for the faults; the search for remedies may take the same time again. accepted: the
-    findings to omit. baseline: another configuration, whose findings are also omitted. Raises
-    UnsupportedConfiguration, SchedulerFailed, and Invalid for an accepted name that does not exist.
+    cib: the CIB from mailha.prove.reading, which is modified in place.
+    quorum: the quorum settings from mailha.cluster.quorum.
+    bmc_power: "own" if a BMC keeps its power when its node loses power, "shared" if it does not,
+        "" if unknown.
+    limit: the time limit for simulating the faults, in seconds. The search for remedies may take
+        as long again.
+    accepted: the findings to omit.
+    baseline: another configuration, whose findings are also omitted.
+
+    Raises UnsupportedConfiguration or SchedulerFailed.
+    Raises Invalid if an accepted entry names something that does not exist.
     """
     began = time.monotonic()
     quorum = quorum or Quorum()
@@ -169,8 +182,8 @@ def trace(cib: Element, quorum: Quorum, injected: Sequence[Fault],
           progress: Progress = lambda text: None) -> list[tuple[str, list[str]]]:
     """Return the description of each fault, and the steps that follow it.
 
-    Raises UnsupportedConfiguration, SchedulerFailed, and errors.Failed for an unknown node or
-    resource.
+    Raises UnsupportedConfiguration or SchedulerFailed.
+    Raises errors.Failed for an unknown node or resource.
     """
     configuration = ProvedConfiguration(cib, quorum)
     for fault in injected:
@@ -196,7 +209,7 @@ def _doubles(workers: _Workers, deadline: float, start: FaultResult, singles: Se
     for fault, result in by_fault.items():
         if fault in singles and result.fingerprint != start.fingerprint \
                 and not result.world.doubled:
-            # In a group the last member wins, because most resources start before it.
+            # Within a group, keep the last member, because most resources start before it.
             firsts[result.fingerprint] = fault
     results = workers.run("double failures", deadline, workers.runner.doubles, [
         (fault, by_fault[fault].world, singles) for fault in firsts.values()])
@@ -254,7 +267,10 @@ def _depends_on(case: Case) -> str:
 
 
 def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
-    """Return the assumptions of the proof. start: the cluster before the faults."""
+    """Return the assumptions that the proof makes.
+
+    start: the cluster before the faults.
+    """
     running: dict[str, set[str]] = {}
     for name, node in start.active:
         resource = configuration.resource(name)
@@ -306,8 +322,11 @@ class _Workers:
             tasks: Sequence[Sequence[Any]]) -> list[Result | None]:
         """Call the function with the arguments of each task, and return the results.
 
-        The result of a task that missed the deadline is None. title: the text for the progress
-        line. Raises SchedulerFailed.
+        The result of a task that missed the deadline is None.
+
+        title: the text for the progress line.
+
+        Raises SchedulerFailed.
         """
         self._scheduler.deadline = deadline
 

@@ -26,10 +26,10 @@ from mailha.prove import crmsh, pcs, shell
 from mailha.prove.configuration import require_size
 
 MAX_SIZE = 8 << 20
-"""The maximum size of a file in bytes, also after decompression."""
+"""The maximum size of a file in bytes, both before and after decompression."""
 
 TIMEOUT = 60.0
-"""The timeout in seconds for a cluster tool. crm has taken 7 s on a busy machine."""
+"""The timeout for a cluster tool, in seconds. crm has been seen to take 7 s on a busy machine."""
 
 MEMORY = "/dev/shm"
 """The directory for temporary copies. They may contain passwords, so they stay off the disk."""
@@ -42,7 +42,7 @@ _INVALID = re.compile(r"(?:.*:(\d+): element \S+: Relax-NG validity error : )?(.
 """Matches the first schema error that crm_verify prints. Pacemaker 3 prints no line number."""
 
 _COLOURS = re.compile(r"\x1b\[[\d;]*m")
-"""crmsh colours the words ERROR and WARNING wherever it writes them."""
+"""Matches the colour codes that crmsh always puts around the words ERROR and WARNING."""
 
 
 def read_running(children: Children) -> Element:
@@ -60,7 +60,7 @@ def read_running(children: Children) -> Element:
 
 
 class ToolsMissing(errors.Failed):
-    """A command of Pacemaker is not installed."""
+    """A Pacemaker command is not installed."""
 
     def __init__(self, error: ChildMissing) -> None:
         super().__init__(f"Pacemaker's tools are not installed: {error.reason}",
@@ -71,8 +71,8 @@ class ToolsMissing(errors.Failed):
 class Draft(NamedTuple):
     """A configuration that was read.
 
-    notes: what was omitted or assumed, as sentences without a full stop. warnings: why crmsh or the
-    shell would reject a file.
+    notes: what was omitted or assumed, as sentences without a full stop.
+    warnings: why crmsh or the shell would reject a file.
     """
 
     cib: Element
@@ -84,8 +84,9 @@ def read_cluster(children: Children, paths: Sequence[str], corosync: str | None
                  ) -> tuple[Draft, quorum.Quorum]:
     """Return the configuration and the quorum settings. Raises errors.Failed.
 
-    paths: the configuration files; empty for the local cluster. corosync: the path of
-    corosync.conf; by default the local cluster uses the local file, if that is readable.
+    paths: the configuration files; empty for the local cluster.
+    corosync: the path of corosync.conf. For the local cluster, the default is the local file if it
+        is readable.
     """
     settings = quorum.Quorum()
     if corosync or not paths:
@@ -100,9 +101,9 @@ def read_cluster(children: Children, paths: Sequence[str], corosync: str | None
 
 
 def read(children: Children, *paths: str) -> Draft:
-    """Return the CIB that files describe. Raises errors.Failed.
+    """Return the CIB that the given files describe. Raises errors.Failed.
 
-    A file for crmsh or pcs is loaded on top of the previous files. "-" is the standard input.
+    A crmsh or pcs file is loaded on top of the previous files. "-" means standard input.
     """
     cib: Element | None = None
     notes: list[str] = []
@@ -117,9 +118,9 @@ def read(children: Children, *paths: str) -> Draft:
                 raise errors.Failed(f"{path} is a complete configuration and would replace the "
                                     "previous files", remedy="specify it as the first file")
             if len(paths) == 1:     # a later file may delete resources
-                whole = document(data)
-                require_size(len(whole.findall(".//nodes/node")),
-                             len(whole.findall(".//resources//primitive")))
+                root = document(data)
+                require_size(len(root.findall(".//nodes/node")),
+                             len(root.findall(".//resources//primitive")))
             data, schema_notes = _with_known_schema(children, data)
             notes += schema_notes
             if document(data).get("validate-with", "none") != "none":
@@ -210,13 +211,13 @@ def _load(path: str) -> bytes:
 
 
 def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str]]:
-    """Relabel a CIB of a newer Pacemaker with the local schema. Return it, and notes about this."""
+    """Relabel a CIB from a newer Pacemaker with the local schema. Return the CIB and any notes."""
     schema = document(data).get("validate-with", "none")
     newest = document(_empty_cib(children)).get("validate-with", "none")
     if _schema_version(schema) <= _schema_version(newest):
         return data, []
     return (re.sub(rb"(validate-with=[\"'])[\w.-]+", rb"\g<1>" + newest.encode(), data, count=1),
-            [f"the older local Pacemaker decides like the version with the schema {schema}"])
+            [f"the older local Pacemaker behaves like the version that uses schema {schema}"])
 
 
 def _validate_schema(children: Children, path: str, data: bytes, *, of_newer: bool) -> None:
@@ -253,9 +254,9 @@ def parse(children: Children, data: bytes) -> Element:
     """
     cib = document(data)
     if cib.tag == "configuration":
-        whole = ElementTree.Element("cib")
-        whole.append(cib)
-        cib = whole
+        root = ElementTree.Element("cib")
+        root.append(cib)
+        cib = root
     if cib.tag != "cib":
         raise errors.Failed(f"the file is not a CIB: it begins with <{cib.tag[:40]}>",
                             remedy="use the output of 'cibadmin --query' or 'pcs cluster cib'")
@@ -323,15 +324,15 @@ def _run_on_cib_file(children: Children, command: list[str], cib: bytes) -> byte
                 **ENVIRONMENT, "CIB_file": file, "HOME": directory})
         except ChildMissing:    # this is crm, because cibadmin has already run
             raise errors.Failed(f"cannot read input for crmsh: {command[0]} is not installed",
-                                remedy="install the package crmsh, or use a CIB in XML") from None
+                                remedy="install the crmsh package, or use a CIB in XML") from None
         except ChildFailed as error:
             lines = _COLOURS.sub("", (error.stderr or error.stdout).decode("utf-8", "replace")
                                  ).splitlines()
             error_lines = [line for line in lines
                            if line.startswith("ERROR")] or lines[-1:] or [str(error)]
             if any("did not pass schema validation" in line for line in error_lines):
-                error_lines = error_lines[
-                    :1]       # the later errors follow from it or are harmless
+                # The later errors follow from the first one, or are harmless.
+                error_lines = error_lines[:1]
             reason = error_lines[-1]
             if os.geteuid() and "Permission denied" in reason:      # crm writes a log
                 raise errors.Failed(f"this user cannot run {command[0]}: {reason[:300]}",

@@ -49,7 +49,8 @@ def find_conflict(configuration: ProvedConfiguration, world: World,
 def yields_to(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> str:
     """Return the resource that keeps all these resources down by design, or "".
 
-    They must never share a node with that resource, and it occupies every node that they can use.
+    This is the case if they must never share a node with that resource, and it occupies every node
+    that they could use.
     """
     places = _serving_nodes(configuration, world)
     broken = {(configuration.resource(name).top, node) for name, node in world.no_start}
@@ -68,7 +69,7 @@ def yields_to(configuration: ProvedConfiguration, world: World, names: Collectio
 
 
 def _serving_nodes(configuration: ProvedConfiguration, world: World) -> dict[str, set[str]]:
-    """Return the nodes on which each resource runs; for a promotable one, where it is promoted."""
+    """Return the nodes on which each resource is running or, if it is promotable, is promoted."""
     nodes: dict[str, set[str]] = {}
     reached = world.reached()
     for (instance, node), role in world.active.items():

@@ -16,14 +16,16 @@ from mailha.prove.faults import Fault
 from mailha.prove.reasons import PROMOTED_PREFIX
 
 IDEAL = "fence_apc"
-"""The agent of a simulated extra device: a power strip, which has power when the nodes have
-none."""
+"""The agent for a simulated extra device: a power strip, which keeps working when the nodes lose
+power.
+"""
 
 
 class Remedy(NamedTuple):
     """A configuration change.
 
-    text: the advice. apply: applies the change to a CIB, and returns True if it changed anything.
+    text: the advice.
+    apply: a function that applies the change to a CIB and returns True if it changed anything.
     """
 
     text: str
@@ -140,7 +142,7 @@ def _cut_power(cib: Element, injected: Sequence[Fault]) -> bool:
 
 
 def _follow_promoted(cib: Element, injected: Sequence[Fault]) -> bool:
-    """Make the colocations and orders on a promotable clone refer to its promoted instance."""
+    """Make the colocation and order constraints on a promotable clone use its promoted instance."""
     clones = {clone.get("id") for tag in ("clone", "master") for clone in cib.iter(tag)
               if tag == "master" or any(pair.get("name") == "promotable"
                                         and boolean(pair.get("value", ""))
@@ -203,7 +205,7 @@ def _add_monitor(cib: Element, injected: Sequence[Fault]) -> bool:
 
 
 def _ignore_failed_stop(cib: Element, injected: Sequence[Fault]) -> bool:
-    """Set on-fail=ignore for the stop of the fault's target."""
+    """Set on-fail=ignore for the stop operation of the fault's target."""
     for primitive in cib.iter("primitive"):
         if primitive.get("id") == injected[-1].target.partition(":")[0]:
             operations = _child(primitive, "operations")
@@ -280,7 +282,7 @@ _REQUIRED = Remedy("remove requires=nothing or requires=quorum, so that the reso
 _SECOND_DEVICE = Remedy("a second way to fence each node, such as a power strip or a watchdog "
                         "(SBD with a shared disk or a quorum device)", _fence)
 _MONITOR = Remedy("a monitor operation, such as 'op monitor interval=30s'; a promotable resource "
-                  "needs a second one with role=Promoted and another interval", _add_monitor)
+                  "needs a second one with role=Promoted and a different interval", _add_monitor)
 _FAILURE_TIMEOUT = Remedy("failure-timeout=10min in rsc_defaults",
                           _set_default("failure-timeout", "10min"))
 _PREFERRED = Remedy("prefer the nodes whose ping works instead of banning the others: "
@@ -289,7 +291,7 @@ _PREFERRED = Remedy("prefer the nodes whose ping works instead of banning the ot
 _INTERLEAVED = Remedy("interleave=true for its clones", _enable_in_clones("interleave"))
 _NOTIFIED = Remedy("notify=true for its clone", _enable_in_clones("notify"))
 
-_IGNORE_STOP = Remedy("on-fail=ignore for its operation 'stop'", _ignore_failed_stop)
+_IGNORE_STOP = Remedy("on-fail=ignore for its stop operation", _ignore_failed_stop)
 
 *_STICKY, _INFINITELY_STICKY = [Remedy(f"resource-stickiness={value} in rsc_defaults",
                                        _set_stickiness(value))

@@ -9,7 +9,7 @@ from mailha.cluster.cib import Cib, Node, Resource, all_resources, only_value
 
 
 def nodes(model: Cib) -> dict[str, str]:
-    """Return these nodes, each with its virtual machine resource, or "" for a remote node."""
+    """Map each guest node to its virtual machine resource, and each remote node to ""."""
     machines = {}
     for resource in all_resources(model):
         guest = only_value(resource.meta("remote-node"))

@@ -10,7 +10,7 @@ from mailha.prove import verdict
 from mailha.prove.proof import Proof, ProofFinding
 
 MAX_SIMILAR = 3
-"""How many other faults with the same result a finding lists."""
+"""The maximum number of other faults with the same result that are listed in a finding."""
 
 
 def summary(proof: Proof) -> list[tuple[str, str]]:

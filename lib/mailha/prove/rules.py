@@ -16,9 +16,10 @@ from mailha.prove.world import DoubleStart, World
 
 def check(configuration: ProvedConfiguration, start: World, ignored: Sequence[str]
           ) -> Iterator[Hazard]:
-    """Yield all problems that the configuration has without a fault.
+    """Yield all problems that exist in the configuration even without a fault.
 
-    start: the idle cluster with all nodes healthy. ignored: the parts that Pacemaker ignores.
+    start: the idle cluster with all nodes healthy.
+    ignored: the parts of the configuration that Pacemaker ignores.
     """
     for text in ignored:
         yield Hazard(SERVICE, IGNORED, f"Pacemaker ignores {text}",

@@ -2,7 +2,7 @@
 """Run Pacemaker's scheduler on a CIB, and return the actions that it plans.
 
 The result is the transition graph, the only output whose format is the same from Pacemaker 2.0 to
-3.0. The simulation of crm_simulate is not used, because it assumes that every fencing succeeds.
+3.0. crm_simulate's own simulation is not used, because it assumes that fencing always succeeds.
 """
 
 from __future__ import annotations
@@ -48,9 +48,11 @@ class OutOfTime(Exception):
 class PlannedAction(NamedTuple):
     """One action of a graph.
 
-    resource: its id in the history, or "" for an action on a node. interval: in milliseconds.
-    expected: the exit code that Pacemaker expects from a monitor. digest: the digest of the
-    parameters; if the history lacks it, Pacemaker treats the resource as changed and restarts it.
+    resource: the resource's id in the history, or "" for an action on a node.
+    interval: the operation's interval in milliseconds.
+    expected: the exit code that Pacemaker expects from a monitor.
+    digest: the digest of the parameters. If it is missing from the history, Pacemaker treats the
+        resource as changed and restarts it.
     """
 
     operation: str
@@ -66,8 +68,8 @@ class PlannedAction(NamedTuple):
 class Graph(NamedTuple):
     """A transition graph. Actions are identified by their index.
 
-    followers: for each action, the actions that wait for it. waiting: for each action, the number
-    of actions that it waits for.
+    followers: for each action, the actions that wait for it.
+    waiting: for each action, the number of actions that it waits for.
     """
 
     actions: list[PlannedAction]
@@ -93,7 +95,7 @@ class Scheduler:
         self._lock = threading.Lock()
 
     def graph(self, cib: str) -> Graph:
-        """Return what Pacemaker would do with a CIB. Raises SchedulerFailed, and OutOfTime."""
+        """Return what Pacemaker would do with a CIB. Raises SchedulerFailed or OutOfTime."""
         if time.monotonic() > self.deadline:
             raise OutOfTime
         with self._lock:
@@ -120,7 +122,7 @@ class Scheduler:
 
     def _run_crm_simulate(self, cib: bytes) -> bytes:
         """Return the graph that crm_simulate writes. Raises SchedulerFailed."""
-        # Keep the shadow CIB of crm_simulate in memory, or each run would sync it to a disk.
+        # Keep crm_simulate's shadow CIB in memory; otherwise each run would sync it to disk.
         with _in_memory(cib) as path, \
                 open(os.memfd_create("graph"), "w+b") as graph_file, \
                 tempfile.TemporaryDirectory(dir=MEMORY, prefix="mailha-prove-") as copy:
@@ -160,7 +162,7 @@ def _path(descriptor: int) -> str:
 
 
 def parse(xml: bytes) -> Graph:
-    """Return a transition graph."""
+    """Parse the XML of a transition graph."""
     actions: list[PlannedAction] = []
     indexes: dict[str, int] = {}
     inputs: list[list[str]] = []

@@ -2,7 +2,7 @@
 """Extract the commands from a shell script without running it.
 
 Running the script would build the cluster. This module expands variables and loops, and takes every
-branch once. It rejects a relevant value that only a running shell could compute.
+branch once. If a value is needed that only a running shell could compute, it reports an error.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ _VARIABLES = re.compile(rf"(?:[^{UNKNOWN}]|{UNKNOWN}\$[A-Za-z_]\w*{UNKNOWN})*")
 
 
 class Command(NamedTuple):
-    """A command with its arguments and its line number. body: its here document."""
+    """A command with its arguments and its line number.
+
+    body: the text of its here document.
+    """
 
     words: list[str]
     line: int
@@ -73,7 +76,10 @@ class Command(NamedTuple):
 
 
 class _Token(NamedTuple):
-    """An unexpanded word, or an operator. body: the text of a here document."""
+    """An unexpanded word, or an operator.
+
+    body: the text of a here document.
+    """
 
     text: str
     line: int
@@ -132,8 +138,8 @@ def _tokens(script: str) -> Iterator[_Token]:
             raise errors.Failed(f"line {line}: unterminated quote")
         if script[start:position] in ("\\ ", "\\\t") and _LINE_END.match(script, position):
             raise errors.Failed(f"line {line}: a space follows the backslash, so the command does "
-                                "not continue on the next line", remedy="end the line with the "
-                                "backslash")
+                                "not continue on the next line",
+                                remedy="end the line with the backslash")
         if not redirected:
             yield _Token(script[start:position], line)
         elif document in ("<<", "<<-"):
@@ -143,7 +149,10 @@ def _tokens(script: str) -> Iterator[_Token]:
 
 
 class _Reader:
-    """Interprets a script. commands: the commands that it has collected."""
+    """Interprets a script.
+
+    commands: the commands collected so far.
+    """
 
     def __init__(self) -> None:
         self.commands: list[Command] = []
@@ -186,7 +195,10 @@ class _Reader:
         self._nesting -= 1
 
     def _loop(self, words: list[_Token], tokens: list[_Token], position: int) -> int:
-        """Follow a loop once for each value, and return its end. position: after its header."""
+        """Follow a loop once for each value, and return the position of its end.
+
+        position: the position just after the loop's header.
+        """
         done = _find_end(tokens, position, _LOOPS, "done")
         values = [value for word in words[3:] for value in self._expand(word.text)]
         for value in values or [f"{UNKNOWN}${words[1].text}{UNKNOWN}"]:
@@ -228,7 +240,7 @@ class _Reader:
             assigned[assignment[1]] = " ".join(self._expand(assignment[2]))
             words = words[1:]
         if not words:
-            # If the value is the output of a command, the variable's name represents it.
+            # If the value is the output of a command, the variable's name stands in for it.
             self._variables.update({name: value if UNKNOWN not in value
                                     else f"{UNKNOWN}${name}{UNKNOWN}"
                                     for name, value in assigned.items()})
@@ -246,7 +258,7 @@ class _Reader:
             self.commands.append(Command(values, self._line))
 
     def _expand(self, word: str) -> list[str]:
-        """Expand a word as a shell does. A variable that contains spaces gives several words."""
+        """Expand a word as a shell does. A variable that contains spaces yields several words."""
         if word.strip('"') in ("$@", "$*"):
             return self._arguments
         result, split = "", False

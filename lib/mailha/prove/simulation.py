@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Simulate a cluster until it is idle. Pacemaker plans the actions, and this module executes
-them."""
+"""Simulate a cluster until it is idle. Pacemaker plans the actions; this module executes them."""
 
 from __future__ import annotations
 
@@ -19,8 +18,9 @@ MAX_REPEATS = 3
 """How often a cluster may return to the same state before it counts as looping."""
 
 _ORDER = {"start": 0, "promote": 0, "migrate_from": 0, "demote": 2, "stop": 3, FENCING: 4}
-"""The priority among the actions that are ready. Starts come first, so the simulation takes the
-worst order that the graph allows."""
+"""The priority among the actions that are ready. Starts come first, so that the simulation uses the
+worst order that the graph allows.
+"""
 
 _NOTHING_TO_DO = ("notify", "lrm_delete", "delete", "maintenance_nodes", "lrm_refresh")
 
@@ -32,9 +32,9 @@ LOOPING = "Pacemaker repeats the same actions endlessly"
 class Simulation:
     """Simulates one configuration.
 
-    scheduler: plans the actions; several simulations may share its cache. clears_failures: True if
-    a failure is cleared when the resource runs again. This does not change the result of the next
-    fault, but may change that of a third.
+    scheduler: plans the actions; several simulations may share its cache.
+    clears_failures: True if a failure is cleared once the resource is running again. This does not
+        affect the result of the next fault, but may affect the result of a third fault.
     """
 
     def __init__(self, configuration: ProvedConfiguration, scheduler: Scheduler) -> None:
@@ -47,9 +47,10 @@ class Simulation:
     def run_until_idle(self, world: World, *, interrupted: bool = False) -> bool:
         """Execute Pacemaker's actions until the cluster is idle. Return True if interrupted.
 
-        world: is modified; if the cluster does not become idle, its `reason` explains why.
-        interrupted: stop during a failover, after the first resource has started. Raises
-        SchedulerFailed.
+        world: modified in place. If the cluster does not become idle, its `reason` explains why.
+        interrupted: if True, stop during a failover, after the first resource has started.
+
+        Raises SchedulerFailed.
         """
         visited: dict[object, dict[Place, int]] = {}
         visits: Counter[object] = Counter()
@@ -86,7 +87,7 @@ class Simulation:
             and world.had_quorum and not has_quorum(configuration, world)
 
     def _threshold(self, failure: str) -> int:
-        """Return how many of these failures ban the resource from the node, 0 for never."""
+        """Return how many such failures ban the resource from the node, or 0 if none do."""
         return self.configuration.resource(failure.partition("#")[0]).threshold
 
     def _banning_failures(self, world: World) -> frozenset[Place]:
@@ -97,8 +98,9 @@ class Simulation:
     def _skip_repeated_failures(self, world: World, before: dict[Place, int]) -> bool:
         """Return True if a loop will end at the migration-threshold, and skip to its last round.
 
-        Each skipped round would be a scheduler run with the same result. before: the fail counts in
-        the previous round.
+        Each skipped round would be a scheduler run with the same result.
+
+        before: the fail counts in the previous round.
         """
         growing = [place for place, count in world.failures().items()
                    if before.get(place, 0) < count < self._threshold(place[0])]
@@ -109,9 +111,11 @@ class Simulation:
     def _is_final(self, graph: Graph, world: World, before: dict[str, dict[str, str]]) -> bool:
         """Return True if Pacemaker would not run the scheduler again after this complete graph.
 
-        Pacemaker's controller runs it again when a node attribute has changed, which a promotable
-        resource may cause with every action, and when a remote node is back. Monitors that an
-        earlier failure prevented also need another run. before: the attributes at the last run.
+        Pacemaker's controller runs it again when a remote node is back, and when a node attribute
+        has changed, which any action on a promotable resource can cause. Another run is also needed
+        to start the monitors that an earlier failure prevented.
+
+        before: the node attributes at the last run.
         """
         resource = self.configuration.resource
         return not any(action.resource and (resource(action.resource).promoted_max
@@ -125,7 +129,7 @@ class Simulation:
     def _execute_graph(self, graph: Graph, world: World, *, interrupted: bool) -> bool | None:
         """Execute a graph. Return True if all its actions were executed, None if interrupted.
 
-        A failed action aborts the graph, because Pacemaker then runs the scheduler again. A failed
+        A failed action aborts the graph, because Pacemaker then runs the scheduler again. Failed
         fencing blocks only the actions that wait for it; the others run before the next attempt.
         """
         waiting, undone = list(graph.waiting), len(graph.actions)
@@ -270,7 +274,7 @@ class Simulation:
             if action.operation == "demote" and role:
                 world.active[place] = STARTED
             elif action.operation == "stop":
-                # Without this score, Pacemaker promotes another instance.
+                # Once this score is gone, Pacemaker promotes another instance.
                 world.attributes[action.node].pop(f"master-{action.resource}", None)
                 stopped = world.active.pop(place, None)
                 world.end_guests(resource.name)
@@ -354,7 +358,7 @@ class Simulation:
             for name, host in world.no_stop if host == node)
 
     def _record_doubles(self, world: World, resource: SimulatedResource, place: Place) -> None:
-        """Record if a started or promoted resource, or its disk, is also active on another node."""
+        """Record whether a started or promoted resource, or its disk, is also active elsewhere."""
         instance, node = place
         for (name, old), role in world.active.items():
             if old == node or resource.internal:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the flaws of a cluster after faults, data before service, and how to recover from them."""
+"""Find a cluster's flaws after faults, and how to recover. Risks to data come before outages."""
 
 from __future__ import annotations
 
@@ -15,17 +15,24 @@ from mailha.prove.simulation import LOOPING, Simulation
 from mailha.prove.world import DOWN, LOST, MEMBER, PROMOTED, World, has_quorum, lacks_disk_and_peer
 
 DATA, SERVICE, HINT = "data", "service", "hint"
-"""Severities: data can be lost; the service does not recover automatically; for information."""
+"""The severities.
+
+DATA: data can be lost.
+SERVICE: the service does not recover automatically.
+HINT: for information only.
+"""
 
 
 class Flaw(NamedTuple):
     """One problem that exists after faults.
 
-    cause: equal for flaws with the same reason, so that they are reported once. text: what happens,
-    as a sentence without a full stop. lost: the resources that have stopped and would run in the
-    healthy cluster. conflict: two resources that need to run on the same node. twice: the resources
-    that are active on two nodes. only: the only node that the resource may run on. depends_on: a
-    condition outside the configuration that must hold for the flaw to exist.
+    cause: the same for all flaws with the same reason, so that they are reported only once.
+    text: what happens, as a sentence without a full stop.
+    lost: the resources that have stopped and would be running in the healthy cluster.
+    conflict: two resources that need to run on the same node.
+    twice: the resources that are active on two nodes.
+    only: the only node that the resource may run on.
+    depends_on: a condition outside the configuration that must hold for the flaw to exist.
     """
 
     severity: str
@@ -49,10 +56,10 @@ class Flaw(NamedTuple):
 
 
 class Hazard(NamedTuple):
-    """A flaw of the configuration itself, before any fault.
+    """A flaw in the configuration itself, before any fault.
 
-    depends_on: a condition outside the configuration that must hold for the flaw to exist. about:
-    the affected resources.
+    depends_on: a condition outside the configuration that must hold for the flaw to exist.
+    about: the affected resources.
     """
 
     severity: str
@@ -107,12 +114,15 @@ HELP = {
     REPAIR: "until the fault is repaired",
     BOTH: 'until it is repaired and you run "crm_resource --cleanup"',
     NOTHING: "and neither repair nor cleanup brings it back"}
-"""How long a resource stays down, by the step that brings it back."""
+"""Phrases that say how long a resource stays down, keyed by the step that brings it back."""
 
 
 def judge(configuration: ProvedConfiguration, start: World, world: World, injected: Sequence[Fault]
           ) -> list[Flaw]:
-    """Return the flaws of an idle world after faults. start: the world before the faults."""
+    """Return the flaws of an idle world after faults.
+
+    start: the world before the faults.
+    """
     if world.doubled:
         return [_doubled(configuration, world)]
     split_brain = _split_brain(configuration, world)
@@ -163,7 +173,7 @@ def _kept_down(configuration: ProvedConfiguration, names: frozenset[str]) -> str
         if disabled:
             return f"{name} needs {join_names(disabled)}, which the configuration disables"
         if not configuration.allowed(name):
-            return f"constraints allow {name} on no node"
+            return f"constraints do not allow {name} on any node"
     return ""
 
 
@@ -184,7 +194,7 @@ def on_return(simulation: Simulation, world: World, node: str) -> tuple[list[str
 
 
 def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
-    """Return the finding that something is active twice."""
+    """Return the finding that something is active on two nodes."""
     with_data = [double for double in world.doubled
                  if configuration.resources[double.name].holds_data]
     first = (with_data or world.doubled)[0]
@@ -203,7 +213,10 @@ def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
 
 
 def _unmonitored(configuration: ProvedConfiguration, start: World, fault: Fault) -> list[Flaw]:
-    """Return the finding that Pacemaker does not detect a failure. start: the world before it."""
+    """Return the finding that Pacemaker does not detect a failure.
+
+    start: the world before the failure.
+    """
     target = configuration.resource(fault.target)
     if target.kind in agent_traits.MONITORED_BY_OTHERS:
         return []
@@ -297,7 +310,7 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
     stuck = {instance.partition(":")[0] for instance, _ in world.no_stop}
     if names <= stuck and all(configuration.resources[name].ignores_stop_failure for name in names):
         return Flaw(HINT, LINGERS, f"{down}, as on-fail=ignore allows", lost)
-    # If an old failure bans a resource from a node, that ban is the cause, whatever fault follows.
+    # If an old failure bans a resource from a node, that ban is the cause, whichever fault follows.
     old = any(fault.kind == "refused" for fault in injected)
     cause = f"{AWAY}:{'refused' if old else injected[-1].kind}"
     if "cannot be fenced" in world.reason:
@@ -315,7 +328,7 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
     elif not has_quorum(configuration, world):
         ending = f"SBD resets {join_names([*world.resets])} for lack of a quorum" if world.resets \
             else f"{' and '.join(world.members())} cannot continue without a quorum"
-        # With three or more nodes it is only a hint, because successive losses stop any cluster.
+        # With three or more nodes this is only a hint, because successive losses stop any cluster.
         return Flaw(HINT if len(injected) > 1 and len(configuration.nodes) > 2 else SERVICE,
                     QUORUM if world.device_votes else WITNESS, f"{ending}, so {down}", lost)
     if cause.startswith(AWAY):
@@ -378,7 +391,7 @@ def recovery_condition(simulation: Simulation, world: World, lost: frozenset[str
         if steps == (WAIT,) and not simulation.configuration.depends_on_time:
             continue
         trial = world.copy()
-        # Repeat the repair, so that a node that is fenced after the first one boots too.
+        # Repair twice, so that a node that is fenced after the first repair is also booted.
         for step in [again for step in steps for again in (step,) * (2 if step == REPAIR else 1)]:
             trial.reason = ""
             _apply_step(simulation.configuration, trial, step)
@@ -389,7 +402,7 @@ def recovery_condition(simulation: Simulation, world: World, lost: frozenset[str
 
 
 def _apply_step(configuration: ProvedConfiguration, world: World, step: str) -> None:
-    """Apply one recovery step of an administrator to a world."""
+    """Apply one of the administrator's recovery steps to a world."""
     if step == WAIT:
         world.now += faults.DAY
     elif step == REPAIR:
@@ -415,7 +428,7 @@ def _labels(configuration: ProvedConfiguration, resources: set[str]) -> list[str
     labels = set()
     for name in resources:
         top = configuration.resources[name].top
-        whole = {resource.name for resource in configuration.resources.values()
-                 if resource.top == top}
-        labels.add(top if whole <= resources else name)
+        members = {resource.name for resource in configuration.resources.values()
+                   if resource.top == top}
+        labels.add(top if members <= resources else name)
     return sorted(labels)

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The state of a simulated cluster at one moment: the real state, and Pacemaker's view of it.
 
-The real state is the power, where resources run, and what is broken. Pacemaker's view is the
-membership, the history of each resource, and the node attributes. `cib` writes this view as a real
-cluster does. Each detail was compared with the CIBs of a real cluster, because a wrong detail
-causes a false finding.
+The real state covers which nodes have power, where resources are running, and what is broken.
+Pacemaker's view covers the membership, the history of each resource, and the node attributes. `cib`
+writes this view as a real cluster does. Each detail was compared with the CIBs of a real cluster,
+because a wrong detail causes a false finding.
 """
 
 from __future__ import annotations
@@ -20,14 +20,19 @@ from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 STARTED, PROMOTED = "Started", "Promoted"
 
 MEMBER, LOST, DOWN, UNSEEN, REMOTE = "member", "lost", "down", "unseen", "remote"
-"""Pacemaker's view of a node. MEMBER: online. LOST: gone unexpectedly, and must be fenced. DOWN:
-shut down or fenced. UNSEEN: not seen since the cluster started. REMOTE: a node without a vote,
-whose state is that of its connection."""
+"""Pacemaker's view of a node.
+
+MEMBER: online.
+LOST: gone unexpectedly, and must be fenced.
+DOWN: shut down or fenced.
+UNSEEN: not seen since the cluster started.
+REMOTE: a node without a vote, whose state is that of its connection.
+"""
 
 _STATES = {MEMBER: ("true", "online", "member", "member"),
            LOST: ("false", "offline", "down", "member"),
            DOWN: ("false", "offline", "down", "down")}
-"""in_ccm, crmd, join and expected of a node's state."""
+"""The values of the in_ccm, crmd, join and expected attributes for each node state."""
 
 INFINITY = "INFINITY"
 
@@ -47,7 +52,7 @@ _TRANSITION = "1:1:{}:00000000-0000-0000-0000-000000000000"
 
 
 class Operation(NamedTuple):
-    """An entry of the history."""
+    """An entry in the operation history."""
 
     name: str
     interval: int
@@ -63,8 +68,8 @@ class OperationHistory(NamedTuple):
     """Pacemaker's history of a resource on a node.
 
     A failure is stored in `failure`, and also in `last` unless the operation is recurring. The last
-    success of a recurring monitor stays after a stop. Without that entry, an expired failed stop
-    would read as "stopped".
+    success of a recurring monitor is kept after a stop. Without that entry, Pacemaker would take a
+    failed stop that has expired to mean "stopped".
     """
 
     last: Operation | None = None
@@ -93,8 +98,9 @@ class OperationHistory(NamedTuple):
 class DoubleStart(NamedTuple):
     """A resource was started or promoted on a node while it was active on another node.
 
-    name: the resource. other: the resource on the old node; either the same one, or one with the
-    same disk or address.
+    name: the resource that was started or promoted.
+    other: the resource on the old node; either the same resource, or one with the same disk or
+        address.
     """
 
     name: str
@@ -112,16 +118,25 @@ class DoubleStart(NamedTuple):
 class World:
     """The cluster at one moment.
 
-    powered: for each node, True if it has power. seen: Pacemaker's view of each node. active: the
-    role of each resource that really runs. monitors: the intervals of the running monitors.
-    no_start, no_stop: the resources that cannot start or stop on a node. dead_devices: the fence
-    devices that do not respond. dead_bmcs: the nodes whose BMC has no power. unreachable: the nodes
-    that no user can reach. device_votes: True if the quorum device responds. expected: the expected
-    votes of nodes. log: the events, as text. stopped: the resources that were interrupted. doubled:
-    the resources that became active twice. doubled_at_start: the same before any fault; these are
-    reported once. reason: why the cluster makes no progress. remotes: see ProvedConfiguration.
-    tie_breaker: the node whose partition keeps the quorum, or "". had_quorum: True if the members
-    had quorum at the last scheduler run. resets: the nodes that have reset themselves.
+    powered: for each node, True if it has power.
+    seen: Pacemaker's view of each node.
+    active: the role of each resource that is really running.
+    monitors: the intervals of the running monitors.
+    no_start, no_stop: the resources that cannot start or stop on a node.
+    dead_devices: the fence devices that are not responding.
+    dead_bmcs: the nodes whose BMC has no power.
+    unreachable: the nodes that no user can reach.
+    device_votes: True if the quorum device is responding.
+    expected: the number of votes expected from nodes.
+    log: the events, as text.
+    stopped: the resources that were interrupted.
+    doubled: the resources that became active on two nodes.
+    doubled_at_start: the resources that did so before any fault; these are reported only once.
+    reason: why the cluster is making no progress.
+    remotes: see ProvedConfiguration.
+    tie_breaker: the node whose partition keeps quorum, or "".
+    had_quorum: True if the members had quorum at the last scheduler run.
+    resets: the nodes that have reset themselves.
     """
 
     now: int
@@ -161,7 +176,7 @@ class World:
             had_quorum=self.had_quorum, resets=self.resets)
 
     def members(self) -> list[str]:
-        """Return the nodes that run and see each other, without the remote ones."""
+        """Return the nodes that are running and can see each other, excluding remote nodes."""
         return [node for node, seen in self.seen.items() if seen == MEMBER and self.powered[node]]
 
     def reached(self) -> set[str]:
@@ -214,9 +229,11 @@ class World:
         self.no_start = {place for place in self.no_start if place[0] != node}
 
     def fail(self, instance: str, node: str, action: str, interval: int, *, fatal: bool) -> None:
-        """Count a failure. fatal: True if it bans the resource from the node at once.
+        """Count a failure.
 
-        Pacemaker counts separately for each instance of a unique clone ("web:1").
+        Pacemaker keeps a separate count for each instance of a unique clone ("web:1").
+
+        fatal: True if the failure bans the resource from the node at once.
         """
         attributes, name = self.attributes[node], f"{instance}#{action}_{interval}"
         count = attributes.get(_FAILURES + name, "0")
@@ -244,9 +261,9 @@ class World:
             del attributes[key]
 
     def clear_recovered(self, place: Place, resource: SimulatedResource) -> None:
-        """Clear the failure of a resource that runs again, unless a second failure would ban it.
+        """Clear the failure of a resource that has recovered, unless a second failure would ban it.
 
-        The cluster is then in its earlier state, for which the scheduler's results are cached.
+        The cluster is then back in its earlier state, for which the scheduler's results are cached.
         """
         history, node = self.history[place], place[1]
         counts = [value for key, value in self.attributes[node].items()
@@ -257,7 +274,7 @@ class World:
             self.history[place] = OperationHistory(monitors=history.monitors).add(history.last)
 
     def serving(self, configuration: ProvedConfiguration) -> set[str]:
-        """Return the resources that run and that users can reach, plus "NAME:promoted" entries."""
+        """Return the running resources that users can reach, plus "NAME:promoted" entries."""
         services = set()
         for (instance, node), role in self.active.items():
             resource = configuration.resource(instance)
@@ -272,8 +289,9 @@ class World:
                     ) -> tuple[object, ...]:
         """Return a value that is equal for worlds in which further faults have the same results.
 
-        every_count: True if a single failure changes the result of the next. groups: the group of
-        each resource. A failed start of any member bans the whole group, so members are equivalent.
+        every_count: True if a single failure changes the result of the next.
+        groups: the group of each resource. A failed start of any member bans the whole group, so
+            the members are equivalent.
         """
         failed = {(node, groups.get(name, name), operation)
                   for node, attributes in self.attributes.items()
@@ -289,7 +307,7 @@ class World:
 
 
 def without_failures(attributes: Mapping[str, str]) -> dict[str, str]:
-    """Return the attributes of a node that agents have set."""
+    """Return the node attributes that were set by agents."""
     return {name: value for name, value in attributes.items()
             if not name.startswith((_FAILURES, "last-failure-"))}
 
@@ -324,9 +342,9 @@ def lacks_disk_and_peer(configuration: ProvedConfiguration, world: World) -> boo
 
 
 def reset_without_quorum(configuration: ProvedConfiguration, world: World) -> None:
-    """Reset the nodes that have just lost the quorum, as SBD does with any no-quorum-policy.
+    """Reset the nodes that have just lost quorum, as SBD does regardless of no-quorum-policy.
 
-    They boot again. SBD does not reset a node that has not had quorum since its boot.
+    These nodes then boot again. SBD does not reset a node that has not had quorum since it booted.
     """
     had_quorum, world.had_quorum = world.had_quorum, has_quorum(configuration, world)
     if world.had_quorum or not had_quorum or configuration.needs_both_nodes:
