@@ -27,9 +27,11 @@ CLOCK_SAMPLE = 40
 class IncidentReport:
     """The result of `mailha why`.
 
-    series: the scheduler inputs of all nodes, in order. incidents: the incidents to show.
-    all_incidents: all that were found on the way. open_items: the problems that remain at the end
-    of the records. absences: the periods in which a node could not reach the witness.
+    series: the scheduler inputs of all nodes, in order.
+    incidents: the incidents to show.
+    all_incidents: all incidents that were found during the search.
+    open_items: the problems that remain at the end of the records.
+    absences: the periods in which a node could not reach the witness.
     """
 
     series: list[SchedulerInput]
@@ -41,7 +43,7 @@ class IncidentReport:
 
     @property
     def to_do(self) -> list[OpenItem]:
-        """The open items that need the administrator."""
+        """The open items that require action from the administrator."""
         return [item for item in self.open_items if not item.passes]
 
     def fenced_at(self, node: str) -> float:
@@ -80,8 +82,10 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
             warn: Callable[[str], None], progress: Progress) -> IncidentReport:
     """Read the records of a cluster and find its incidents.
 
-    paths: copies of the records; empty for the local cluster. since: report all incidents from this
-    time on; None for the last incident only. Raises errors.Failed if there is nothing to read.
+    paths: copies of the records; empty for the local cluster.
+    since: report all incidents from this time on; None to report only the last incident.
+
+    Raises errors.Failed if there is nothing to read.
     """
     records = copies.read(paths) if paths else collection.collect_all(machine, warn)
     series, clocks = _read_series(records, paths, warn)

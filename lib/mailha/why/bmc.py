@@ -23,7 +23,10 @@ from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine
 
 TIMEOUT = 60.0
-"""The timeout in seconds for the whole log. Real BMCs are slow and have hundreds of entries."""
+"""The timeout for reading the whole log, in seconds.
+
+Real BMCs are slow, and their logs contain hundreds of entries.
+"""
 
 _REDFISH = ("fence_bmc_redfish", "fence_redfish")
 
@@ -34,7 +37,7 @@ _NOT_HARDWARE = (0x06, 0x2a)
 """The IPMI sensor types that log wrong passwords."""
 
 _NO_HEALTH = "System does not provide health information"
-"""pyghmi returns this as a bad reading."""
+"""pyghmi returns this text as if it were a bad sensor reading."""
 
 _USE_WEB_PAGE = "read the log on the web page of the BMC"
 
@@ -43,7 +46,10 @@ _CHECK_CONNECTION = ("check the address and the password of its fence device; a 
 
 
 class BmcEvent(NamedTuple):
-    """An event that a BMC reports. when: 0 if it has no time."""
+    """An event that a BMC reports.
+
+    when: the time of the event, or 0 if it has no timestamp.
+    """
 
     when: float
     text: str
@@ -52,8 +58,10 @@ class BmcEvent(NamedTuple):
 class BmcReading(NamedTuple):
     """The data that was read from a BMC.
 
-    log: its whole event log. logged_errors: the entries that report a hardware error. faults: the
-    current faults. unread: why some sensors could not be read, or "".
+    log: its whole event log.
+    logged_errors: the entries that report a hardware error.
+    faults: the current faults.
+    unread: why some sensors could not be read, or "".
     """
 
     log: list[BmcEvent]
@@ -69,7 +77,10 @@ def events(machine: Machine, cib: Cib, node: str) -> list[BmcEvent]:
 
 
 def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
-    """Read the BMC of a node. It forks, so do not call it from a thread. Raises errors.Failed."""
+    """Read a node's BMC. This function forks, so do not call it from a thread.
+
+    Raises errors.Failed.
+    """
     device = next((device for device in devices(cib).values()
                    if device.method.kind == fence_agents.BMC_DEVICE and device.may_fence(node)
                    and device.node in ("", node.lower())), None)
@@ -87,7 +98,8 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
         try:
             command = connect(parameters)
             log = read_log(command)
-        except (AttributeError, TypeError) as error:    # Debian 11: some IPMI; 13: all Redfish
+        except (AttributeError, TypeError) as error:
+            # On Debian 11 this affects some IPMI requests, and on Debian 13 all Redfish requests.
             raise errors.Failed(f"the installed pyghmi has a bug ({error})",
                                 remedy=_USE_WEB_PAGE) from None
         except errors.MailhaError:
@@ -166,7 +178,7 @@ def _redfish_faults(command: Any) -> Iterator[str]:
                         yield f"{part.get('Name', kind)}: {status['Health']}"
     status = command.sysinfo.get("Status", {})
     health = status.get("HealthRollup", status.get("Health"))
-    if health in _BAD:      # pyghmi may find no part that explains it
+    if health in _BAD:      # pyghmi might not find a component that explains it
         yield f"System: {health}"
     yield from _bad_readings(command)
     if not has_supplies:
@@ -181,7 +193,7 @@ def _bad_readings(command: Any) -> Iterator[str]:
 
 
 def _login(parameters: Mapping[str, str]) -> tuple[str, str, str]:
-    """Return address, user and password. Each parameter has an old name as well."""
+    """Return the address, user and password. Each parameter is also accepted under its old name."""
     names = (("ip", "ipaddr"), ("username", "login"), ("password_script", "passwd_script"),
              ("password", "passwd"))
     address, user, script, password = (parameters.get(new, parameters.get(old, ""))
@@ -216,7 +228,7 @@ def _pyghmi(protocol: str) -> Any:
         return importlib.import_module(f"pyghmi.{protocol}.command")
     except ImportError:
         raise errors.Failed("pyghmi is not installed",
-                            remedy="install the package python3-pyghmi") from None
+                            remedy="install the python3-pyghmi package") from None
 
 
 def _event(entry: Mapping[str, Any]) -> BmcEvent:

@@ -20,26 +20,29 @@ from mailha.why.changes import QUORUM, CibChange, Effect, Key, assumed_healthy, 
 from mailha.why.inputs import SchedulerInput
 from mailha.why.record import parse_time
 
-VISIBLE_OPERATIONS = frozenset(("start", "stop", "promote", "demote", "migrate_to",
-                                "migrate_from", "stonith",
-                                "reload", "reload-agent"))
+VISIBLE_OPERATIONS = frozenset(("start", "stop", "promote", "demote", "migrate_to", "migrate_from",
+                                "stonith", "reload", "reload-agent"))
 """The operations that users notice."""
 
 _OUTDATED = ("master", "lifetime", "rsc_location/rule[2]")
-"""Elements of Pacemaker 2 that Pacemaker 3 understands only after a schema upgrade."""
+"""Pacemaker 2 elements that Pacemaker 3 understands only after a schema upgrade."""
 
 TIME: Key = ("time",)
-"""The key of a cause that is only a matter of time: a failure-timeout, or a date rule."""
+"""The key for a cause that is merely the passage of time: a failure-timeout or a date rule."""
 
 RESTART: Key = ("restart",)
-"""The key of the cause "all nodes had stopped". Its change holds the inputs before and after."""
+"""The key for the cause "all nodes had stopped".
+
+The change for this cause holds the inputs from before and after the restart.
+"""
 
 
 class Cause(NamedTuple):
     """A change and its effects.
 
-    when: seconds since 1970. needed: True if some effect does not happen without it. alone: True if
-    it causes some effect by itself.
+    when: the time of the change, in seconds since 1970.
+    needed: True if at least one effect would not happen without the change.
+    alone: True if the change causes at least one effect by itself.
     """
 
     change: CibChange
@@ -53,8 +56,8 @@ class Cause(NamedTuple):
 class InputAnalysis:
     """The analysis of one input.
 
-    effects: the actions that the cluster planned for it. planned: the actions for the previous
-    input.
+    effects: the actions that the cluster planned for this input.
+    planned: the actions that it had planned for the previous input.
     """
 
     before: SchedulerInput
@@ -89,7 +92,7 @@ class CauseFinder:
         if step.effects:
             step.causes = self._causes(step, changes(before, now, planned))
         if now.lacks_quorum and not step.causes:
-            # Without quorum the cluster may not act, but the resources of a lost node are down.
+            # Without quorum the cluster must not act, but the resources of a lost node are down.
             step.causes = [Cause(change, now.when, frozenset())
                            for change in changes(before, now, planned)
                            if change.key == QUORUM or change.now == LOST]
@@ -98,20 +101,23 @@ class CauseFinder:
         return step
 
     def _effects(self, root: Element, when: int = 0) -> frozenset[Effect]:
-        """Return the actions that the cluster would take. when: overrides the time of the input."""
-        whole = Element("cib", root.attrib)
+        """Return the actions that the cluster would take.
+
+        when: if set, overrides the time of the input.
+        """
+        cib = Element("cib", root.attrib)
         if when:
-            whole.set("execution-date", str(when))
+            cib.set("execution-date", str(when))
         # Schema validation and upgrade take up to ten times as long as the scheduling.
-        if whole.get("validate-with", "") >= "pacemaker-3" \
+        if cib.get("validate-with", "") >= "pacemaker-3" \
                 and not any(root.find(f".//{path}") is not None for path in _OUTDATED):
-            whole.set("validate-with", "none")
-        whole.extend(root)
+            cib.set("validate-with", "none")
+        cib.extend(root)
         devices = {primitive.get("id") for primitive in root.iter("primitive")
                    if primitive.get("class") == "stonith"}
         return frozenset((action.operation, action.resource.partition(":")[0], action.node)
                          for action in self._scheduler.graph(
-                             ElementTree.tostring(whole, encoding="unicode")).actions
+                             ElementTree.tostring(cib, encoding="unicode")).actions
                          if not action.pseudo and action.operation in VISIBLE_OPERATIONS
                          and action.resource not in devices)
 
@@ -131,7 +137,7 @@ class CauseFinder:
             cause.effects <= other.effects for other in causes if other.alone)]
 
     def _without(self, step: InputAnalysis, undone: Iterable[CibChange]) -> frozenset[Effect]:
-        """Return what the cluster would do without some changes."""
+        """Return what the cluster would do without the given changes."""
         try:
             return self._effects(revert(step.now, step.before, undone))
         except SchedulerFailed:

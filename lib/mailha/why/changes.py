@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the changes between two scheduler inputs, and revert single changes."""
+"""Find the changes between two scheduler inputs, and revert individual changes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from mailha.cluster.status import (COUNTERS, JOINING, LEFT, LOST, ONLINE, PAIRS,
 from mailha.why.inputs import SchedulerInput
 
 Effect = tuple[str, str, str]
-"""Operation, resource and node, as in ("stop", "mail_ip", "alice"); no resource for a fencing."""
+"""Operation, resource and node, as in ("stop", "mail_ip", "alice").
+
+For fencing, the resource is "".
+"""
 
 Key = tuple[str, ...]
 """(NODE, name), (HISTORY, node), (ATTRIBUTE, node, name), (FAILURE, node, resource) or
@@ -24,7 +27,7 @@ NODE, HISTORY, ATTRIBUTE, FAILURE, CONFIGURATION = (
     "node", "history", "attribute", "failure", "configuration")
 
 QUORUM: Key = ("quorum",)
-"""The key of the change that the cluster lost its quorum, or got it back."""
+"""The key for the change in which the cluster lost or regained quorum."""
 
 PROMOTION = "master-"
 """The prefix of the node attributes that hold promotion scores."""
@@ -37,17 +40,17 @@ _OWN_PROPERTIES = {"last-lrm-refresh", "dc-version", "cluster-infrastructure", "
 """The properties that Pacemaker itself writes into the configuration."""
 
 _WRAPPERS = ("node", "cluster_property_set", "meta_attributes", "instance_attributes")
-"""Container elements. A change is reported for their content, not for them."""
+"""Container elements. Changes are reported for their content, not for the containers themselves."""
 
 REACTION_TIME = 10
-"""Seconds within which Pacemaker reacts to a change, unless it is still busy."""
+"""The time within which Pacemaker reacts to a change unless it is still busy, in seconds."""
 
 
 class CibChange(NamedTuple):
     """A fact that differs from the previous input.
 
-    was, now: the old and the new value, or None. places: its locations in the CIB, each as the
-    steps of an XPath.
+    was, now: the old and the new value, or None.
+    places: its locations in the CIB, each given as the steps of an XPath.
     """
 
     key: Key
@@ -83,7 +86,10 @@ def changes(before: SchedulerInput, now: SchedulerInput,
 
 def _node_changes(node: str, before: Element | None, now: Element | None, fenced: bool
                   ) -> Iterator[CibChange]:
-    """Yield the changes in the status of a node. fenced: True if its fencing was planned."""
+    """Yield the changes in the status of a node.
+
+    fenced: True if the cluster had planned to fence the node.
+    """
     old_membership, new_membership = membership(before), membership(now)
     state = before if now is None else now
     place = ["status", f"node_state[@id='{'' if state is None else state.get('id')}']"]
@@ -91,7 +97,7 @@ def _node_changes(node: str, before: Element | None, now: Element | None, fenced
     if old_membership != new_membership and new_membership != JOINING and not was_expected:
         yield CibChange((NODE, node), old_membership, new_membership, [place])
     if before is None or now is None or not old_membership == new_membership == ONLINE:
-        return                      # the other changes only follow from the node's absence
+        return                      # any other changes merely follow from the node's absence
     old, new = attributes(before), attributes(now)
     if list(histories(before)) and not list(histories(now)) and SHUTDOWN not in old:
         yield CibChange((HISTORY, node), True, False, [place])
@@ -118,7 +124,7 @@ def _configuration_changes(before: Element, now: Element,
                            place: Sequence[str]) -> Iterator[CibChange]:
     """Yield the changes below a configuration element. An added or deleted element is one change.
 
-    place: the steps of its XPath.
+    place: the steps of the element's XPath.
     """
     old, new = ({(child.tag, child.get("id", "")): child for child in side}
                 for side in (before, now))
@@ -135,7 +141,7 @@ def _configuration_changes(before: Element, now: Element,
 
 
 def revert(now: SchedulerInput, before: SchedulerInput, undone: Iterable[CibChange]) -> Element:
-    """Return the CIB of an input with some changes reverted."""
+    """Return the CIB of an input with the given changes reverted."""
     cib = copy.deepcopy(now.root)
     for change in undone:
         if change.key == QUORUM:

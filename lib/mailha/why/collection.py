@@ -15,10 +15,10 @@ from mailha.why import record
 from mailha.why.record import NodeRecord
 
 REMOTE_COMMANDS = (ssh.RECORD, "pacemaker-why --record")
-"""The commands that print the record of a node, in the packages mailha and pacemaker-prove."""
+"""The commands that print a node's record, from the mailha and pacemaker-prove packages."""
 
 SSH_TIMEOUT = 20.0
-"""Seconds that another node has to send its record."""
+"""The timeout for fetching another node's record, in seconds."""
 
 
 def collect_all(machine: Machine, warn: Callable[[str], None]) -> list[NodeRecord]:

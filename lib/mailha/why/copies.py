@@ -51,7 +51,7 @@ def read(paths: Iterable[str]) -> list[NodeRecord]:
             raise errors.Failed(f"cannot read {argument}: {reason}", remedy=_REMEDY) from None
     nodes: dict[str, dict[str, bytes]] = {}
     for directory, files in directories.items():
-        # Skip the top directory of a report, which has the merged logs of all nodes.
+        # Skip the top directory of a report, which contains the merged logs of all nodes.
         if files.keys() - {LOG} or not any(directory in other.parents for other in directories):
             nodes.setdefault(directory.name, {}).update(files)
     return [NodeRecord(node, files) for node, files in nodes.items()]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Read the fencings of a cluster from the fencer's history and from the logs.
+"""Read a cluster's fencing events from the fencer's history and from the logs.
 
 The history is kept in memory. It is lost when all nodes stop, and crm_report does not save it.
 """
@@ -20,8 +20,10 @@ _TERMINATED = re.compile(r"Peer (\S+) was terminated \((?:reboot|off)\) by (\S+)
 class Fencing(NamedTuple):
     """One attempt to fence a node.
 
-    client: the program that requested it. origin: the node of that program. by: the node that
-    executed it. by_watchdog: True if the cluster only waited for the node to reset itself.
+    client: the program that requested it.
+    origin: the node on which that program ran.
+    by: the node that executed it.
+    by_watchdog: True if the cluster merely waited for the node to reset itself.
     """
 
     target: str
@@ -40,10 +42,10 @@ class Fencing(NamedTuple):
 
 
 def fencings(records: Sequence[NodeRecord], clocks: Mapping[str, int], logs: Logs) -> list[Fencing]:
-    """Return the fencings that the nodes have recorded, each once, in their order."""
+    """Return the fencing events that the nodes have recorded, in order and without duplicates."""
     unique: list[Fencing] = []
     for fencing in (*_from_history(records, clocks), *_from_logs(logs)):
-        # Nodes record the same fencing up to two seconds apart.
+        # Different nodes record the same event up to two seconds apart.
         if not any(abs(other.when - fencing.when) <= 2 and other.target == fencing.target
                    and other.succeeded == fencing.succeeded for other in unique):
             unique.append(fencing)

@@ -31,7 +31,7 @@ SECRET = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
 TAKEOVER = "mailha takeover"
 
 DETECTION_TIME = 10
-"""Seconds until the cluster notices that an administrator has fenced a node."""
+"""The time it takes the cluster to notice that an administrator has fenced a node, in seconds."""
 
 _CODES = {"0": "was running unexpectedly", "1": "reported an error", "7": "was no longer running",
           "2": "reported invalid parameters", "5": "was not installed", "6": "was not configured",
@@ -47,8 +47,9 @@ _KINDS = {"primitive": "resource", "rsc_location": "location constraint", "rsc_o
 class OpenItem(NamedTuple):
     """A problem that remains at the end of the records.
 
-    about: the node or resource. command: the command to run, or "". passes: True if the cluster
-    resolves the problem automatically.
+    about: the node or resource.
+    command: the command to run, or "".
+    passes: True if the cluster will resolve the problem automatically.
     """
 
     about: str
@@ -111,7 +112,7 @@ def _explain_attribute(node: str, name: str, change: CibChange,
                            f"changed from {change.was or 'nothing'} to {change.now or 'nothing'}")
     if name == "terminate" and boolean(change.now or ""):
         return Explanation("fenced-by-hand", f"an administrator requested the fencing of {node}",
-                           "The attribute terminate was set, as 'crm node fence' does.")
+                           "The 'terminate' attribute was set, as 'crm node fence' does.")
     if name not in {resource.value("name") or PINGD for resource in pe_input.resources.values()
                     if resource.type in PING}:
         return Explanation("attribute", f"the attribute {name} of {node} changed" + (
@@ -126,7 +127,7 @@ def _explain_attribute(node: str, name: str, change: CibChange,
 
 
 def _explain_failure(change: CibChange, incident: Incident) -> Explanation:
-    """Describe how a resource failed, and if the failure bans it from the node."""
+    """Describe how a resource failed, and whether the failure bans it from the node."""
     (_, node, resource), failed = change.key, change.now
     if not failed:
         return Explanation("cleanup", f"the failure of {resource} on {node} was cleared",
@@ -144,7 +145,7 @@ def _explain_failure(change: CibChange, incident: Incident) -> Explanation:
     more = f"It may have died in maintenance mode, which ended at {time_of_day(ended)}. " \
         if ended else ""
     if count == INFINITY:
-        more += (f"{resource} may not start on {node} again until "
+        more += (f"{resource} cannot start on {node} again until "
                  f"{_expiry(resource, node, incident.pe_input) or 'its failure is cleaned up'}.")
     elif configured and 0 < configured.migration_threshold <= count:
         more += (f"That was failure {count} of {configured.migration_threshold} "
@@ -153,7 +154,7 @@ def _explain_failure(change: CibChange, incident: Incident) -> Explanation:
 
 
 def _describe_setting(change: CibChange, pe_input: SchedulerInput) -> str:
-    """Describe a change of the configuration."""
+    """Describe a configuration change."""
     (_, tag, identifier), was, now, places = change
     attributes = now or was
     owner = next((step.split("'")[1] for step in reversed(places[0]) if step.startswith(
@@ -162,7 +163,7 @@ def _describe_setting(change: CibChange, pe_input: SchedulerInput) -> str:
     name, value = attributes.get("name", ""), attributes.get("value", "")
     if identifier.startswith("cli-prefer-") and now and "node" not in attributes \
             and is_mail_pair(pe_input.cib):
-        # The commands of mailha put the node into a rule with a lifetime.
+        # mailha's own commands name the node in a rule with a lifetime.
         return f"{attributes.get('rsc') or identifier} was moved by a switchover"
     if identifier.startswith(("cli-prefer-", "cli-ban-")):
         action = "moved to" if "prefer" in identifier else "banned from"
@@ -197,7 +198,7 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
     """Return the first sentence of an incident: what was down, for how long, and why."""
     causes = join_names(list(dict.fromkeys(
         explain(cause, incident, losses).text for cause in incident.causes)))
-    # A later failback, as after the return of a node, is a separate short outage.
+    # A later failback, for example when a node returns, is a separate short outage.
     until = min((cause.when for cause in incident.consequences
                  if cause.change.now in (ONLINE, None)),
                 default=math.inf)
@@ -260,8 +261,8 @@ def _format_names(names: set[str], pe_input: SchedulerInput) -> str:
     tops: dict[str, set[str]] = {}
     for name, resource in pe_input.resources.items():
         tops.setdefault((*resource.containers, name)[0], set()).add(name)
-    whole = {top: members for top, members in tops.items() if members <= names}
-    return join_names(sorted({*whole, *names.difference(*whole.values())}))
+    complete_groups = {top: members for top, members in tops.items() if members <= names}
+    return join_names(sorted({*complete_groups, *names.difference(*complete_groups.values())}))
 
 
 def timeline(incident: Incident, losses: LossAnalyzer) -> list[tuple[float, str]]:
@@ -334,7 +335,7 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
     for constraint in now.cib.section("constraints"):
         name, resource = constraint.get("id", ""), constraint.get("rsc", "")
         if name.startswith(("cli-prefer-", "cli-ban-")):
-            phrase = "must stay on" if name.startswith("cli-prefer-") else "may not run on"
+            phrase = "must stay on" if name.startswith("cli-prefer-") else "must not run on"
             yield OpenItem(resource, f"{resource} {phrase} {constraint.get('node', 'its node')}, "
                            f"because an administrator moved it ({name})",
                            shlex.join(["crm_resource", "--clear", "-r", resource]))
@@ -370,7 +371,7 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
 
 
 def _without_quorum(now: SchedulerInput) -> OpenItem:
-    """Return the item for a cluster that waits for quorum, with the way to end the wait."""
+    """Return the item for a cluster that is waiting for quorum, including how to end the wait."""
     names = [member.name for member in now.cib.nodes()]
     absent = [name for name in names if membership(now.states.get(name)) in (LOST, LEFT)]
     present = join_names([name for name in names if name not in absent])

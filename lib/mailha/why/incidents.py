@@ -24,16 +24,18 @@ UNKNOWN: Key = ("unknown",)
 """The key of a cause whose input is missing."""
 
 EPISODE_GAP = 900
-"""Seconds without an input after which a new episode begins."""
+"""A new episode begins after this many seconds without an input."""
 
 FENCING_WINDOW = 120
-"""Seconds after the last input within which a fencing still belongs to an incident."""
+"""A fencing event up to this many seconds after an incident's last input still belongs to it."""
 
 STOP_WINDOW = 30
-"""Seconds within which a stop belongs to an incident, or a failure to the end of maintenance."""
+"""The window, in seconds, for attributing a stop to an incident, or a failure to the end of
+maintenance mode.
+"""
 
 WINDOW = 24
-"""How many inputs are analyzed first to find the last incident. An incident has about three."""
+"""How many inputs are analyzed initially to find the last incident. An incident has about three."""
 
 Progress = Callable[[int, int], None]
 """A callback that receives the number of analyzed inputs and their total."""
@@ -51,10 +53,14 @@ class DegradedPeriod(NamedTuple):
 class Incident:
     """Everything that happened because of one cause, or of several simultaneous causes.
 
-    causes: the changes that started it. pe_input: the input that first shows them. consequences:
-    the later changes, such as the return of a node. actions: the actions of the cluster. inputs:
-    all its inputs. maintenance_ended: the end of maintenance mode, if that was shortly before.
-    estimated: True if the outages begin at the last line of a log, so they may have been shorter.
+    causes: the changes that started it.
+    pe_input: the input that first shows those changes.
+    consequences: the later changes, such as the return of a node.
+    actions: the actions that the cluster took.
+    inputs: all inputs that belong to the incident.
+    maintenance_ended: the time when maintenance mode ended, if that was shortly before.
+    estimated: True if the outages are counted from the last line of a log, so they may have been
+        shorter.
     """
 
     causes: list[Cause]
@@ -75,7 +81,7 @@ class Incident:
 
     @property
     def ended(self) -> float:
-        """The time when all resources ran again, or the time of the last input."""
+        """The time when all resources were running again, or the time of the last input."""
         return max(self.began, self.inputs[-1].when,
                    *(outage.ended for outage in self.outages if outage.ended))
 
@@ -90,8 +96,8 @@ class Incident:
     def affected(self, *operations: str) -> set[str]:
         """Return the resources on which the causes triggered one of these operations.
 
-        For a clone only promotions and demotions count, because it stays available while single
-        instances start and stop.
+        For a clone, only promotions and demotions count, because it stays available while
+        individual instances start and stop.
         """
         resources = self.pe_input.resources
         return {name for cause in self.causes for verb, name, _ in cause.effects
@@ -124,7 +130,7 @@ class Incident:
                   if cause.change.key == (NODE, fencing.target) and cause.when <= fencing.when + 3]
         return (self.began <= fencing.when + 3
                 and fencing.when < self.inputs[-1].when + FENCING_WINDOW
-                and ONLINE not in states        # after its return, a fencing has another cause
+                and ONLINE not in states        # once the node is back, the cause is a new one
                 and (bool(states) or ("stonith", "", fencing.target) in self.actions))
 
     def add_input(self, effects: frozenset[Effect], pe_input: SchedulerInput) -> None:
@@ -134,7 +140,10 @@ class Incident:
 
 
 class Episode(NamedTuple):
-    """Inputs that follow each other closely. before, after: the adjacent inputs, or None."""
+    """Inputs that follow each other closely.
+
+    before, after: the adjacent inputs, or None.
+    """
 
     before: SchedulerInput | None
     inputs: Sequence[SchedulerInput]
@@ -154,14 +163,14 @@ def episodes(series: Sequence[SchedulerInput], start: int = 0) -> Iterator[Episo
 
 
 class IncidentFinder:
-    """Finds the incidents in the inputs, with the fencings and the logs of the same time."""
+    """Finds the incidents in the inputs, using the fencing events and logs from the same period."""
 
     def __init__(self, causes: CauseFinder, fencings: Sequence[Fencing], logs: Logs,
                  progress: Progress) -> None:
         self._causes, self._fencings, self._logs, self._progress = causes, fencings, logs, progress
 
     def since(self, series: Sequence[SchedulerInput], since: float) -> list[Incident]:
-        """Return the incidents since a time, the oldest first."""
+        """Return the incidents since the given time, the oldest first."""
         start = next((index for index, pe_input in enumerate(series)
                       if pe_input.when >= since - EPISODE_GAP), len(series))
         incidents: list[Incident] = []
@@ -172,7 +181,7 @@ class IncidentFinder:
         return [incident for incident in incidents if incident.began >= since]
 
     def latest(self, series: Sequence[SchedulerInput]) -> list[Incident]:
-        """Return the incidents back to the last interruption of a service, and some before it."""
+        """Return the incidents back to the last service interruption, and some earlier ones."""
         incidents: list[Incident] = []
         for episode in episodes(series):
             incidents = self._last_incidents(episode) + incidents
@@ -198,7 +207,10 @@ class IncidentFinder:
         return self._find(episode, 0, len(inputs))
 
     def _find(self, episode: Episode, done: int, total: int) -> list[Incident]:
-        """Return the incidents in an episode. done, total: input counts for the progress line."""
+        """Return the incidents in an episode.
+
+        done, total: input counts for the progress line.
+        """
         steps = []
         with ThreadPoolExecutor(os.cpu_count()) as executor:
             for step in executor.map(self._causes.explain, [episode.before, *episode.inputs],
@@ -217,7 +229,7 @@ class IncidentFinder:
 
 def _incidents(steps: Sequence[InputAnalysis], episode: Episode, fencings: Sequence[Fencing],
                logged: dict[str, list[ResourceEvent]]) -> list[Incident]:
-    """Return the incidents that the analyzed inputs of an episode form."""
+    """Group the analyzed inputs of an episode into incidents, and return them."""
     incidents: list[Incident] = []
     for step in steps:
         _add_step(step, incidents)
@@ -259,7 +271,7 @@ def _last_results(steps: Sequence[InputAnalysis], logs: Logs) -> dict[str, list[
                     effect[:2] for effect in step.planned}):
                 events.setdefault(name, []).append(ResourceEvent(done or before.when, DOWN, node))
             elif verb == up:
-                # The log has whole seconds, and a start follows its stop.
+                # Log timestamps are in whole seconds, and a start always follows its stop.
                 events.setdefault(name, []).append(
                     ResourceEvent(done + 0.5, UP, node) if done else
                     ResourceEvent(before.when + 0.5, UNRECORDED, node))

@@ -28,13 +28,19 @@ CLOCK_TOLERANCE = 5
 class SchedulerInput:
     """One scheduler input: a CIB with its status. Most inputs are never fully parsed.
 
-    name: NODE/FILE. when: seconds since 1970. version: increases with each change. dc: the name of
-    the DC. cut: True if the lost node was a second DC that had lost this one, which means that the
-    network was cut and no node died. gap: True if the previous input was deleted.
-    configuration_age: seconds since the last configuration change. restarted: True for the first
-    input after all nodes had stopped. dated: True if it has an execution-date. transitions: the
-    UUIDs of the DCs that ordered the operations in its history. Raises ValueError, OSError or
-    EOFError for a damaged file.
+    name: NODE/FILE.
+    when: the time of the input, in seconds since 1970.
+    version: the CIB version, which increases with each change.
+    dc: the name of the DC.
+    cut: True if the lost node was a second DC that had in turn lost this one. This means that the
+        network was cut and no node died.
+    gap: True if the previous input was deleted.
+    configuration_age: the number of seconds since the last configuration change.
+    restarted: True for the first input after all nodes had stopped.
+    dated: True if the input has an execution-date.
+    transitions: the UUIDs of the DCs that initiated the operations in its history.
+
+    Raises ValueError, OSError or EOFError for a damaged file.
     """
 
     def __init__(self, name: str, data: bytes, clocks: Mapping[str, int] = {}) -> None:
@@ -85,7 +91,7 @@ class SchedulerInput:
         root = document(self._text)
         root.set("execution-date", str(self.when))
         for element in root.iter():
-            element.text = element.tail = None      # Python joins text lazily, not thread-safely
+            element.text = element.tail = None      # Python's lazy text joining is not thread-safe
         for state in root.iterfind("status/node_state"):
             normalize_membership(state)
             ahead = self._clocks.get(state.get("uname", ""), 0)
@@ -128,7 +134,7 @@ class SchedulerInput:
 
     @property
     def lacks_quorum(self) -> bool:
-        """True if the cluster may start nothing, because it has no quorum."""
+        """True if the cluster is not allowed to start anything, because it has no quorum."""
         return not self.has_quorum and "ignore" not in property_values(self.cib, "no-quorum-policy")
 
     @cached_property
@@ -144,7 +150,7 @@ def _values(tag: bytes) -> dict[str, str]:
 
 def in_order(records: Sequence[NodeRecord], clocks: Mapping[str, int] = {}
              ) -> tuple[list[SchedulerInput], dict[str, str]]:
-    """Return the readable inputs of all nodes in order, and the errors of the others, by name.
+    """Return the readable inputs of all nodes in order, and the error for each unreadable one.
 
     clocks: how many seconds each node's clock is ahead.
     """
@@ -221,7 +227,7 @@ def _runs(inputs: Iterable[SchedulerInput]) -> list[list[SchedulerInput]]:
     if len(runs) > 1 and len(runs) - 1 not in run_by_uuid.values():
         before, now = runs[-2][-1], runs[-1][0]
         if now.version > before.version and now.has_quorum and now.dc == before.dc:
-            runs[-2:] = [runs[-2] + runs[-1]]       # the records end in a refresh
+            runs[-2:] = [runs[-2] + runs[-1]]       # the records end during a refresh
     return runs
 
 
@@ -263,7 +269,8 @@ def _has_lost(viewer: SchedulerInput, other: SchedulerInput) -> bool:
 def clocks(series: Sequence[SchedulerInput]) -> dict[str, int]:
     """Return how many seconds each node's clock is ahead of the clock of the last DC.
 
-    An operation that first appears in an input must have ended between that input and the previous.
+    An operation that first appears in an input must have ended after the previous input was saved,
+    and before this one.
     """
     least: dict[tuple[str, str], float] = {}
     most: dict[tuple[str, str], float] = {}
@@ -278,7 +285,7 @@ def clocks(series: Sequence[SchedulerInput]) -> dict[str, int]:
                     most[pair] = min(most.get(pair, math.inf), ended - before.when)
     offsets, last = {}, series[-1].dc
     for (node, dc), ahead in least.items():
-        # Bounds that contradict each other prove no offset.
+        # If the bounds contradict each other, they do not prove an offset.
         if (ahead > CLOCK_TOLERANCE or most[node, dc] < -CLOCK_TOLERANCE) \
                 and ahead <= most[node, dc] + CLOCK_TOLERANCE:
             seconds = round((ahead + most[node, dc]) / 2)

@@ -15,7 +15,11 @@ _DATE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
 
 
 class Line(NamedTuple):
-    """One line of a log. when: seconds since 1970. text: what follows the time."""
+    """One line of a log.
+
+    when: its time, in seconds since 1970.
+    text: the rest of the line after the timestamp.
+    """
 
     when: float
     text: str
@@ -31,8 +35,8 @@ class Boot(NamedTuple):
 class Logs:
     """The logs of all nodes, with their times corrected to one clock.
 
-    clocks: how many seconds each node's clock is ahead. now: the time of the last input, which
-    supplies the year for lines without one.
+    clocks: how many seconds each node's clock is ahead.
+    now: the time of the last input, which supplies the year for lines that lack one.
     """
 
     def __init__(self, records: Sequence[NodeRecord], clocks: Mapping[str, int], now: int) -> None:
@@ -54,7 +58,7 @@ class Logs:
 
     def search(self, pattern: str, nodes: Iterable[str], since: float = -math.inf,
                until: float = math.inf) -> list[Line]:
-        """Return the lines of some nodes that match a regular expression, the oldest first."""
+        """Return the given nodes' log lines that match a regular expression, the oldest first."""
         return sorted((line for node in nodes for line in self._lines.get(node, ())
                        if since <= line.when <= until and re.search(pattern, line.text)),
                       key=lambda line: line.when)
@@ -74,7 +78,8 @@ class Logs:
 def _parse(log: bytes, now: int) -> list[Line]:
     """Return the lines of a log that begin with a time, the oldest first.
 
-    A report has most lines twice, with and without a time zone. Those with a zone are preferred.
+    A report contains most lines twice, with and without a time zone. Lines with a time zone are
+    preferred.
     """
     lines = log.decode("utf-8", "replace").splitlines()
     zoned = [Line(parse_time(match[1] + match[2]), match.string[match.end():])

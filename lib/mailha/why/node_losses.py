@@ -13,10 +13,10 @@ from mailha.why.logs import Logs
 from mailha.why.record import STARTED, time_of_day
 
 FENCING_TIME = 120
-"""Seconds within which a dead node is fenced."""
+"""The time within which a dead node is fenced, in seconds."""
 
 BOOT_TIME = 3600
-"""Seconds within which a dead node has booted and systemd has saved its kernel's panic message."""
+"""How many seconds a dead node may take to boot and have systemd save its panic message."""
 
 MAX_DETECTION_TIME = 60
 """The maximum time in seconds from Corosync's token timeout to the first input that shows it."""
@@ -26,7 +26,11 @@ STILL_RUNNING = ("network", "corosync-died", "shutdown", "stall")
 
 
 class Explanation(NamedTuple):
-    """The description of a cause. text: the words after "because". more: further sentences."""
+    """The description of a cause.
+
+    text: the words that follow "because".
+    more: any further sentences.
+    """
 
     kind: str
     text: str
@@ -36,7 +40,8 @@ class Explanation(NamedTuple):
 class NodeStop(NamedTuple):
     """How the cluster stopped on a node.
 
-    last: the time of its last log entry, 0 if unknown. back: the time of its return.
+    last: the time of its last log entry, or 0 if unknown.
+    back: the time when it came back.
     """
 
     orderly: bool
@@ -53,8 +58,8 @@ class LossAnalyzer:
     def explain(self, node: str, when: int, fenced: float = 0, cut_from: str = "") -> Explanation:
         """Return why a node was lost at the time `when`.
 
-        fenced: the time of its fencing, if known. cut_from: the peer, if the node and the peer each
-        recorded the loss of the other.
+        fenced: the time when it was fenced, if known.
+        cut_from: the peer, if the node and the peer each recorded the loss of the other.
         """
         lost_at = self.unresponsive_since(node, when)
         reset = watchdogs.reset(self._logs, node, lost_at - MAX_DETECTION_TIME,
@@ -64,11 +69,10 @@ class LossAnalyzer:
                                self._describe_reset(node, reset))
         loss = self._explain_loss(node, when, fenced, cut_from)
         return loss._replace(more=f"{loss.more} {self._describe_reset(node, reset)}".strip()) \
-            if reset \
-            else loss
+            if reset else loss
 
     def _describe_reset(self, node: str, reset: watchdogs.Reset) -> str:
-        """Describe when and why a node reset itself, and if the witness was unreachable."""
+        """Describe when and why a node reset itself, and whether the witness was unreachable."""
         absences = [absence.text
                     for absence in watchdogs.absences(self._logs, reset.when, reset.when)
                     if absence.node == node]
@@ -103,7 +107,7 @@ class LossAnalyzer:
         if cut_from:
             return Explanation("network", f"the network between {node} and {cut_from} was cut",
                                "Each side treated the other as dead.")
-        # A node that starts has no links yet.
+        # A node that is just starting has no links yet.
         if any(not search(STARTED, [node], line.when - 3, line.when + 1) for line in search(
                 "no active links|Members left", [node], when - 10, when + 3)):
             return Explanation("network", f"the network between {node} and the others was cut",
@@ -121,7 +125,7 @@ class LossAnalyzer:
                            f"--bmc {shlex.quote(node)}.{hint}")
 
     def unresponsive_since(self, node: str, when: int) -> int:
-        """Return when the other nodes last got the token from a node that was lost at `when`."""
+        """Return when a node that was lost at `when` last passed on Corosync's token."""
         for line in reversed(self._logs.search("A processor failed|Members joined",
                                                self._others(node), when - MAX_DETECTION_TIME,
                                                when)):
@@ -132,7 +136,10 @@ class LossAnalyzer:
         return when
 
     def explain_restart(self, nodes: Sequence[str], since: int, until: int) -> Explanation:
-        """Return why the cluster stopped between two inputs. nodes: those online in the first."""
+        """Return why the cluster stopped between two inputs.
+
+        nodes: the nodes that are online in the first input.
+        """
         ends = {node: self._find_stop(node, since, until) for node in nodes}
         crashed = [node for node, end in ends.items() if end and not end.orderly]
         stopped = [node for node, end in ends.items() if end and end.orderly]
@@ -163,7 +170,7 @@ class LossAnalyzer:
         return Explanation("restart" if unknown else "blackout", text, " ".join(more))
 
     def last_entry(self, nodes: Sequence[str], since: int, until: int) -> int:
-        """Return the time of the last log entry of some nodes before a restart.
+        """Return the time of the given nodes' last log entry before a restart.
 
         Return 0 if the time is unknown for any node, because that node may have taken over.
         """
@@ -185,7 +192,7 @@ class LossAnalyzer:
         for old, new in zip(boots, boots[1:]):
             if old.first <= since < new.first:
                 return NodeStop(False, old.last, new.first) if old.last <= until else None
-        # Corosync started again, and had not logged its end. A container has no list of boots.
+        # Corosync started again without having logged an exit. A container has no list of boots.
         if lines and "exiting" not in lines[0].text and self._logs.search("", [node], until=since):
             return NodeStop(False, 0, lines[0].when)
         return None
@@ -199,7 +206,7 @@ class LossAnalyzer:
         return f"{text} Its kernel panicked{panic}." if panic else text
 
     def _panic_message(self, node: str, when: float) -> str:
-        """Return the message of a kernel panic at that time, which the next boot has saved."""
+        """Return the message of a kernel panic at that time, as saved during the next boot."""
         later = [boot.first for boot in self._logs.boots(node) if boot.first > when]
         lines = self._logs.search("Kernel panic", [node], later[0] - 5 if later else when - 60,
                                   min([when + BOOT_TIME, *(first - 5 for first in later[1:])]))

@@ -16,10 +16,18 @@ STARTED, PROMOTED = "started", "promoted"
 """The roles in which a resource provides its service."""
 
 ABSENT, DOWN, DEMOTED, UP = "absent", "down", "demoted", "up"
-"""Event states. ABSENT: a probe did not find the resource. DEMOTED: down, after being promoted."""
+"""Event states.
+
+ABSENT: a probe did not find the resource.
+DEMOTED: the resource is down after having been promoted.
+"""
 
 REFUSED, UNRECORDED = "refused", "unrecorded"
-"""REFUSED: a start or a probe failed. UNRECORDED: all nodes stopped before a start was recorded."""
+"""Further event states.
+
+REFUSED: a start or a probe failed.
+UNRECORDED: all nodes stopped before a start was recorded.
+"""
 
 
 class ResourceEvent(NamedTuple):
@@ -33,8 +41,10 @@ class ResourceEvent(NamedTuple):
 class Outage(NamedTuple):
     """A period in which a resource was down.
 
-    ended: None while it is still down. was_on, is_on: the old and the new node, "" if unknown.
-    role: PROMOTED if a clone had no promoted instance. unrecorded: True if the end is unknown.
+    ended: the end of the period, or None while the resource is still down.
+    was_on, is_on: the old and the new node, or "" if unknown.
+    role: PROMOTED if a clone had no promoted instance.
+    unrecorded: True if the end is unknown.
     """
 
     resource: str
@@ -55,7 +65,8 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
                  logged: Mapping[str, Iterable[ResourceEvent]] = {}) -> Iterator[Outage]:
     """Yield the outages that the cluster saw. A clone is down only when all its instances are.
 
-    fencings: the fencings that no input shows. logged: the events that no input shows, by resource.
+    fencings: the fencing events that do not appear in any input.
+    logged: the resource events that do not appear in any input, by resource.
     """
     resources = {name: resource for pe_input in series
                  for name, resource in pe_input.resources.items()}
@@ -63,7 +74,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
         role, cloned = role_of(resources[name]), resources[name].is_cloned
         serving: set[str] = set()
         outage = None
-        # The history keeps only the last operation. If that is a stop, the resource ran before.
+        # The history keeps only the last operation. If that is a stop, the resource had been up.
         presumed = not cloned and name in series[0].resources
         for when, state, node in events:
             if state == ABSENT:
@@ -88,7 +99,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
 
 
 def down(now: SchedulerInput) -> set[str]:
-    """Return the resources that have stopped or failed in an input, and run nowhere."""
+    """Return the resources that an input shows as stopped or failed, and not running anywhere."""
     return {name for name, events in _events([now], (), {}).items()
             if any(event.state != ABSENT for event in events)
             and not now.resources[name].is_cloned and not _running(events)} \
@@ -96,7 +107,7 @@ def down(now: SchedulerInput) -> set[str]:
 
 
 def running(now: SchedulerInput) -> set[str]:
-    """Return the resources that run in an input."""
+    """Return the resources that an input shows as running."""
     return {name for name, events in _events([now], (), {}).items() if _running(events)}
 
 
@@ -148,7 +159,7 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
 
 
 def _running(events: Iterable[ResourceEvent]) -> set[str]:
-    """Return the nodes on which a resource runs after some events."""
+    """Return the nodes on which a resource is running after the given events."""
     last = {event.node: event.state for event in events}
     return {node for node, state in last.items() if state in (UP, UNRECORDED)}
 

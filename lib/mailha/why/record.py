@@ -57,7 +57,7 @@ COMMANDS = {
 """The other files of a record, and the commands that print them."""
 
 QUERY_TIMEOUT = 3.0
-"""The timeout in seconds for one query of Pacemaker or the journal."""
+"""The timeout for one Pacemaker or journal query, in seconds."""
 
 CRASHES = ("/sys/fs/pstore", "/var/lib/systemd/pstore")
 """Where a kernel's panic message is stored after the next boot, and where systemd moves it."""

@@ -14,23 +14,23 @@ from mailha.why.logs import Logs
 from mailha.why.record import NO_WITNESS, STARTED, time_of_day
 
 PAUSE = 30
-"""Seconds without an error from corosync-qdevice after which the witness counts as reachable."""
+"""The witness counts as reachable after this many seconds without a corosync-qdevice error."""
 
 STALLS = "Servant cluster is outdated"
-"""The line that sbd logs when Corosync has not responded for some seconds."""
+"""The line that sbd logs when Corosync has not responded for a few seconds."""
 
 _REASONS = (
     ("requires both nodes present", "sbd has neither a disk nor a witness, and the other node was "
      "gone"),
-    ("qdevice is distrusted", "sync_timeout of the quorum device is longer than the timeout of the "
-     "watchdog"),
+    ("qdevice is distrusted",
+     "the quorum device's sync_timeout is longer than the watchdog timeout"),
     ("requested a reset", "sbd found a reset request on its disk"),
     ("Quorum lost", "it had lost the quorum"),
     ("allegedly just fenced", "it was notified of its own fencing"),
     (STALLS, "Corosync did not respond to sbd"),
     ("Servant pcmk is outdated", "sbd found Pacemaker unhealthy"),
     ("Our parent is dead", "the main process of sbd had died"))
-"""Log lines of sbd or Pacemaker, and their meaning. Earlier entries cause the later ones."""
+"""Log lines from sbd or Pacemaker, and their meaning. Causes are listed before their effects."""
 
 _RESETS = "Rebooting system|Signaling sbd.* to panic"
 _STOPS_FEEDING = "Latency: No liveness"
@@ -42,7 +42,11 @@ _MAX_DELAY = 90
 
 
 class Reset(NamedTuple):
-    """A node has reset itself. when: the time in its log. reason: the text after "because"."""
+    """A node has reset itself.
+
+    when: the time of the reset according to the node's log.
+    reason: the words that follow "because".
+    """
 
     when: float
     reason: str
@@ -84,7 +88,7 @@ def reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
 
 
 def absences(logs: Logs, since: float = -math.inf, until: float = math.inf) -> list[Absence]:
-    """Return the absences of the witness that overlap a period, the oldest first."""
+    """Return the witness outages that overlap a period, the oldest first."""
     periods: list[Absence] = []
     for node in logs.nodes:
         for line in logs.search(NO_WITNESS, [node]):
