@@ -227,7 +227,8 @@ class FakeSystemd:
         wait = self.timeout if timeout is None else timeout
         if self.unavailable or clock.monotonic() + wait < self.unavailable_until:
             clock.sleep(wait)
-            raise SystemdUnavailable("systemd did not answer in time")
+            raise SystemdUnavailable(
+                f"systemd is not responding: `systemctl` timed out after {wait:g} s")
         if clock.monotonic() < self.unavailable_until:
             clock.sleep(self.unavailable_until - clock.monotonic())
 

@@ -73,7 +73,7 @@ def test_closed_port_restarts_service_and_foreign_listener_fails(mailnode: Node)
     before = mailnode.main("core")
     mailnode.main("cyrus").open.pop(("127.0.0.1", 1143))
     answer = mailnode.monitor()
-    assert answer.code == 0 and "cyrus hangs; killing it" in answer.log and "1143" in answer.log
+    assert answer.code == 0 and "cyrus is hung; killing it" in answer.log and "1143" in answer.log
     assert mailnode.main("core") is before
     mailnode.main("cyrus").open.pop(("127.0.0.1", 1143))
     mailnode.machine.processes.run(Program("/bin/x", listens={("127.0.0.1", 1143): Script()}))
@@ -364,6 +364,6 @@ def test_postfix_without_master_is_restarted_though_unit_is_active(mailnode: Nod
     mailnode.main("postfix").die()
     assert mailnode.unit("postfix").active == "active"
     answer = mailnode.monitor()
-    assert answer.code == 0 and "its master is dead, but others still run: " in answer.log
+    assert answer.code == 0 and "its master is dead, but others are still running: " in answer.log
     assert mailnode.main("postfix").state == "S"
     mailnode.stops()

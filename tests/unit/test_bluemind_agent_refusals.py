@@ -288,7 +288,7 @@ def test_disabled_required_service_is_a_warning(mailnode: Node) -> None:
 
 def test_pending_database_upgrade_is_a_warning(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "pg.need.postupgrade", b"")
-    assert "upgrades PostgreSQL's data in this start" in mailnode.start().log
+    assert "will upgrade PostgreSQL's data during this start" in mailnode.start().log
 
 
 @pytest.mark.parametrize("content", [b"db = bj\n", b"\xef\xbb\xbfhost = 192.0.2.77\n"])

@@ -100,8 +100,8 @@ def test_deep_monitor_records_the_version_after_an_update(mailnode: Node) -> Non
     assert mailnode.monitor().code == 0 and mailnode.last_run() == "4.9.2-1"
     answer = mailnode.monitor(10)
     assert answer.code == 0 and mailnode.last_run() == "4.10.0-1"
-    assert "4.10.0-1 runs on this data now" in answer.log
-    assert "runs on this data now" not in mailnode.monitor(10).log
+    assert "4.10.0-1 is now running on this data" in answer.log
+    assert "is now running on this data" not in mailnode.monitor(10).log
 
 
 @pytest.mark.parametrize("level", [0, 10])
@@ -147,4 +147,4 @@ def test_unwritable_record_does_not_fail_the_monitor(mailnode: Node) -> None:
 def test_unknown_release_runs_as_the_latest_with_a_warning(mailnode: Node) -> None:
     mailnode.install("6.0.1")
     answer = mailnode.start(timeout=60)
-    assert "this mailha does not know BlueMind 6.0.1, and runs it as 5.x" in answer.log
+    assert "this mailha release does not know BlueMind 6.0.1, and runs it as 5.x" in answer.log

@@ -72,4 +72,4 @@ def test_unrepaired_mailbox_degrades(node):
 def test_bluemind_5_has_no_cyrus_and_no_repair(node):
     assert REPAIR_UNIT not in node.started().alive()
     assert node.monitor(10).code == 0 and checked(node) == {}
-    assert "does not run Cyrus" in call(node.machine, "mailboxes", RESOURCE).err
+    assert "is not running Cyrus" in call(node.machine, "mailboxes", RESOURCE).err

@@ -37,7 +37,7 @@ def test_invalid_cib_is_refused_with_a_reason(data: bytes, word: str) -> None:
 def test_oversized_configuration_is_refused() -> None:
     machine = FakeMachine()
     Pacemaker(machine, SMALL + b" " * cib.LARGEST)
-    with pytest.raises(cib.CibUnreadable, match="bytes or more"):
+    with pytest.raises(cib.CibUnreadable, match="bytes or larger"):
         machine.call(cib.read, 1.0)
 
 

@@ -176,7 +176,8 @@ def test_ineffective_agent_next_to_a_real_device(guard: GuardNode, more: str, co
     assert guard.start().code == 0
     answer = guard.monitor()
     assert answer.code == code
-    assert not code or "'bob' can count as fenced while it runs: device 'ping'" in answer.reason
+    assert not code or \
+        "'bob' can count as fenced while still running: device 'ping'" in answer.reason
 
 
 # Topology
@@ -202,7 +203,7 @@ def test_topology_needs_one_complete_level(guard: GuardNode, levels: list[str],
     guard.configure(nodes=rack, more=topology(*levels))
     answer = guard.start()
     assert answer.code == (0 if sound else 5)
-    assert sound or "each level of its fencing topology lacks a device" in answer.reason
+    assert sound or "every level of its fencing topology is missing a device" in answer.reason
 
 
 # Settings that let Pacemaker start without fencing

@@ -345,7 +345,7 @@ def listener_on_the_address_of_the_buddy(node: Node) -> None:
     edit(node, '"192.0.2.11:143"', '"192.0.2.12:143"')
 
 
-@refusal(5, "line 6: pop3", "would work on the data of /etc/imapd.conf")
+@refusal(5, "line 6: pop3", "would use the data configured in /etc/imapd.conf")
 def command_without_its_configuration(node: Node) -> None:
     edit(node, f"pop3d -C {node.one.imapd}", "pop3d")
 
@@ -362,12 +362,12 @@ def databases_not_recovered(node: Node) -> None:
     edit(node, "ctl_cyrusdb", "cyr_expire")
 
 
-@refusal(5, "line 7: lmtp", "/etc/services of this node has no port 'lmtp'")
+@refusal(5, "line 7: lmtp", "port 'lmtp' is not in this node's /etc/services")
 def unknown_port_name(node: Node) -> None:
     edit(node, ":24\"", ":lmtp\"")
 
 
-@refusal(5, "line 11: the section DAEMON is not closed")
+@refusal(5, "line 11: the DAEMON section is not closed")
 def cyrus_conf_cut_off(node: Node) -> None:
     node.one.conf_text = node.one.conf_text.rstrip("}\n")
     node.write(node.one)
@@ -610,7 +610,7 @@ def test_listener_closed_by_the_master_fails(node: Node) -> None:
     node.started()
     del node.main(node.one).open[(node.one.address, 24)]
     answer = node.monitor()
-    assert answer.code == 1 and "does not listen on 192.0.2.11:24" in answer.reason
+    assert answer.code == 1 and "is not listening on 192.0.2.11:24" in answer.reason
 
 
 def test_listener_held_by_an_orphan_fails(node: Node) -> None:
@@ -620,7 +620,7 @@ def test_listener_held_by_an_orphan_fails(node: Node) -> None:
     orphan.listens = {(node.one.address, 143): Script()}
     node.machine.processes.run(orphan)
     answer = node.monitor()
-    assert answer.code == 1 and "another process listens on" in answer.reason
+    assert answer.code == 1 and "another process is listening on" in answer.reason
 
 
 def test_lost_address_or_disk_fails(node: Node) -> None:

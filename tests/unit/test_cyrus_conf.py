@@ -169,7 +169,7 @@ def test_file_without_services_is_refused() -> None:
 
 def test_two_services_on_one_endpoint_are_refused() -> None:
     finding, = findings(SERVER.replace(f"{ADDRESS}:993", f"{ADDRESS}:143"))
-    assert "line 7: imaps:" in finding and "imap in line 6" in finding
+    assert "line 7: imaps:" in finding and "imap on line 6" in finding
 
 
 def test_two_services_with_one_name_are_refused() -> None:
@@ -210,7 +210,7 @@ def test_invalid_port_is_refused(listen: str) -> None:
 def test_repeated_section_is_ignored_with_a_warning() -> None:
     entries, warnings = parse(SERVER + 'SERVICES {\n  more cmd="imapd" listen="*:1143"\n}\n')
     assert len(entries) == 9
-    assert "second section SERVICES" in warnings[0] and "line 5" in warnings[0]
+    assert "second SERVICES section" in warnings[0] and "line 5" in warnings[0]
 
 
 def test_unknown_section_is_reported() -> None:

@@ -70,7 +70,7 @@ def test_all_wrong_commands_and_ports_are_reported_at_once(node: Node) -> None:
     service(instance, 'b cmd="imapd" listen="nowhere"')
     node.write(instance)
     answer = node.start()
-    assert "no port 'nowhere'" in answer.log and "no port 'nonesuch'" in answer.log
+    assert "port 'nowhere' is not in" in answer.log and "port 'nonesuch' is not in" in answer.log
 
 
 @pytest.mark.parametrize("name", ["nntpd", "/opt/nntpd"])

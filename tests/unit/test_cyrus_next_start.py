@@ -43,7 +43,7 @@ def test_check_reports_a_duplicate_service(node, active, capfd):
     node.one.conf_text = node.one.conf_text.replace("  pop3 cmd", "  imap cmd")
     node.write(node.one)
     [finding] = checked(node)
-    assert finding.level == "warning" and "next start refuses" in finding.found
+    assert finding.level == "warning" and "next start will reject" in finding.found
     assert f"{node.one.conf} line 6: imap: line 5 already has a service" in finding.found
     assert "rename it" in finding.remedy
 

@@ -47,7 +47,7 @@ def test_active_init_script_unit_without_daemon_is_restarted(node):
     (FakeUnit(load="masked"), "is masked"),
     (FakeUnit(remain=True), "START=yes"),
     (FakeUnit(program=daemon("/var/spool/postfix/var/run/saslauthd/mux"), active="active",
-              sub="running"), "does not listen at /var/run/saslauthd/mux")])
+              sub="running"), "is not listening on /var/run/saslauthd/mux")])
 def test_missing_saslauthd_degrades_but_mail_is_served(node, unit, words):
     if unit:
         node.machine.systemd.add(UNIT, unit)

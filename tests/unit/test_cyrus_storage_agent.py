@@ -457,7 +457,7 @@ def test_split_refuses_metadata_next_to_the_messages(split: CyrusNode, missing: 
     split.put("/etc/imapd.conf", SPLIT_CONF.replace(f" {missing}", ""))
     result = split.start(policy="split")
     assert result.code == 5 and "/var/spool/cyrus/data/example_org" in result.reason
-    assert f"because metadata stay in it ({missing}: metapartition_files" in result.reason
+    assert f"because it also holds metadata ({missing}: metapartition_files" in result.reason
 
 
 def test_split_refuses_nfs_partition_without_metapartition(split: CyrusNode) -> None:
@@ -544,7 +544,7 @@ def test_device_for_unused_path_is_refused(node: CyrusNode, path: str) -> None:
     wrong = f"/dev/sdc /var/lib/cyrus=/dev/sdb {path}=/dev/sdb"
     result = node.start(device=wrong)
     assert result.code == 5 \
-        and f"{path}=/dev/sdb matches no path of /etc/imapd.conf" in result.reason
+        and f"{path}=/dev/sdb matches no path in /etc/imapd.conf" in result.reason
     assert "/var/lib/cyrus, /var/spool/cyrus/mail" in result.reason
     assert any(f"{path}=/dev/sdb" in warning for warning in node.validate(device=wrong).warnings)
     serving(node)

@@ -123,7 +123,8 @@ def test_start_fails_in_time_while_the_peer_may_run(guard, timeout, timeline):
     guard.bob.simulate(timeline)
     answer = guard.start(timeout=timeout)
     assert answer.code == 1 and guard.probe().code == 7
-    assert answer.reason.startswith("node 'bob' was fenced by its watchdog but may still run")
+    assert answer.reason.startswith(
+        "node 'bob' was fenced by its watchdog but may still be running")
 
 
 @pytest.mark.parametrize("line, waits", [
@@ -142,7 +143,7 @@ def test_start_with_sbd_does_not_trust_an_earlier_answer(guard):
     assert guard.start().code == guard.stop().code == 0
     guard.machine.processes.find = lambda program: [program]
     guard.pacemaker.silent = {"cibadmin"}
-    assert guard.start().reason.startswith("sbd runs and the CIB cannot be read")
+    assert guard.start().reason.startswith("sbd is running and the CIB cannot be read")
 
 
 @pytest.mark.parametrize("changes, votes, reason", [

@@ -88,7 +88,7 @@ def test_an_unusual_port_is_named():
 def test_dead_name_server_does_not_block(monkeypatch):
     over = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *words, **more: over.wait(60) and [])
-    with pytest.raises(failures.NameUnknown, match="no name server responds"):
+    with pytest.raises(failures.NameUnknown, match="no response from any name server"):
         values.resolve("bmc.example", 623, 0.05)
     over.set()
 

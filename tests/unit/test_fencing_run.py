@@ -385,7 +385,8 @@ def test_a_missing_library_is_named_with_its_package(action: str) -> None:
     result = call(node, {**GOOD, "node": "bob", "action": action},
                   agent=agent_for(node, missing=missing))
     assert result.code == 1 and node.events == []
-    assert "is not installed on this node; install the package python3-module" in result.stderr
+    assert ("is not installed on this node; install the python3-module_that_is_not_there package"
+            in result.stderr)
 
 
 # Small parts

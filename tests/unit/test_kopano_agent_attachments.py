@@ -96,7 +96,7 @@ def test_start_succeeds_if_the_flag_cannot_be_set(unsynced: Node, trouble: str) 
     answer = unsynced.start()
     assert answer.code == 0 and answer.seconds < 60
     assert answer.log.count("a power loss can empty recent messages") == 1
-    assert "mount it with the option 'sync'" in answer.log
+    assert "mount it with the 'sync' option" in answer.log
 
 
 def test_validate_all_only_reports(unsynced: Node) -> None:

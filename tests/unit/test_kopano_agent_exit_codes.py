@@ -227,7 +227,7 @@ def test_probe_ignores_a_leftover_frontend_on_the_standby(node: Node) -> None:
     node.machine.systemd.start("kopano-gateway.service")
     answer = node.probe()
     assert answer.code == 7
-    assert "WARNING: gateway runs on this node" in answer.log
+    assert "WARNING: gateway is running on this node" in answer.log
 
 
 @pytest.mark.parametrize("name", ["server", "search"])
@@ -320,5 +320,5 @@ def test_probe_fails_for_a_server_outside_its_unit(node: Node) -> None:
     outside.listens = {}
     node.machine.processes.run(outside)
     answer = node.probe()
-    assert answer.code == 1 and "server runs outside of its unit" in answer.reason
+    assert answer.code == 1 and "server is running outside its unit" in answer.reason
     node.stops()

@@ -42,7 +42,7 @@ def test_flushed_postfix_queue_does_not_restart_kopano(full: Node) -> None:
 
 def test_dagent_with_free_threads_is_not_busy(full: Node) -> None:
     full.write("dagent", f"lmtp_listen = {LMTP[0]}:2003\nlmtp_max_threads = 21\n")
-    assert "hangs; killing it" in full.monitor(10).log
+    assert "is hung; killing it" in full.monitor(10).log
 
 
 def test_dagent_hangs_if_no_session_ends_for_ten_minutes(full: Node) -> None:
@@ -50,7 +50,7 @@ def test_dagent_hangs_if_no_session_ends_for_ten_minutes(full: Node) -> None:
     assert full.monitor(10).code == 190
     full.machine.clock.sleep(620.0)
     answer = full.monitor(10)
-    assert "dagent hangs; killing it" in answer.log and full.main("server").pid == before
+    assert "dagent is hung; killing it" in answer.log and full.main("server").pid == before
 
 
 @pytest.mark.parametrize("setting, sessions", [
@@ -93,7 +93,7 @@ def leaked(node: Node) -> Node:
 def test_dagent_without_threads_is_killed_at_depth_0(leaked: Node) -> None:
     server, dagent = leaked.main("server").pid, leaked.main("dagent").pid
     answer = leaked.monitor()
-    assert answer.code == 0 and "dagent hangs; killing it" in answer.log
+    assert answer.code == 0 and "dagent is hung; killing it" in answer.log
     assert leaked.main("server").pid == server and leaked.main("dagent").pid != dagent
 
 

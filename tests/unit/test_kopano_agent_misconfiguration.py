@@ -72,7 +72,7 @@ def test_attachment_storage_auto_on_the_system_disk_is_a_warning(node: Node) -> 
     node.refuses(1, "/srv/kopano/attachments")
     node.write("server", text.replace("storage = files", "storage = auto"))
     answer = node.start()
-    assert answer.code == 0 and "attachments are missing after a failover" in answer.log
+    assert answer.code == 0 and "attachments will be missing after a failover" in answer.log
 
 
 def test_unremovable_leftover_does_not_fail_the_start(node: Node) -> None:

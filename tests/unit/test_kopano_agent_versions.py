@@ -202,7 +202,7 @@ def test_damaged_record_waits_for_approval(node: Node, damage: bytes) -> None:
     assert (node.data / release.NAME).read_bytes() == damage
     accept(node, VERSION)
     answer = node.start()
-    assert answer.code == 0 and "the administrator has approved" in answer.log
+    assert answer.code == 0 and "the administrator has allowed" in answer.log
     assert recorded(node) == VERSION
     assert not node.machine.files.exists(release.path_of(RESOURCE)), "it counts once"
 

@@ -133,7 +133,7 @@ def test_hanging_server_is_restarted_after_five_minutes(started, behaviour):
     assert started.watch(240) == [190]
     assert started.call("monitor")[0] == 0, "a probe of a running server"
     assert started.watch(90) == [190, 1]
-    assert "it hangs and is restarted" in started.monitor()[1]
+    assert "it is hung and will be restarted" in started.monitor()[1]
     assert started.call("stop") == (0, "") and started.alive() == []
     assert started.call("start") == started.monitor() == (0, "")
     started.script.mood = "mute"
@@ -173,7 +173,7 @@ def test_server_on_another_socket_degrades_until_it_is_configured(node):
     node.server.listens = {"/srv/db.sock": node.script}
     assert node.call("start") == (0, "")
     assert node.watch(900) == [190]
-    assert "set the parameter socket" in node.monitor()[1]
+    assert "set the 'socket' parameter" in node.monitor()[1]
     node.parameters["socket"] = "/srv/db.sock"
     assert node.monitor() == (0, "")
 

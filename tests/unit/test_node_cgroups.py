@@ -62,7 +62,7 @@ def test_missing_group_is_empty(tmp_path: Path, layout: str, path: str) -> None:
 
 
 def test_missing_hierarchy_is_an_error(tmp_path: Path) -> None:
-    with pytest.raises(errors.Failed, match="cannot find the control groups.*mount cgroup2"):
+    with pytest.raises(errors.Failed, match="cannot find systemd's control groups.*mount cgroup2"):
         Cgroups(str(tmp_path)).populated(GROUP)
 
 

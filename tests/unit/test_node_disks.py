@@ -96,7 +96,7 @@ def test_one_dead_path_warns_and_all_dead_paths_refuse(tree: StorageTree,
     tree.mapped("dm-0", "253:0", ["sdb", "sdc"], identity="mpath-1", label="mpatha")
     mount(tree, "253:0", "/dev/mapper/mpatha")
     result = check_path(tree)
-    assert result.fit and result.warnings == [f"sdc is {state}; other disks are left"]
+    assert result.fit and result.warnings == [f"sdc is {state}; other disks remain"]
     tree.write(f"/sys/devices/{FIBRE}/block/sdb/device/state", f"{state}\n")
     result = check_path(tree)
     assert not result.fit and f"sdb is {state}; sdc is {state}" in result.reason
@@ -108,7 +108,7 @@ def test_temporarily_blocked_disk_is_only_a_warning(tree: StorageTree,
     tree.disk("sdb", "8:16", place=ISCSI, state=state)
     mount(tree, "8:16", "/dev/sdb")
     result = check_path(tree)
-    assert result.fit and result.warnings == [f"sdb does not answer at the moment: it is {state}"]
+    assert result.fit and result.warnings == [f"sdb is not responding at the moment: it is {state}"]
 
 
 def test_nbd_warns_if_connected_and_is_refused_if_not(tree: StorageTree) -> None:
@@ -227,7 +227,7 @@ def test_a_loop_file_in_memory_is_refused(tree: StorageTree) -> None:
 @pytest.mark.parametrize("file", ["/srv/spool.img (deleted)", "", "spool.img"])
 def test_a_loop_without_its_file_is_refused(tree: StorageTree, file: str) -> None:
     loop(tree, file)
-    assert "the file of its device loop3 is gone" in check_path(tree).reason
+    assert "the backing file of loop3 is gone" in check_path(tree).reason
 
 
 def test_a_loop_file_in_a_loop_file_on_nfs_is_refused(tree: StorageTree) -> None:

@@ -57,7 +57,7 @@ def test_manual_reindex_is_not_the_search_service(node: Node) -> None:
     assert node.stop().code == 0 and reindexing.here
     node.machine.processes.run(Program(python, arguments=["python3", SEARCH]))
     answer = node.probe()
-    assert answer.code == 1 and "search runs outside of its unit" in answer.reason
+    assert answer.code == 1 and "search is running outside its unit" in answer.reason
 
 
 @pytest.mark.parametrize("tool, manager", [

@@ -140,8 +140,8 @@ def test_new_record_replaces_the_old_one_without_leftovers(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("content, word", [
     (b"", "first line"), (b"format 2\n", "first line"), (TEXT[:-4], "truncated"),
-    (TEXT[:-1], "truncated"), (TEXT.replace(b"kopano", b""), "no software"),
-    (TEXT.replace(b"node alice\n", b""), "no node"),
+    (TEXT[:-1], "truncated"), (TEXT.replace(b"kopano", b""), "the 'software' field is missing"),
+    (TEXT.replace(b"node alice\n", b""), "the 'node' field is missing"),
     (TEXT.replace(b"8.7.25", b"x"), "valid version"),
     (TEXT.replace(b"2023-11", b"2023-13"), "time"), (b"\xff" + TEXT, "first line"),
     (TEXT + b"x" * 5000, "bytes")])

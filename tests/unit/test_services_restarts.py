@@ -82,7 +82,7 @@ def test_service_that_hangs_is_killed_alone_and_only_once(node: Node, level: int
 
     hang()
     answer = node.monitor(level)
-    assert answer.code == 0 and "gateway hangs; killing it" in answer.log
+    assert answer.code == 0 and "gateway is hung; killing it" in answer.log
     assert {service for service, pid in pids(node).items() if pid != before[service]} == {"gateway"}
     hang()
     assert node.monitor(level).code == 1
