@@ -331,7 +331,7 @@ def test_node_without_settings_reports_the_remedy(pair):
     pair.bob.files.write_atomic(watch_settings.FILE, b"alert-too: a@example.com\n")
     code, output = mailha(pair.alice)
     assert code == 1 and "bob: FAILED: no path for alerts is configured; run 'mailha" in output
-    assert "bob: warning: /etc/mailha/watch.conf has the unknown setting 'alert-too'" in output
+    assert "bob: warning: /etc/mailha/watch.conf contains the unknown setting 'alert-too'" in output
 
 
 def test_disabled_timer_is_a_warning(pair):

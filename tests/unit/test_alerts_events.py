@@ -24,7 +24,7 @@ CRM_MON = """<pacemaker-result><resources>
 <resource id="cyrus_imapd" role="Started" pending="{pending}"><node name="{node}"/></resource>
 <resource id="cyrus_config" role="Stopped"/></resources>
 <failures><failure op_key="cyrus_imapd_monitor_30000" node="alice" exitcode="190"
-  exitreason="no user can log in: saslauthd does not start"/></failures></pacemaker-result>"""
+  exitreason="no user can log in: saslauthd failed to start"/></failures></pacemaker-result>"""
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ def test_slow_failover_is_reported_before_it_ends(report, alice):
 
 
 def test_alert_contains_the_exit_reason(report):
-    assert "no user can log in: saslauthd does not start" in report({**MONITORED, "rc": "190"})[0]
+    assert "no user can log in: saslauthd failed to start" in report({**MONITORED, "rc": "190"})[0]
 
 
 def test_an_encoded_word_in_an_event_adds_no_header(report):

@@ -99,7 +99,7 @@ def test_the_databases_of_the_site_are_dumped(running, site, members, files):
 
 
 @pytest.mark.parametrize("seconds, check, words", [
-    (60, "stopped", "is stopped for a backup"), (-60, "not-running", "runs on no node")])
+    (60, "stopped", "is stopped for a backup"), (-60, "not-running", "is not running on any node")])
 def test_check_reports_a_backup_as_the_cause_until_its_ban_ends(seconds, check, words):
     ban = backup.ban(["imapd"], time.time() + seconds)
     assert words in findings_of(situation(constraints=ban, seen=status(active="")))[check].found
@@ -125,8 +125,8 @@ def test_standby_exits_with_0(on_bob):
 
 
 @pytest.mark.parametrize("seen, arguments, code, words", [
-    (status(active=""), ["--", "true"], 125, "'lib' is mounted on no node"),
-    (status(active="alice", online=["bob"]), ["--", "true"], 125, "mounted on no node"),
+    (status(active=""), ["--", "true"], 125, "'lib' is not mounted on any node"),
+    (status(active="alice", online=["bob"]), ["--", "true"], 125, "not mounted on any node"),
     (status(), ["--", "no-such-program"], 125, "install it on both nodes"),
     (status(others='<resource id="imapd" managed="false"/>'), ["--stop", "--", "true"], 125,
      "'imapd' is unmanaged"),

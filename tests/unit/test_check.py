@@ -154,7 +154,7 @@ def test_fencing_test_by_setup_counts_as_fenced():
     # The BMC of bob has been replaced since.
     replaced = findings_of(situation(seen=fresh,
                                      tested_devices=tested_devices.replace(".2\n", ".3\n")))
-    assert "bob was never fenced" in replaced["never-fired"].found
+    assert "bob has not been fenced since" in replaced["never-fired"].found
 
 
 def test_a_healthy_cluster_has_no_findings():
@@ -209,7 +209,7 @@ def test_ordinary_clusters_have_no_findings(resources, more):
         "alice": facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt (process 77)"])})}),
     ("disk-named-twice", "'lib' and 'second' mount the same disk, /dev/san", {
         "resources": MAIL + disk("second", "/srv/mail")}),
-    ("disk-in-fstab", "/dev/san is in /etc/fstab of alice", {
+    ("disk-in-fstab", "/dev/san is in /etc/fstab on alice", {
         "alice": facts("alice", disks={"lib": Disk("/dev/san", at_boot="/dev/san /x ext4")})}),
     ("disk-missing", "/dev/san does not exist on alice ('lib')", {
         "alice": facts("alice", disks={"lib": Disk("/dev/san", present=False)})}),
@@ -237,9 +237,9 @@ def test_ordinary_clusters_have_no_findings(resources, more):
         "resources": MAIL.replace('<group id="mail">', '<group id="mail"><meta_attributes id="m">'
                                   '<nvpair id="m-r" name="requires" value="nothing"/>'
                                   "</meta_attributes>")}),
-    ("never-fired", "alice was never fenced", {"seen": status(fenced=["bob"])}),
+    ("never-fired", "alice has not been fenced since", {"seen": status(fenced=["bob"])}),
     # services
-    ("runs-outside", "cyrus-imapd.service runs on alice, but 'imapd' does not", {
+    ("runs-outside", "cyrus-imapd.service is running on alice, but 'imapd' is not", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "loaded", "active", "disabled", True)]})}),
     ("unguarded", "can be started on alice outside the cluster, and starts at each boot", {
@@ -251,9 +251,11 @@ def test_ordinary_clusters_have_no_findings(resources, more):
     ("not-installed", "cyrus-imapd.service is not installed on alice", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "not-found", "inactive", "", True)]})}),
-    ("not-running", "'imapd' runs on no node: it has failed on bob: it is broken", {"seen": status(
-        active="", more='<failures><failure op_key="imapd_start_0" node="bob" exitcode="1" '
-                        'exitreason="it is broken"/></failures>')}),
+    ("not-running", "'imapd' is not running on any node: it has failed on bob: it is broken", {
+        "seen": status(
+            active="",
+            more='<failures><failure op_key="imapd_start_0" node="bob" exitcode="1" '
+                 'exitreason="it is broken"/></failures>')}),
     ("degraded", "'guard' on bob is degraded: no fencing", {"seen": status(
         more='<failures><failure op_key="guard_monitor_30000" node="bob" exitcode="190" '
              'exitreason="no fencing"/></failures>')}),
@@ -272,24 +274,25 @@ def test_ordinary_clusters_have_no_findings(resources, more):
     ("node-standby", "alice is in maintenance", {"seen": status(maintenance="alice")}),
     ("maintenance-mode", "maintenance-mode is on", {
         "options": properties(maintenance_mode="true")}),
-    ("not-seen", "'imapd' may run on bob, which is in maintenance and offline", {
+    ("not-seen", "'imapd' might be running on bob, which is in maintenance and offline", {
         "seen": status(active="", online=["alice"]),
         "options": properties(maintenance_mode="true")}),
-    ("not-seen", "'imapd' may run on bob", {"seen": status(online=["alice"], maintenance="bob")}),
+    ("not-seen", "'imapd' might be running on bob",
+     {"seen": status(online=["alice"], maintenance="bob")}),
     # Corosync
     ("two-node", "does not contain 'two_node: 1'",
      {"corosync": COROSYNC.replace("two_node: 1", "")}),
-    ("two-node", "has 'auto_tie_breaker: 1'", {
+    ("two-node", "contains 'auto_tie_breaker: 1'", {
         "corosync": COROSYNC.replace("two_node: 1", "two_node: 1\nauto_tie_breaker: 1")}),
-    ("one-link", "has one link", {"corosync": COROSYNC.replace("ring1_addr", "#")}),
-    ("link-down", "link 1 does not work: node 2 is disconnected", {
+    ("one-link", "has only one link", {"corosync": COROSYNC.replace("ring1_addr", "#")}),
+    ("link-down", "link 1 is down: node 2 is disconnected", {
         "links": "LINK ID 0 udp\n\tstatus:\n\t\tnodeid:          2:\tconnected\nLINK ID 1 udp\n"
                  "\tstatus:\n\t\tnodeid:          1:\tlocalhost\n"
                  "\t\tnodeid:          2:\tdisconnected\n"}),
     ("failed-too-often", "'imapd' has reached its migration-threshold on alice", {
         "seen": status(more='<node_history><node name="alice"><resource_history id="imapd" '
                        'migration-threshold="3" fail-count="1000000"/></node></node_history>')}),
-    ("failed-too-often", "'imapd' may not start on alice any more: no such user", {
+    ("failed-too-often", "'imapd' is no longer allowed to start on alice: no such user", {
         "seen": status(more='<failures><failure op_key="imapd_monitor_0" node="alice" exitcode="5" '
                        'exitreason="no such user"/></failures>')}),
     ("mirror-differs", "DRBD's 'mail': the copies differ in 4 KiB", {
@@ -323,7 +326,7 @@ def test_ordinary_clusters_have_no_findings(resources, more):
         "alice": facts("alice", old_addresses={"/etc/mailha/exim.conf": "192.0.2.49"})}),
     ("address-foreign", "MAC address 52:54:00:12:34:56 also answers for 192.0.2.50", {
         "foreign_owners": {"192.0.2.50": "52:54:00:12:34:56"}}),
-    ("block-list", "zen.example.org reports every sender as listed to alice", {
+    ("block-list", "when queried from alice, zen.example.org reports every sender as listed", {
         "alice": facts("alice", block_lists=["zen.example.org"])}),
 ])
 def test_danger_is_reported(name, words, state):
@@ -353,7 +356,7 @@ def test_stopped_pacemaker_in_maintenance_is_not_critical(recording, changes):
     """The facts of bob show that the unit runs, the disk is mounted and the address is up."""
     findings = findings_of(situation(seen=recorded(recording), **changes))
     assert [finding.found for finding in findings.values() if finding.level == "critical"] == []
-    assert "'imapd' may run on bob" in findings["not-seen"].found
+    assert "'imapd' might be running on bob" in findings["not-seen"].found
     assert all(finding.remedy.startswith("start corosync and pacemaker on bob first")
                for finding in findings.values() if "--delete" in finding.remedy)
 
@@ -370,7 +373,8 @@ def test_node_with_stopped_pacemaker_is_not_in_standby():
     document = ElementTree.parse(Path(__file__).parent / "data/crm_mon/maintenance-mode.xml")
     document.find("nodes/node[@name='bob']").attrib.update(standby="true", pending="true")
     findings = findings_of(situation(seen=Status(document.getroot()), **MODE))
-    assert "node-standby" not in findings and "'imapd' may run on bob" in findings["not-seen"].found
+    assert "node-standby" not in findings
+    assert "'imapd' might be running on bob" in findings["not-seen"].found
     assert findings["maintenance-mode"].remedy.startswith(
         "start corosync and pacemaker on bob first")
 
@@ -390,7 +394,7 @@ def test_unmanaged_group_on_a_fenced_node_is_not_running():
         "imapd", "systemd:cyrus-imapd", meta=meta("is-managed", "no")), IP)},
      "crm_resource -r imapd --meta --delete-parameter is-managed"),
     # Pacemaker has blocked the resource, as after a failed stop with on-fail=block.
-    ("group-unmanaged", {}, "when the cause is removed: crm_resource --cleanup -r imapd")])
+    ("group-unmanaged", {}, "after fixing the cause: crm_resource --cleanup -r imapd")])
 def test_remedy_matches_the_kind_of_maintenance(recording, changes, remedy):
     findings = findings_of(situation(seen=recorded(recording), **changes))
     assert [finding.remedy for finding in findings.values() if finding.level != "note"] == [remedy]
@@ -435,7 +439,7 @@ def test_a_repaired_warning_does_not_come_back():
 
 def test_monitor_not_resumed_after_maintenance_is_reported():
     finding = about_resources("repaired-after-maintenance")["degraded"]
-    assert "has no monitor result since" in finding.found
+    assert "has not been monitored since" in finding.found
     assert finding.remedy == "crm_resource --cleanup -r imapd"
 
 
@@ -448,19 +452,19 @@ STOPPED = meta("target-role", "Stopped")
 
 
 @pytest.mark.parametrize("recording, changes, level, words, remedy", [
-    ("all-in-standby", {}, "critical", "no node: alice and bob are in standby",
+    ("all-in-standby", {}, "critical", "any node: alice and bob are in standby",
      "mailha maintenance off alice"),
     ("all-in-standby", {"options": properties(stop_all_resources="true")}, "critical",
      "stop-all-resources is on", "crm_attribute --name stop-all-resources --delete"),
     ("all-in-standby", {"resources": MAIL.replace(GUARD, STOPPED + GUARD)}, "note",
-     "as the administrator has requested",
+     "at the administrator's request",
      "crm_resource -r mail --meta --delete-parameter target-role"),
     ("all-in-standby", {"resources": group(primitive("lib", "ocf:x:y", meta=STOPPED), CYRUS)},
      "critical", "it needs 'lib', which the administrator has stopped",
      "crm_resource -r lib --meta --delete-parameter target-role"),
     ("disk-fails-everywhere", {}, "critical", "'lib' has failed on alice: no disk on alice; 'lib' "
      "has failed on bob: no disk on bob",
-     "when the cause is removed: crm_resource --cleanup -r lib")])
+     "after fixing the cause: crm_resource --cleanup -r lib")])
 def test_remedy_matches_the_reason_for_not_running(recording, changes, level, words, remedy):
     """Each case has old failures of the mail server. They are not the cause."""
     [finding] = about_resources(recording, **changes).values()

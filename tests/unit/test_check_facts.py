@@ -146,7 +146,7 @@ def test_stopped_saslauthd_and_different_users_are_reported():
     assert sorted(logins_of(alice).users) == ["anna", "bert"]
     assert findings(alice=logins_of(alice), bob=logins_of(alice)) == []
     assert findings(alice=logins_of(alice), bob=logins_of(bob)) == [
-        "saslauthd does not listen at /var/run/saslauthd/mux on bob",
+        "saslauthd is not listening on /var/run/saslauthd/mux on bob",
         "bert can log in on the other node, but not on bob",
         "the password of anna was changed on one node only"]
     on_demand = logins_of(bob)

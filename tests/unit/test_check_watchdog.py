@@ -107,11 +107,11 @@ def test_healthy_and_ordinary_clusters_have_no_findings(case):
     ("softdog", "note", "of alice is softdog", {"on_alice": {"is_softdog": True}}),
     ("sbd-delay-start", "warning", "set on alice", {"on_alice": {"delays_start": True}}),
     ("boot-delay", "warning", "without a boot delay", {"devices": "", "boot_delay": False}),
-    ("sbd-not-running", "critical", "does not run on alice", {"on_alice": NO_SBD}),
-    ("sbd-not-running", "critical", "does not run on alice", {**WITH_DISK, "on_alice": NO_SBD}),
+    ("sbd-not-running", "critical", "is not running on alice", {"on_alice": NO_SBD}),
+    ("sbd-not-running", "critical", "is not running on alice", {**WITH_DISK, "on_alice": NO_SBD}),
     ("sbd-disabled", "warning", "not enabled on alice", {"on_alice": {"is_enabled": False}}),
     ("sbd-unused", "warning", "is enabled on alice", {**PLAIN, "on_alice": {"is_enabled": True}}),
-    ("sbd-unused", "warning", "runs on alice", {**PLAIN, "on_alice": {"is_running": True}}),
+    ("sbd-unused", "warning", "is running on alice", {**PLAIN, "on_alice": {"is_running": True}}),
     ("watchdog-disarmed", "critical", "stopped on bob",
      {"options": options(maintenance_mode="true"), "seen": recorded("maintenance-mode-away")}),
     ("watchdog-disarmed", "critical", "stopped on bob",
@@ -166,7 +166,8 @@ def test_lost_witness_sends_one_alert_and_one_all_clear(witnessed, monkeypatch):
     pair = Pair(witnessed, monkeypatch)
     result = pair.status()
     assert result.code == 0
-    assert "fence_ipmilan, watchdog; the witness 203.0.113.9 votes" in " ".join(result.out.split())
+    assert "fence_ipmilan, watchdog; the witness 203.0.113.9 is voting" \
+        in " ".join(result.out.split())
     vote(witnessed, "away")
     reason = watchdog.no_vote_finding(WITNESSED).reason
     shown = pacemaker.run_tool(witnessed, pacemaker.MONITOR, 1).replace(b"</resources>", (
@@ -209,7 +210,7 @@ def test_lost_witness_blocks_commands_that_cost_a_vote(witnessed, ballot):
         and "203.0.113.9" in result.err
     assert call(witnessed, "switchover", "--dry-run").code == 0
     witnessed.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
-    assert "so a drill could cost the quorum" in call(witnessed, "drill").err
+    assert "so a drill could break quorum" in call(witnessed, "drill").err
 
 
 def test_last_two_votes_are_protected_while_a_node_is_off(witnessed):

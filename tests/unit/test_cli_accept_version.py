@@ -122,11 +122,11 @@ def test_damaged_or_missing_record_does_not_block_approval(tmp_path: Path, conte
 
 
 @pytest.mark.parametrize("name, words", [
-    ("nothing", ["no resource 'nothing'", "name one of 'mail', 'leaves'"]),
-    ("fs", ["ocf:heartbeat:Filesystem", "name one of 'mail', 'leaves'"]),
-    ("g", ["'g' is a group of fs, mail", "name 'mail'"]),
-    ("g2", ["'g2' is a clone of fs2", "name one of 'mail', 'leaves'"]),
-    ("leaves", ["does not run Kopano's server", "name 'mail'"]),
+    ("nothing", ["no resource 'nothing'", "specify one of 'mail', 'leaves'"]),
+    ("fs", ["ocf:heartbeat:Filesystem", "specify one of 'mail', 'leaves'"]),
+    ("g", ["'g' is a group of fs, mail", "specify 'mail'"]),
+    ("g2", ["'g2' is a clone of fs2", "specify one of 'mail', 'leaves'"]),
+    ("leaves", ["does not run Kopano's server", "specify 'mail'"]),
     ("mail:0", ["not in a clone", "specify 'mail'"]),
     ("-x/../y", ["unrecognized arguments"]), ("a b", ["contains a space"]), ("", ["is blank"]),
     ("../etc", ["'/'"]), ("x" * 300, ["no resource"])])
@@ -180,7 +180,7 @@ def test_two_products_without_a_cluster_need_the_product_option() -> None:
     machine.children.answer([*packages._DPKG, "bm-core"], stdout=b"installed 4.9.2-1\n")
     result = call(machine, "accept-version", "mail")
     assert result.code == 1 and accepted(machine) == "" and result.out == ""
-    assert "Kopano and BlueMind are installed here; give --product" in result.err
+    assert "Kopano and BlueMind are installed here; specify --product" in result.err
     result = call(machine, "accept-version", "--product", "bluemind", "mail")
     assert result.code == 0 and "it runs BlueMind, as given by --product" in result.err
     assert accepted(machine) == "4.9.2-1" and "BlueMind 4.9.2-1" in result.out
@@ -243,4 +243,5 @@ def test_damaged_approval_fails_show_and_can_be_withdrawn() -> None:
 @pytest.mark.parametrize("option", ["--show", "--withdraw"])
 def test_path_as_resource_name_is_refused(option: str) -> None:
     result = call(node(kopano("mail")), "accept-version", option, "../mail")
-    assert result.code == 1 and result.err.count("\n") == 1 and "name of a resource" in result.err
+    assert result.code == 1 and result.err.count("\n") == 1
+    assert "specify a resource name" in result.err

@@ -238,7 +238,7 @@ def test_nagios_output_needs_no_ssh(node):
     output = call(node, "check", "--nagios")
     assert output.code == 2
     first, second = output.out.splitlines()
-    assert first.startswith("MAILHA CRITICAL - /dev/san is in /etc/fstab of alice")
+    assert first.startswith("MAILHA CRITICAL - /dev/san is in /etc/fstab on alice")
     assert first.endswith(" | critical=1 warning=0") and second.startswith("critical: /dev/san")
 
 
@@ -312,7 +312,7 @@ def test_slow_node_is_not_reported_as_unpaired(node):
     output = call(node, "check")
     assert output.code == 3
     assert "the facts of bob: it did not answer within 15 s" in output.err
-    assert "Some checks could not be done" in output.out and "paired" not in output.out
+    assert "Some checks could not be run" in output.out and "paired" not in output.out
 
 
 @pytest.mark.parametrize("listens, reason", [(True, "timed out"), (False, "Connection refused")],

@@ -106,7 +106,7 @@ def test_on_warns_of_a_running_unit() -> None:
     machine.systemd.start("kopano-gateway.service")
     result = call(machine, "guards", "on", "mail")
     assert result.code == 0 and result.err.count("\n") == 1
-    assert "kopano-gateway.service runs outside the cluster" in result.err
+    assert "kopano-gateway.service is running outside the cluster" in result.err
     activate(machine, "mail")
     assert call(machine, "guards", "on", "mail").err == ""
 
@@ -292,8 +292,8 @@ def test_off_for_an_unknown_resource_lists_the_guarded_ones() -> None:
     machine = add_guards(node())
     result = call(machine, "guards", "off", "mial")
     assert result.code == 0 and len(guarded(machine)) == 4
-    assert "'mial'; there are guards of 'leaves', 'mail'." in " ".join(result.out.split())
-    assert "or of any other" in call(node(), "guards", "off", "mail").out
+    assert "'mial'; there are guards for 'leaves', 'mail'." in " ".join(result.out.split())
+    assert "or for any other resource" in call(node(), "guards", "off", "mail").out
 
 
 def test_off_removes_the_guards_of_clone_instances() -> None:
@@ -366,12 +366,12 @@ def test_show_lists_every_guard() -> None:
     table = rows(result.out)
     assert table.pop("UNIT") == ["RESOURCE", "GUARD", "AT BOOT", "ACTIVE HERE"]
     assert table == {
-        "kopano-server.service": ["mail", "in force", "enabled", "yes"],
-        "kopano-spooler.service": ["mail", "not in force", "disabled", "yes"],
-        "gone.service": ["mail", "not in force", "-", "yes"],
-        "kopano-ical.service": ["leaves", "in force", "disabled", "no"],
-        "kopano-dagent.service": ["leaves", "not in force", "disabled", "no"],
-        "kopano-gateway.service": ["?", "not in force", "disabled", "-"]}
+        "kopano-server.service": ["mail", "in effect", "enabled", "yes"],
+        "kopano-spooler.service": ["mail", "not in effect", "disabled", "yes"],
+        "gone.service": ["mail", "not in effect", "-", "yes"],
+        "kopano-ical.service": ["leaves", "in effect", "disabled", "no"],
+        "kopano-dagent.service": ["leaves", "not in effect", "disabled", "no"],
+        "kopano-gateway.service": ["?", "not in effect", "disabled", "-"]}
     text = " ".join(result.out.split())
     assert "its TimeoutStopSec=infinity is not in effect: see 'systemctl cat kopano-spooler" in text
     assert "the unit does not exist (systemd: not-found)" in text
@@ -412,7 +412,7 @@ def test_show_waits_only_once_for_an_unresponsive_systemd() -> None:
     begin = machine.clock.monotonic()
     result = call(machine, "guards", "show")
     assert result.code == 0 and machine.clock.monotonic() - begin < 15.0
-    assert "did not answer in time" in result.out and "systemd does not respond" in result.out
+    assert "did not answer in time" in result.out and "systemd is not responding" in result.out
 
 
 def test_show_without_systemd() -> None:

@@ -77,7 +77,7 @@ def test_mailbox_list_is_not_checked_during_recovery(node):
 def test_no_repair_if_cyrus_dies_during_recovery(node):
     start_slowly(node, exit_after=640, exit_code=1)
     result = repair(node)
-    assert result.code == 1 and "does not run" in result.err \
+    assert result.code == 1 and "is not running" in result.err \
         and node.mailboxes.is_damaged("user.anna")
 
 

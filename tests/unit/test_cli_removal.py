@@ -27,7 +27,7 @@ def test_running_resource_blocks_removal(directory: str) -> None:
     machine.files.put(f"{directory}/mail", b"")
     began = machine.clock.monotonic()
     result = call(machine, "removal")
-    assert result.code == 1 and "'mail' runs on this node" in result.err
+    assert result.code == 1 and "'mail' is running on this node" in result.err
     assert machine.clock.monotonic() == began, "it must not wait for the cluster"
     for command in ("mailha maintenance on", "mailha setup --undo", "crm node standby",
                     "pcs node standby", "crm resource stop", "pcs resource delete", "--force"):
@@ -48,7 +48,7 @@ def test_force_warns_and_removes_guards_of_running_resources() -> None:
     assert refused.code == 1 and guarded(machine)
     result = call(machine, "removal", "--force")
     assert result.code == 0 and not guarded(machine)
-    assert "warning: the resource 'mail' runs on this node" in result.err
+    assert "warning: the resource 'mail' is running on this node" in result.err
 
 
 def test_guards_are_removed_with_the_package() -> None:

@@ -132,7 +132,7 @@ def test_the_standby_shows_the_report_of_the_active_node(pair):
     assert pair.status("--json").out == active
     pair.machine.children.answer(["ssh"], code=255)
     result = pair.status()
-    assert result.code == 3 and "only alice has the result" in result.out
+    assert result.code == 3 and "the result is available only on alice" in result.out
 
 
 def test_node_without_pacemaker_shows_the_remedy(pair):
@@ -140,7 +140,7 @@ def test_node_without_pacemaker_shows_the_remedy(pair):
     pair.machine.systemd.add("pacemaker.service", FakeUnit())
     result = pair.status()
     assert result.code == 1 and "systemctl start corosync pacemaker" in result.out
-    assert not pair.minutes(15) and pair.minutes(2) == ["Pacemaker does not run on " + json.loads(
+    assert not pair.minutes(15) and pair.minutes(2) == ["Pacemaker is not running on " + json.loads(
         pair.status("--json").out)["node"]]
 
 
@@ -301,7 +301,7 @@ def test_only_one_node_reports_mail_that_runs_nowhere(pair, name, count):
 
 def test_node_that_booted_alone_sends_an_alert(pair):
     pair.show(bob='online="false"', active="", quorum="false")
-    assert pair.minutes(3) == ["mail is down: alice has started alone, and waits for bob"]
+    assert pair.minutes(3) == ["mail is down: alice started alone and is waiting for bob"]
     assert "mailha takeover" in pair.status().out
 
 
@@ -339,7 +339,7 @@ def test_line_without_a_colon_does_not_disable_alerts(pair):
 def test_a_relay_on_the_floating_address_is_reported(pair):
     pair.machine.sockets.addresses.add("192.0.2.50")
     pair.machine.files.put(watch_settings.FILE, SETTINGS + b"alert-relay: 192.0.2.50\n")
-    assert "alert-relay is this cluster" in pair.status().out
+    assert "alert-relay points to this cluster" in pair.status().out
 
 
 def test_shared_remedy_is_shown_once(pair):

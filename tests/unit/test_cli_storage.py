@@ -190,7 +190,8 @@ def test_parameters_come_from_the_named_resource(node: CyrusNode) -> None:
     assert [entry["path"] for entry in answer["paths"] if not entry["fit"]] == ["/srv/y"]
     for name, words in (("wrong", "parameter policy of 'wrong': 'loose' is unknown"),
                         ("gone", "the cluster has no resource 'gone'"), ("-x", ""),
-                        ("server1", "'server1' is a group of mail; name one of 'storage', 'wrong'"),
+                        ("server1",
+                         "'server1' is a group of mail; specify one of 'storage', 'wrong'"),
                         ("mail", "is run by ocf:mailha:kopano and not by ocf:mailha:cyrus")):
         result = storage(node, name)
         assert result.code == (2 if name == "-x" else 3)

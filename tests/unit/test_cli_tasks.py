@@ -69,4 +69,4 @@ def test_switchover_refusal_names_the_ignore_option(node):  # noqa: F811
 
 @pytest.mark.parametrize("command", [["switchover"], ["maintenance", "on"]])
 def test_unknown_node_error_lists_the_nodes(node, command):  # noqa: F811
-    assert "name one of alice and bob" in call(node, *command, "carl").err
+    assert "specify one of alice and bob" in call(node, *command, "carl").err

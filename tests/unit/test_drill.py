@@ -63,7 +63,7 @@ def test_only_devices_that_cut_the_power_are_called():
     machine.call(failover.cut_power, cib.parse(configuration(
         resources=devices, more=f"<fencing-topology>{levels}</fencing-topology>")), "bob")
     assert len(machine.children.ran) == 2
-    with pytest.raises(errors.Failed, match="cannot use any fencing device of bob"):
+    with pytest.raises(errors.Failed, match="none of the fencing devices for bob can be used"):
         failover.cut_power(machine, cib.parse(configuration(
             resources=device("a", agent="external/ipmi"))), "bob")
 

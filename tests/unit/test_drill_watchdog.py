@@ -39,7 +39,8 @@ def test_levels_before_the_watchdog_are_skipped(cluster, is_default, skipped):
 
 
 @pytest.mark.parametrize("cluster, words", [
-    (pair("", BOTH), "no watchdog fences bob"), (pair(DISKLESS, BOTH), "has no level for bob")])
+    (pair("", BOTH), "bob is not fenced by a watchdog"),
+    (pair(DISKLESS, BOTH), "has no level for bob")])
 def test_a_drill_that_would_use_the_bmc_is_refused(cluster, words):
     with pytest.raises(errors.Failed, match=words):
         watchdog.earlier_levels(cluster, "bob")

@@ -94,7 +94,7 @@ def test_key_not_found_is_not_a_failed_lookup(stderr, state):
 def test_a_dead_filter_that_postfix_skips_is_a_warning(tmp_path):
     [test] = dependency_tests(FakeMachine(), instance(
         f"smtpd_milters = unix:{tmp_path}/none\nmilter_default_action = accept"))
-    assert test().state == "warning" and "mail passes without it" in test().text
+    assert test().state == "warning" and "mail bypasses it" in test().text
 
 
 def test_the_socket_of_a_chrooted_service_is_found_in_the_queue(tmp_path):

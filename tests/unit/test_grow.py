@@ -139,7 +139,7 @@ def test_multipath_map_that_did_not_grow_stops_the_task():
     alice = with_shared("alice", multipath(200 * G, 200 * G))
     bob = with_shared("bob", multipath(100 * G, 200 * G))
     resize_map, file_system = grow.plan([alice, bob], [SHARED], None).steps
-    with pytest.raises(errors.Failed, match="multipathd on bob has not resized"):
+    with pytest.raises(errors.Failed, match="multipathd on bob did not resize"):
         resize_map.apply()
     with pytest.raises(errors.Failed, match="but 100 GiB on bob"):
         file_system.apply()
@@ -152,7 +152,8 @@ def test_disk_without_room_does_not_block_another_disk():
         host.outputs = {**with_shared(host.name, row("/dev/san", "disk", 100 * G)).outputs,
                         **host.outputs}
     plan = grow.plan(nodes, [SHARED, MIRRORED], None)
-    assert "at /mail" in plan.steps[-1].title and "/san has 100 GiB, and no room" in plan.remarks[0]
+    assert "at /mail" in plan.steps[-1].title
+    assert "/san is 100 GiB, and has no room" in plan.remarks[0]
 
 
 def test_two_disks_in_one_volume_group_need_a_size():
@@ -166,7 +167,7 @@ def test_disk_is_selected_by_any_directory_on_it():
         assert grow.choose(both, directory, size) == [MIRRORED]
     with pytest.raises(errors.Failed, match="the site has /san and /mail"):
         grow.choose(both, "/mailbox", None)
-    with pytest.raises(errors.Failed, match="name the directory of one"):
+    with pytest.raises(errors.Failed, match="specify the directory of one"):
         grow.choose(both, "", size)
 
 

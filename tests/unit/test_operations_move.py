@@ -108,14 +108,14 @@ def original(tmp_path, monkeypatch):
 @pytest.mark.parametrize("marks, systemctl, words", [
     ("PLAN COMMITTED", "[ $1 = start ]", "on bob"),       # systemd does not respond
     ("PLAN COMMITTED CAUSE", "echo failed", "no room; bob keeps trying"),
-    ("CAUSE", "echo dead", "no room. The single server runs on bob as before")])
+    ("CAUSE", "echo dead", "no room. The single server is running on bob as before")])
 def test_unfinished_migration_is_not_reported_as_a_success(original, marks, systemctl, words):
     with pytest.raises(errors.Failed, match=words):
         move.follow(original(marks, systemctl), print)
 
 
 @pytest.mark.parametrize("marks, words", [
-    ("PLAN", "The single server runs on bob as before"),
+    ("PLAN", "The single server is running on bob as before"),
     ("PLAN COMMITTED", "The migration continues"), ("COMMITTED", "The site is in the cluster")])
 def test_ctrl_c_rolls_back_only_before_the_commit(original, marks, words):
     assert move.cancel(original(marks, "[ $1 != stop ] || rm PLAN")).startswith(words)

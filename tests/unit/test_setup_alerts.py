@@ -224,7 +224,8 @@ def test_pacemaker_alert_stays_until_both_nodes_pass_the_test(pair):
     pair.standby.outputs[
         "alert test"] = "alice: FAILED: the relay did not answer; check the firewall"
     output = pair.set_up(RELAY)
-    assert "warning: the test alert of alice failed: the relay did not answer; check the" in output
+    assert "warning: the test alert from alice failed: the relay did not answer; check the" \
+        in output
     assert "bob has sent a test alert" in output and pair.ran("--delete") == [False, False]
     del pair.standby.outputs["alert test"]
     pair.set_up(RELAY)

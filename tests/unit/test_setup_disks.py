@@ -139,7 +139,7 @@ def test_free_disks_and_volume_groups_are_listed():
         "/dev/sda2": "20.0 GiB, partition /dev/sda2",
         "vg0": "50.0 GiB, free in this volume group, in which setup creates a volume"}
     assert disk.capacity(Machine("alice"), "vg0:20G") == 20 << 30
-    with pytest.raises(errors.Failed, match="vg0 of alice has 51200 MiB free"):
+    with pytest.raises(errors.Failed, match="vg0 on alice has 51200 MiB free"):
         disk.capacity(Machine("alice"), "vg0:1T")
 
 

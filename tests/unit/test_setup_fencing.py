@@ -354,7 +354,7 @@ def test_missing_library_is_not_reported_as_a_wrong_password(site):
     path.chmod(0o755)
     with pytest.raises(errors.Failed, match="on bob: .*cryptography is not installed") as failure:
         bmc.probe(site.hosts[1], "alice", "192.0.2.101", "fencing")
-    assert failure.value.remedy == "install the package python3-cryptography"
+    assert failure.value.remedy == "install the python3-cryptography package"
 
 
 def test_bmc_uuid_matches_in_every_byte_order():

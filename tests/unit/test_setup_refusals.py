@@ -50,7 +50,8 @@ def test_missing_packages_have_the_names_of_the_distribution(tool, packages):
 
 @pytest.mark.parametrize("facts, given, words", [
     ({}, "", ""), ({"selinux": True}, "", "SELinux is enforcing on bob.*'selinux: yes'"),
-    ({"containers": ["webmail"]}, "selinux: yes", "containers run on bob .webmail.*do not move"),
+    ({"containers": ["webmail"]}, "selinux: yes",
+     "containers are running on bob .webmail.*do not move"),
     ({"selinux": True, "containers": ["webmail"]}, "selinux: yes\ncontainers: yes", "")])
 def test_selinux_and_containers_are_refused_without_a_yes(facts, given, words):
     out = io.StringIO()
@@ -130,7 +131,8 @@ def test_current_and_earlier_answers_define_exceptions(text, stays, both, moves)
 
 
 @pytest.mark.parametrize("text, words", [
-    ("machine: rspam", "bob has no 'rspam'"), ("machine: /gone", "bob has no '/gone'"),
+    ("machine: rspam", "'rspam' was not found on bob"),
+    ("machine: /gone", "'/gone' was not found on bob"),
     ("move: /var", "/var is not a directory of a service"), ("move: /srv/gone", "not a directory")])
 def test_a_typo_in_an_exception_is_refused(text, words):
     with refused(words):

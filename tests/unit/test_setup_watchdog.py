@@ -99,7 +99,7 @@ def test_watchdog_alone_is_refused_for_vms_on_a_shared_disk(capsys):
     (WITH_WITNESS, {"getent ahosts": "203.0.113.100"}, "must be a third machine"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"/etc/corosync": VOTING}, "turn that off first"),
     ("watchdog: disk", {}, "sbd-disk: the answer is missing"),
-    ("watchdog: disk\nsbd-disk: /dev/sdb", {}, "can change at a boot"),
+    ("watchdog: disk\nsbd-disk: /dev/sdb", {}, "can change after a reboot"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"MAJ:MIN": "8:16"}, "is the mail disk"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"blkid -p -o": "xfs"}, "/dev/mapper/b holds xfs")])
 def test_refusals(answers, outputs, refusal):

@@ -45,7 +45,7 @@ def test_manual_cluster_is_recognised_by_its_resources():
 
 
 @pytest.mark.parametrize("cluster, words", [
-    ({}, "runs no mail server"), ({"resources": group(GUARD, disk("lib"), CYRUS)}, "not a pair"),
+    ({}, "has no mail server"), ({"resources": group(GUARD, disk("lib"), CYRUS)}, "not a pair"),
     ({"resources": MAIL, "nodes": NODES + '<node id="3" uname="carol"/>'}, "not a pair")])
 def test_cluster_that_is_not_a_mail_pair_is_refused(cluster, words):
     with pytest.raises(errors.Failed, match=words):

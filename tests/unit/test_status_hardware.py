@@ -56,7 +56,7 @@ def test_errors_without_a_valid_date_are_counted_and_do_not_warn(read_bmc):
 
 def test_unread_sensors_are_unknown(read_bmc):
     part = read_bmc(unread="KeyError: 'Memory'")
-    assert part.state == "unknown" and "no fault" not in part.text and "web page" in part.text
+    assert part.state == "unknown" and "no fault" not in part.text and "web interface" in part.text
 
 
 def test_unresponsive_or_missing_bmc_is_unknown(monkeypatch):

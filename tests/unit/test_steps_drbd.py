@@ -37,7 +37,7 @@ class Machine:
 
 @pytest.mark.parametrize("codes, error", [
     (("0x08040b", "0x08040b"), ""), (("0x09020c", "0x090117"), ""),
-    (("0x08040b", "0x000000"), "the kernel of bob has no module for DRBD 8.4 or 9"),
+    (("0x08040b", "0x000000"), "the kernel on bob has no module for DRBD 8.4 or 9"),
     (("0x08040b", "0x09020c"), "alice has DRBD 8.4 and bob has DRBD 9.2")])
 def test_both_kernels_need_the_same_release_of_drbd(codes, error):
     hosts = [Machine(name, code) for name, code in zip(DISKS, codes)]

@@ -85,7 +85,7 @@ def test_conflicting_mta_is_removed() -> None:
     ({"remove": ["exim4-base", "mutt"]}, "would remove mutt from bob"),
     ({"outdated": ["postfix"]}, "apt upgrade on alice"),
     ({"unknown": ["postfix"]}, "install the same .deb on bob"),
-    ({"install": {"postfix": "2"}}, "another version of postfix"),
+    ({"install": {"postfix": "2"}}, "a different version of postfix"),
     ({"system": "debian 13"}, "install debian 12 on bob")])
 def test_plan_refuses(outcome: dict[str, Any], message: str) -> None:
     with pytest.raises(errors.Failed, match=message):

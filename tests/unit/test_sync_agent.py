@@ -57,7 +57,7 @@ class Node:
     def _query(self, machine: Any, resource: str, request: Any, timeout: float) -> Any:
         if self.machine.systemd.units([UNIT])[UNIT].active != "active" \
                 or self.machine.clock.monotonic() < self.unresponsive_until:
-            raise control.NoSender("no sender of sync runs on this node")
+            raise control.NoSender("no sender is running for sync on this node")
         self.reloads += request["do"] == "reload"
         return {}
 
@@ -233,7 +233,7 @@ def test_stop_fails_only_if_the_sender_survives_sigkill(node: Node) -> None:
     node.unit.program = Program("/usr/sbin/mailha", unkillable=True)
     node.do("start")
     failure = node.do("stop", timeout=40000)
-    assert code(failure) == errors.ERR_GENERIC and "survives SIGKILL" in str(failure)
+    assert code(failure) == errors.ERR_GENERIC and "has survived SIGKILL" in str(failure)
 
 
 def test_stop_needs_no_cluster_and_no_valid_parameters(node: Node) -> None:

@@ -91,7 +91,7 @@ def test_a_socket_of_a_dead_sender_is_replaced(sender: Sender) -> None:
 
 
 def test_missing_sender_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(NoSender, match="no sender of sync runs on this node"):
+    with pytest.raises(NoSender, match="no sender is running for sync on this node"):
         control.query(Machine(str(tmp_path)), "sync", {"do": "status"}, LONG)
 
 

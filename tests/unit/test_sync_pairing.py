@@ -204,7 +204,7 @@ def test_failed_connection_test_on_the_peer_is_reported(monkeypatch: pytest.Monk
     Login(monkeypatch, bob, "192.0.2.1")
     result = call(alice, "sync", "pair", "bob")
     assert result.code == 1 and "failed from bob to alice" in result.err
-    assert "refuses the login of root" in result.err
+    assert "refuses the login as root" in result.err
 
 
 @pytest.mark.parametrize("stderr,reason", [
@@ -212,7 +212,7 @@ def test_failed_connection_test_on_the_peer_is_reported(monkeypatch: pytest.Monk
      "host key of bob has changed"),
     ("No ED25519 host key is known for bob and you have requested strict checking.\n"
      "Host key verification failed.", "host key of bob is not in"),
-    ("root@bob: Permission denied (publickey).", "refuses the login of root"),
+    ("root@bob: Permission denied (publickey).", "refuses the login as root"),
     ("ssh: connect to host bob port 22: Connection refused", "cannot connect to bob: Connection"),
     ("ssh: connect to host bob port 22: No route to host", "cannot connect to bob: No route"),
     ("ssh: Could not resolve hostname bob: Name or service not known", "cannot resolve"),

@@ -59,12 +59,12 @@ def test_incomplete_reply_error_names_both_releases(monkeypatch, reply, members,
         line = protocol.pack(reply)
     with pytest.raises(Refused) as raised:
         protocol.unpack("bob", line, members)
-    assert raised.value.reason == (f"bob has mailha 9.0.0 and {HERE}, and the reply of bob has no "
-                                   f"valid '{invalid}'")
+    assert raised.value.reason == (f"bob has mailha 9.0.0 and {HERE}, and the reply from bob has "
+                                   f"no valid '{invalid}'")
 
 
 def test_truncated_reply_is_a_clear_error():
-    with pytest.raises(Refused, match="the reply of bob cannot be read"):
+    with pytest.raises(Refused, match="the reply from bob cannot be read"):
         protocol.unpack("bob", protocol.pack({"code": 0})[:-9], protocol.FETCHED)
 
 

@@ -83,7 +83,7 @@ def pair(node, monkeypatch):  # noqa: F811
 
 STANDBY = ["stop all resources on bob", "install 2 packages"]
 BACK = ["allow bob to run resources again", "wait until bob can take over"]
-IN_PLACE = ["install 1 package on the active node", "probe the mail"]
+IN_PLACE = ["install 1 package on the active node", "check mail flow"]
 
 
 def test_nothing_to_update_is_reported(pair):
@@ -106,7 +106,7 @@ def test_cluster_and_kernel_are_updated_after_one_switchover(pair, name):
     pair.offer({"postfix": "3.7.11-1", name: "9"})
     steps, text = pair.plan()
     assert steps[2:] == [
-        *STANDBY, "reboot", *BACK, *IN_PLACE, BACK[1], "switch over to bob", "probe the mail",
+        *STANDBY, "reboot", *BACK, *IN_PLACE, BACK[1], "switch over to bob", "check mail flow",
         "stop all resources on alice", "install 1 package", "reboot",
         "allow alice to run resources again", "wait until alice can take over"]
     assert f"after the switchover: {name} Reboot: bob and alice. Switchover: one" in text
@@ -165,9 +165,9 @@ def test_site_package_never_upgrades_pacemaker_on_the_active_node(pair):
 
 @pytest.mark.parametrize("script, answer, words", [
     ("command -v apt-get", None, "'mailha maintenance on'"),
-    ("mailha update --help", None, "has no command 'update'"),
+    ("mailha update --help", None, "has no 'update' command"),
     ("Error-Mode", "E: Failed to fetch x\n1", "cannot read its repositories: E: Failed to fetch"),
-    ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would lose the quorum")])
+    ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would lose quorum")])
 def test_unready_node_is_refused(pair, script, answer, words):
     pair.offer({"libc6": "2.36-10"})
     del pair.answers[script]
@@ -179,7 +179,7 @@ def test_update_is_refused_if_the_standby_lacks_the_witness_vote(pair):
     pair.offer({"libc6": "2.36-10"})
     pair.machine.files.put(stonith.COROSYNC, WITNESSED.encode())
     vote(pair.machine, "away-for-bob")
-    assert "the witness does not vote for bob, so the update could cost the quorum" \
+    assert "the witness does not vote for bob, so the update could break quorum" \
         in pair.refusal()
 
 
@@ -219,8 +219,8 @@ def test_switchover_waits_until_drbd_allows_the_standby(pair, monkeypatch):
 
 def test_failure_reports_the_state_and_the_next_command(pair):
     assert update.explain(pair.machine, errors.Failed("it broke")) == (
-        "it broke. The update has stopped: Cyrus runs on alice, and bob is in service. Fix the "
-        "cause, and run 'mailha update' again.")
+        "it broke. The update has stopped: Cyrus is running on alice, and bob is in service. "
+        "Fix the cause, and run 'mailha update' again.")
 
 
 def test_handed_over_task_is_not_a_failure(pair):
