@@ -394,7 +394,7 @@ def test_missing_crmsh_names_the_package(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(NODES + DATABASE)
     result = sandbox.run(["unshare", "--mount", "sh", "-c", "mount --bind /dev/null "
                           "$(command -v crm) && mailha prove /draft"], timeout=LIMIT)
-    assert result.returncode == 3 and "install the package crmsh" in result.stderr, result.stderr
+    assert result.returncode == 3 and "install the crmsh package" in result.stderr, result.stderr
 
 
 def test_exceeded_time_limit_exits_with_3(sandbox: Sandbox) -> None:

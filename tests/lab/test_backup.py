@@ -195,7 +195,7 @@ def test_switchover_aborts_backup_started_by_cron(lab, node, traffic):
     assert task(lab, node, "switchover", "--yes").returncode == 0
     code, output = end_of_backup(lab, node)
     assert code == 125 and "the backup was aborted" in output and active(lab) == other(lab, node)
-    assert "does not stop" not in sh(lab, node, "journalctl --quiet --since=-10min")
+    assert "did not stop," not in sh(lab, node, "journalctl --quiet --since=-10min")
 
 
 def test_standby_mode_during_stop_moves_the_mail(lab, node, traffic):

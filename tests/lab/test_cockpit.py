@@ -127,13 +127,13 @@ def test_page_gives_advice_without_mailha_or_cluster(lab, browser):
     with changed(lab, "mv /usr/sbin/mailha /root", "mv /root/mailha /usr/sbin"):
         open_page(lab, browser)
         browser.wait_for_text("#problem", "mailha is not installed")
-    browser.wait_for_text("#summary", "Pacemaker does not run on alice")
+    browser.wait_for_text("#summary", "Pacemaker is not running on alice")
     assert browser.texts("h2") == ["Findings"] and browser.texts(".remedy code")
     browser.screenshot("no-cluster")
-    with stand_in(lab, """echo '{"error": "this cluster runs no mail server"}'; exit 3"""):
+    with stand_in(lab, """echo '{"error": "this cluster has no mail server"}'; exit 3"""):
         browser.driver.refresh()
         browser.enter_page()
-        browser.wait_for_text("#problem", "The status cannot be read this cluster runs no mail")
+        browser.wait_for_text("#problem", "The status cannot be read this cluster has no mail")
 
 
 def printing(report, incidents=()):
@@ -146,7 +146,7 @@ def printing(report, incidents=()):
 def mirrored_pair():
     return model.StatusReport(
         "alice", 0, "warning", "The copy on alice is out of date.",
-        mail=model.MailPart("ok", "runs on bob", "Cyrus", "bob", ADDRESS),
+        mail=model.MailPart("ok", "Cyrus is running on bob", "Cyrus", "bob", ADDRESS),
         nodes=[model.NodePart("ok", "online", "alice", "standby"),
                model.NodePart("ok", "online", "bob", "active")],
         disk=model.DiskPart("ok", "31 % used"), copy=model.CopyPart("warning", "out of date", True))
@@ -217,7 +217,7 @@ def test_both_nodes_show_a_healthy_pair(pair, browser):
         open_page(pair, browser, node)
         browser.wait_for_text("#summary", "Mail flows, and bob can take over.")
         assert browser.texts(".address") == [f"{ADDRESS} Floating address"]
-        assert browser.texts(".node") == ["alice Active runs the mail Dovecot",
+        assert browser.texts(".node") == ["alice Active running the mail service Dovecot",
                                           "bob Standby online"]
         assert browser.texts(".disk h3") == ["Shared disk"]
         assert {"SMTP", "Filter", "Message"} <= set(browser.texts("#probe .ok dt"))

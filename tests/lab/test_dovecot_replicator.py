@@ -64,6 +64,6 @@ def test_no_message_of_either_server_is_lost(lab):
 def test_pair_has_all_messages(lab):
     let_in(lab)
     result = set_up_unattended(lab)
-    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     assert sorted(subjects(lab)) == ["first", "of-alice", "of-bob"]
     lab.execute("bob", ["ls", "/var/vmail.before-mailha/town.example/anna/Maildir"], timeout=60)

@@ -133,7 +133,7 @@ def serves(lab, address=ADDRESS):
 def test_setup_creates_a_working_pair_without_san(lab):
     answer_until_restart(lab, *DRBD)
     result = answer(lab, *DRBD)
-    assert result.returncode == 0 and "Cyrus runs in the cluster, on alice" in result.stdout
+    assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in result.stdout
     assert serves(lab)
     disable_throttling(lab)
 

@@ -44,7 +44,8 @@ def lab(image):
                "vgcreate data /dev/ubdb")
         let_in(lab)
         result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
-        assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+        assert result.returncode == 0 \
+            and "Dovecot is running in the cluster, on alice" in result.stdout
         disable_throttling(lab)
         yield lab
 
@@ -153,7 +154,7 @@ def test_switchover_needs_the_second_copy(lab, traffic):
 
 def boot_alone(lab, node):
     lab.poweron(node)
-    shows(lab, node, "mailha status", "has started alone")
+    shows(lab, node, "mailha status", "started alone")
 
 
 def test_takeover_with_newest_copy_needs_no_option(lab, traffic):

@@ -97,7 +97,7 @@ def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, traffic):
     retired = other(lab, node)
     traffic.flows("before the undo")
     result = task(lab, retired, "setup", "--undo", "--yes")
-    assert result.returncode == 0 and f"Dovecot runs on {node} alone" in words(result)
+    assert result.returncode == 0 and f"Dovecot is running on {node} alone" in words(result)
     traffic.flows("without the cluster")
     for name in lab.plan.nodes:
         assert not succeeds(lab, name, "drbdadm up mail")

@@ -54,7 +54,8 @@ def lab(image):
         wait_for("alice after the reset", lambda: query(lab, "alice", BOOT).strip() not in (
             "", before) and booted(lab, "alice"), timeout=LONG_TIMEOUT)
         result = call()
-        assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+        assert result.returncode == 0 \
+            and "Dovecot is running in the cluster, on alice" in result.stdout
         disable_throttling(lab)
         yield lab
 

@@ -203,7 +203,7 @@ def test_ipv6_address_is_added_without_restart(lab):
                "$(ip -o address show to 198.51.100.1 | awk '{print $2}')")
     before = sh(lab, "alice", MAIL)
     result = call_setup(lab, "alice", answers=[f"address6: {NEW6}"])
-    assert result.returncode == 0 and "nothing listens for IPv6 on port 25," in words(result)
+    assert result.returncode == 0 and "nothing is listening for IPv6 on port 25," in words(result)
     assert sh(lab, "alice", MAIL) == before
     assert [bool(sh(lab, node, f"ip -o address show to {NEW6}")) for node in ("alice", "bob")] \
         == [True, False]
@@ -283,8 +283,9 @@ def test_undo_leaves_one_server_that_survives_reboot(lab, traffic):
     kill_task_at(lab, "bob", "bob: stop and disable the cluster")
     assert "interrupted" in call_setup(lab, "bob", "--undo", typed="y\n").stderr
     result = call_setup(lab, "alice", "--undo", "--yes")
-    assert result.returncode == 0 and "Dovecot runs on bob alone" in words(result)
-    assert "is killed" not in sh(lab, "bob", "journalctl --quiet"), "a service was not stopped"
+    assert result.returncode == 0 and "Dovecot is running on bob alone" in words(result)
+    assert "is being killed" not in sh(lab, "bob", "journalctl --quiet"), \
+        "a service was not stopped"
     traffic.flows("without the cluster")
     for node in lab.plan.nodes:
         lab.shutdown(node)

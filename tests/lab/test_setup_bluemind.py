@@ -44,7 +44,8 @@ def lab(mail_layer):
 def test_setup_creates_a_working_pair(lab):
     answer_until_restart(lab)
     result = answer(lab)
-    assert result.returncode == 0 and "BlueMind runs in the cluster, on alice" in result.stdout
+    assert result.returncode == 0 \
+        and "BlueMind is running in the cluster, on alice" in result.stdout
     check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
     assert check_result.returncode == 0, check_result.stdout
 

@@ -66,7 +66,8 @@ while [ -e {BEGUN} ] && [ -e /run/slow-$moment ]; do sleep 0.1; done
 exec /usr/bin/rsync "$@"
 """
 
-STEP = {"running": "copy the data to the mail disk while", "off": "copy what has changed meanwhile"}
+STEP = {"running": "copy the data to the mail disk while",
+        "off": "copy what has changed in the meantime"}
 """The step at which SLOW pauses the migration."""
 
 CONFIGURATION = ["sh", "-euc", "cat /etc/imapd.conf /etc/postfix/main.cf /etc/postfix/master.cf; "
@@ -129,7 +130,7 @@ def test_disk_with_data_is_not_formatted(lab):
     """Setup reports the data before it powers off any node."""
     result = answer(lab, ["disk for the mail", "/dev/san-full"], ["disk for the mail", INTERRUPT])
     assert "/dev/san-full holds ext4 with precious" in result.stdout
-    assert "The mail server runs as before; run 'mailha setup' to continue" in result.stdout
+    assert "The mail server is running as before; run 'mailha setup' to continue" in result.stdout
     assert "BMC" not in result.stdout
     lab.execute("alice", ["sh", "-euc", "mount /dev/san-full /mnt; cat /mnt/precious; umount /mnt"],
                 timeout=60)
@@ -147,7 +148,7 @@ def test_undo_before_migration_removes_the_cluster(lab):
     answer(lab, ["restart alice", "n"], ["restart bob", "n"], ["move the mail", INTERRUPT])
     assert lab.online("alice") == {"alice", "bob"}
     result = lab.execute("alice", ["mailha", "setup", "--undo"], input="\n", timeout=300)
-    assert "alice and bob are as before the setup" in result.stdout
+    assert "alice and bob are as they were before the setup" in result.stdout
     for node in lab.plan.nodes:
         leftovers = lab.execute(node, [
             "sh", "-c", "ls /etc/corosync/corosync.conf /etc/mailha/bmc-* /var/lib/mailha/setup; "
@@ -191,7 +192,7 @@ def test_ctrl_c_rolls_back_the_migration(ready, moment):
     ready.execute("alice", ["touch", f"/run/slow-{moment}"], timeout=60)
     result = answer(ready, until=[STEP[moment]], interrupted=True)
     ready.execute("alice", ["rm", f"/run/slow-{moment}"], timeout=60)
-    assert "The single server runs on alice as before" in " ".join(result.stdout.split())
+    assert "The single server is running on alice as before" in " ".join(result.stdout.split())
     require_single_server(ready, before, f"interrupted-{moment}")
 
 
@@ -234,7 +235,7 @@ def test_closed_terminal_does_not_stop_the_migration(ready):
 def test_setup_creates_a_working_pair(lab, remote_server):
     result = answer(lab, *ALERTS)
     output = " ".join(result.stdout.split())
-    assert result.returncode == 0 and "Cyrus runs in the cluster, on alice" in output
+    assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in output
     assert output.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2
     assert "'saslpasswd2 -u alice -c USER'" in output
     assert has_old_mail(lab)

@@ -68,7 +68,7 @@ def has(lab, subject):
 
 def test_setup_creates_a_working_pair(lab):
     result = set_up_unattended(lab)
-    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     assert has(lab, "from before")
     lab.execute("alice", ["mountpoint", "/mnt/attachments"], timeout=60)
     message_arrives(lab, "first", USER, USER, PASSWORD)

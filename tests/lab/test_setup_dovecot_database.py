@@ -28,7 +28,7 @@ def lab(image):
 def test_database_starts_before_dovecot_on_both_nodes(lab):
     """Otherwise Dovecot would wait for a user database that is not running."""
     result = set_up_unattended(lab)
-    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in result.stdout
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     group = lab.execute("alice", ["crm_resource", "--resource", "dovecot", "--query-xml"],
                         timeout=60).stdout
     assert 0 < group.find('id="mysqld"') < group.find('id="dovecot_imapd"')

@@ -47,7 +47,7 @@ def test_power_cut_after_commit_loses_nothing(lab):
 
 def test_setup_creates_a_working_pair(lab):
     result = answer(lab)
-    assert result.returncode == 0 and "Kopano runs in the cluster, on bob" in result.stdout
+    assert result.returncode == 0 and "Kopano is running in the cluster, on bob" in result.stdout
     log_in(lab, USERS[0].login, USERS[0].password).logout()
     check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
     assert check_result.returncode == 0, check_result.stdout

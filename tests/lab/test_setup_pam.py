@@ -65,7 +65,7 @@ def make_mailbox(lab, user, *address):
 def test_system_users_can_log_in_on_both_nodes(lab):
     answer_until_restart(lab)
     result = answer(lab)
-    assert result.returncode == 0 and "Cyrus runs in the cluster, on alice" in result.stdout
+    assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in result.stdout
     for user in ("anna", "bert"):
         log_in(lab, user, PASSWORD)
     check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)

@@ -39,10 +39,11 @@ def test_new_pair_needs_no_bmc(lab):
     answer(lab, *TYPED)
     wait_for("alice after the reset", lambda: booted(lab, "alice"))
     result = answer(lab, *TYPED)
-    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(result)
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
     assert resets(lab, begin) == ["bob", "alice"] and has_sbd(lab) == ["alice", "bob"]
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
-    assert "the only fencing of these nodes" in words(change(lab, "alice", "watchdog: none"))
+    assert "the only fencing method for these nodes" in words(
+        change(lab, "alice", "watchdog: none"))
 
 
 def test_new_machine_tests_its_watchdog_and_takes_over(lab, traffic):
@@ -76,7 +77,7 @@ def test_undo_resets_no_node_while_witness_is_down(lab, traffic):
     begin, node = time.time(), active(lab)
     lab.poweroff(WITNESS)
     result = task(lab, node, "setup", "--undo", "--yes")
-    assert result.returncode == 0 and f"runs on {node} alone" in words(result)
+    assert result.returncode == 0 and f"is running on {node} alone" in words(result)
     traffic.flows("without the cluster")
     assert not has_sbd(lab) and not resets(lab, begin)
     for name in lab.plan.nodes:

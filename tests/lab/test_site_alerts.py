@@ -66,7 +66,7 @@ def test_new_pair_is_probed_and_dead_relay_is_a_warning(lab):
     assert "[open] bob: write the settings" in output and PASSWORD not in output
     assert settings(lab) == [EXISTING, ""]
     result = set_up_unattended(lab, *lines)
-    assert result.returncode == 0 and "the test alert of bob failed" in result.stderr
+    assert result.returncode == 0 and "the test alert from bob failed" in result.stderr
     assert ADMIN in sh(lab, "bob", ALERTS)
     first, second = settings(lab)
     assert first == second and EXISTING in first and PROBE in first

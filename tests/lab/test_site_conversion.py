@@ -52,7 +52,7 @@ def test_new_answer_is_applied_or_refused(lab):
 def test_conversion_adds_resources_and_switches_over(lab):
     group = sh(lab, "alice", "cibadmin --query --xpath //group")
     result = set_up_unattended(lab, "convert: yes")
-    assert result.returncode == 0 and "It runs on bob" in words(result)
+    assert result.returncode == 0 and "It is running on bob" in words(result)
     assert sh(lab, "bob", "cibadmin --query --xpath //group") == group
     assert sh(lab, "alice", "journalctl -u dovecot | grep -c 'Started dovecot'") \
         == sh(lab, "alice", "journalctl -u dovecot | grep -c 'Stopped dovecot'")

@@ -114,7 +114,7 @@ def test_closed_firewall_on_standby_rolls_back(lab):
     output = refused(lab)
     sh(lab, "bob", "nft delete table inet own")
     assert f"alice cannot reach port 993 of {ADDRESS} on bob" in output
-    assert "The single server runs on alice as before" in output
+    assert "The single server is running on alice as before" in output
 
 
 @pytest.mark.matrix
@@ -124,7 +124,7 @@ def test_filter_that_fails_on_standby_rolls_back(lab):
        f">{drop_in}/broken.conf")
     output = refused(lab)
     sh(lab, "bob", f"rm -r {drop_in}")
-    assert "postsrsd.service does not listen on port 10001 on bob" in output
+    assert "postsrsd.service is not listening on port 10001 on bob" in output
 
 
 @pytest.mark.matrix
@@ -140,7 +140,7 @@ def test_mail_outside_the_moved_directories_rolls_back(lab):
 
 def test_whole_site_moves_and_rehearsal_leaves_no_trace(lab):
     result = set_up_unattended(lab)
-    assert result.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(result)
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in words(result)
     assert words(result).count(f"a test message for {ANNA} is stored in the mailbox") == 2
     assert subjects(lab, ANNA) == ["old"] and sh(lab, "alice", WAITING) == "1"
     log = sh(lab, "alice", "journalctl --quiet --identifier=postfix/master")

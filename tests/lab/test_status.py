@@ -82,7 +82,8 @@ def test_both_nodes_show_the_same_healthy_screen(lab, relay):
     for node in lab.plan.nodes:
         result = lab.execute(node, ["mailha"], timeout=60)
         assert result.stdout.startswith("Mail flows, and bob can take over.\n")
-        assert "Dovecot runs on alice" in result.stdout and len(result.stdout.splitlines()) < 24
+        assert "Dovecot is running on alice" in result.stdout \
+            and len(result.stdout.splitlines()) < 24
         assert "\x1b" not in result.stdout
     assert "\x1b[32m" in sh(lab, "bob", "TERM=xterm script -qc mailha /dev/null")
     assert "No danger" in check(lab, "bob").stdout
@@ -151,7 +152,7 @@ def test_refused_password_is_tried_once(lab, relay):
     failures = "journalctl --quiet --identifier=dovecot | grep -c 'auth failed.*probe@' || :"
     before = int(sh(lab, "alice", failures))
     sh(lab, "alice", f"sed -i 's/{PASSWORD}/wrong/' {CONF}")
-    assert "the login of probe@firm.example is refused" in alert(lab, relay)
+    assert "the login as probe@firm.example is refused" in alert(lab, relay)
     assert status(lab).returncode == 1 and int(sh(lab, "alice", failures)) == before + 1
     sh(lab, "alice", f"sed -i 's/wrong/{PASSWORD}/' {CONF}")
     all_clear(lab, relay)
@@ -218,7 +219,7 @@ def test_survivor_reports_failed_fencing_then_failover(lab, relay):
     wait_for_site(lab, "bob")
     wait_for("the second alert", lambda: run_timer(lab) and len(relay.messages) > 1)
     assert "resolved: mail is down" in relay.subjects()[1] and "alice is off" in relay.subjects()[1]
-    assert "after a fault of alice" in report(lab, node="bob")["last_failover"]["text"]
+    assert "after a failure on alice" in report(lab, node="bob")["last_failover"]["text"]
     lab.plug_in("alice")
     lab.poweron("alice")
     wait_for_pair(lab)
@@ -231,5 +232,5 @@ def test_node_that_boots_alone_sends_an_alert(lab, outside):
         lab.shutdown(node)
     outside.messages.clear()
     lab.poweron("alice")
-    assert "alice has started alone, and waits for bob" in alert(lab, outside)
+    assert "alice started alone and is waiting for bob" in alert(lab, outside)
     assert "mailha takeover" in status(lab).stdout

@@ -98,7 +98,7 @@ def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
        f" >{drop_in}/broken.conf; systemctl daemon-reload")
     result = task(lab, node, "switchover", "--yes")
     try:
-        assert result.returncode == 1 and f"they run on {node} again" in result.stderr
+        assert result.returncode == 1 and f"they are running on {node} again" in result.stderr
         traffic.flows("on the old node")
         assert "cli-" not in constraints(lab, node)
     finally:

@@ -253,7 +253,7 @@ def test_failing_script_on_standby_spares_active_node(lab):
     sh(lab, standby, "touch /root/broken")
     result = task(lab, node, "update", "--yes")
     assert result.returncode == 1 and packages(lab, node) == before
-    assert re.search(f"apt has failed on {standby} at rsync: .*no room.* Dovecot runs on {node}, "
+    assert re.search(f"apt failed on {standby} at rsync: .*no room.* Dovecot is running on {node}, "
                      f"and {standby} is out of service.* 'mailha update' again", words(result))
     sh(lab, standby, "rm /root/broken")
     assert task(lab, standby, "update", "--yes").returncode == 0 and active(lab) == node
@@ -296,7 +296,7 @@ def test_failing_script_on_active_node_keeps_mail_running(lab, traffic):
     publish(lab, "postfix", script="sed -i '2i [ ! -e /root/broken ] || exit 1' DEBIAN/postinst")
     sh(lab, node, "touch /root/broken")
     result = task(lab, other(lab, node), "update", "--yes")
-    assert result.returncode == 1 and f"apt has failed on {node} at postfix" in words(result)
+    assert result.returncode == 1 and f"apt failed on {node} at postfix" in words(result)
     traffic.flows("after the failure")
     sh(lab, node, "rm /root/broken")
     assert task(lab, node, "update", "--yes").returncode == 0 and active(lab) == node
