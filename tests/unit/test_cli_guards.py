@@ -157,7 +157,7 @@ def test_on_fails_if_systemd_is_unresponsive() -> None:
     machine.systemd.unavailable = True
     begin = machine.clock.monotonic()
     result = call(machine, "guards", "on", "mail")
-    assert result.code == 1 and "systemd did not answer" in result.err
+    assert result.code == 1 and "systemd is not responding" in result.err
     assert machine.clock.monotonic() - begin < 120.0
 
 
@@ -412,7 +412,7 @@ def test_show_waits_only_once_for_an_unresponsive_systemd() -> None:
     begin = machine.clock.monotonic()
     result = call(machine, "guards", "show")
     assert result.code == 0 and machine.clock.monotonic() - begin < 15.0
-    assert "did not answer in time" in result.out and "systemd is not responding" in result.out
+    assert "timed out after" in result.out and "systemd is not responding" in result.out
 
 
 def test_show_without_systemd() -> None:
