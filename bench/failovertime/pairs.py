@@ -124,7 +124,7 @@ class BySetup(Pair):
         output = self.query("alice", f"{SETUP} 2>&1; echo exit $?")
         if line := re.search(r"mailha witness .*'", output):
             sh(self.lab, WITNESS, line.group())
-        elif output.endswith("exit 0\n") and "runs in the cluster" in output:
+        elif output.endswith("exit 0\n") and "is running in the cluster" in output:
             return True
         elif output.endswith("exit 1\n"):
             raise NotMeasured(f"setup has failed: {output}")

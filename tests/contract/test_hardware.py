@@ -101,7 +101,7 @@ def test_logged_memory_error_is_a_warning(machine):
 
 def test_bmc_without_sensors_is_unknown(machine):
     part = by_ipmi(machine, has_sensors=False)
-    assert part["state"] == "unknown" and "the web page of the BMC" in part["text"], part
+    assert part["state"] == "unknown" and "the BMC's web interface" in part["text"], part
 
 
 def test_bmc_that_does_not_answer_is_unknown(machine):

@@ -196,7 +196,7 @@ def test_accept_generation_lowers_the_generation_of_a_receiver(nodes: Nodes) -> 
     nodes.start(9)
     nodes.flush()
     assert "generation 9 of alice" in call(nodes.bob, "accept-generation").out
-    assert "is accepted already" in call(nodes.bob, "accept-generation", "10").err
+    assert "is already accepted" in call(nodes.bob, "accept-generation", "10").err
     assert "is the sender of" in call(nodes.alice, "accept-generation", "3").err
     assert call(nodes.bob, "accept-generation", "4").code == 0
     assert SyncState(nodes.bob.machine, nodes.bob.places).generation == 4

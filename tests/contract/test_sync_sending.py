@@ -223,7 +223,7 @@ def test_incomplete_reply_error_names_both_releases(
     set_reply(monkeypatch, {**FIRST_REPLY, "release": "9.0.0", "due": None})
     nodes.start()
     assert nodes.verdict() == (190, (
-        f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the reply of bob "
+        f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the reply from bob "
         "has no valid 'due'; upgrade mailha on the node with the older release"))
 
 

@@ -173,7 +173,8 @@ def test_start_reports_port_in_use(node: Node, manager: str, service: str, port:
     squatter.answer()
     assert answer.code == 1 and answer.seconds < 20
     # The agent reports what it sees first: the foreign listener, or the dead service.
-    assert f"{service} is broken: another process listens on {KOPANO_IP}:{port}" in answer.reason \
+    taken = f"{service} is broken: another process is listening on {KOPANO_IP}:{port}"
+    assert taken in answer.reason \
         or f"Unable to bind to {KOPANO_IP}:{port}: Address already in use" in answer.reason
     node.started(manager=manager, services=services)
     node.stopped(manager=manager, services=services)

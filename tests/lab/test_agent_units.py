@@ -184,7 +184,7 @@ def test_daemon_outside_its_unit_fails_start_and_is_stopped(node: Node) -> None:
     node.sh("setsid /usr/sbin/kopano-server -F </dev/null >/dev/null 2>&1 &")
     node.await_log("server", "Startup succeeded")
     answer = node.probe(services="server")
-    assert answer.code == 1 and "outside of its unit" in answer.reason
+    assert answer.code == 1 and "outside its unit" in answer.reason
     answer = node.start(services="server")
     assert answer.code == 1 and "is already running outside the cluster" in answer.reason
     node.stopped(services="server")

@@ -110,7 +110,7 @@ def test_guard_blocks_manual_start_and_start_at_boot(node: Node) -> None:
     assert node.active(CONTROL) and not node.active(SERVER)
     show = node.mailha("guards", "show").stdout.splitlines()
     assert [line.split() for line in show if line.startswith(SERVER)] == [
-        [SERVER, "mail", "in", "force", "enabled", "no"]]
+        [SERVER, "mail", "in", "effect", "enabled", "no"]]
     result = node.mailha("guards", "off", "mail")
     assert (result.returncode, result.stderr) == (0,
                                                   "") and "it is enabled at boot" in result.stdout
@@ -122,7 +122,7 @@ def test_ordinary_user_can_show_but_not_remove_guards(node: Node) -> None:
     node.mailha("guards", "on", "mail")
     result = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "show")
     assert [line.split()[1:4] for line in result.stdout.splitlines()
-            if line.startswith(SERVER)] == [["mail", "in", "force"]]
+            if line.startswith(SERVER)] == [["mail", "in", "effect"]]
     result = node.run("runuser", "-u", "nobody", "--", "mailha", "guards", "off", "mail",
                       check=False)
     assert result.returncode == 1 and "needs root" in result.stderr
@@ -142,7 +142,7 @@ group mysql mysql_guard mysqld
 def test_runbook_guards_node_before_it_joins(node: Node) -> None:
     shown = runbooks.play(node.lab, "alice", "replace.guards", kopano_services="mail")
     assert [line.split() for line in shown.splitlines() if line.startswith(SERVER)][-1] == [
-        SERVER, "mail", "in", "force", "enabled", "no"]
+        SERVER, "mail", "in", "effect", "enabled", "no"]
 
 
 @pytest.mark.parametrize("block", ["uninstall.delete.crm", "uninstall.delete.pcs"])

@@ -80,7 +80,7 @@ def test_stray_spooler_on_standby_is_harmless(cluster: ServingCluster) -> None:
     assert cluster.processes(node) == before
     assert cluster.refused() == []
     assert cluster.pids(standby, "kopano-spooler")
-    cluster.wait_until("the warning", lambda: "spooler runs on this node, but"
+    cluster.wait_until("the warning", lambda: "spooler is running on this node, but"
                        in cluster.journal(standby, "pacemaker"))
 
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", standby)

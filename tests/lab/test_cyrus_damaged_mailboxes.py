@@ -38,7 +38,7 @@ def test_damaged_mailbox_is_repaired_with_its_flags(cyrus):
                                                                      "user/ben.b@example.com"}
     result = cyrus.mailboxes("--repair")
     assert result.returncode == 0, result
-    assert "user/anna was damaged by a power cut, and is repaired" in result.stdout
+    assert "user/anna was damaged by a power cut, and has been repaired" in result.stdout
     assert cyrus.read("anna") == before and len(cyrus.read("ben.b@example.com")[1]) == 3
     assert not cyrus.deliver("anna", 1)
     assert cyrus.mailboxes().returncode == 0

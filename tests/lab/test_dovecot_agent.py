@@ -60,7 +60,7 @@ def test_start_validates_certificate_config_disk_and_version(node):
     node.sh("cd /etc/dovecot/private; rm dovecot.key; openssl genrsa -out dovecot.key 2048")
     refused = node.call("start")
     assert refused.code == 5 and re.search(
-        r"dovecot\.pem is not the certificate of \S*dovecot\.key", refused.reason), refused
+        r"dovecot\.pem does not match the key \S*dovecot\.key", refused.reason), refused
     node.sh("rm -r /etc/dovecot/private; cp -a /root/dovecot/private /etc/dovecot/")
     node.configure("nonsense = yes")
     refused = node.call("start")

@@ -208,5 +208,5 @@ def test_check_names_fault_that_leaves_service_down(lab: Lab) -> None:
     document = json.loads(run(lab, "mailha check --json || true"))
     faults = [(finding["level"], finding["found"]) for finding in document["findings"]
               if finding["check"] in ("fault", "faults-not-played")]
-    assert faults == [("note", "after this failure a service stays down: alice and its BMC lose "
+    assert faults == [("note", "after this failure, a service stays down: alice and its BMC lose "
                        "power (if the BMCs have no separate power supply)")]

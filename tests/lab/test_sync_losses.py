@@ -295,7 +295,7 @@ def test_rejected_key_is_reported_with_remedy(nodes: SyncNodes) -> None:
     nodes.bob.peer.stop_ssh()
     nodes.bob.peer.start_ssh()
     nodes.alice.write(f"{APP}/file", "1\n")
-    state = wait_for("the rejection", lambda: "refuses the login of root" in
+    state = wait_for("the rejection", lambda: "refuses the login as root" in
                      nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
     assert "mailha sync pair bob" in state["remedy"]
     assert nodes.alice.call("pair", "bob").returncode == 0
@@ -308,7 +308,7 @@ def test_changed_host_key_is_reported_and_not_trusted(nodes: SyncNodes) -> None:
                  "ssh-keygen -q -t ed25519 -N '' -f ssh_host_ed25519_key")
     nodes.bob.peer.start_ssh()
     nodes.alice.write(f"{APP}/file", "1\n")
-    state = wait_for("the refusal", lambda: "has changed since the pairing" in
+    state = wait_for("the refusal", lambda: "has changed since pairing" in
                      nodes.alice.peer_state()["reason"] and nodes.alice.peer_state())
     assert "mailha sync pair bob" in state["remedy"]
     assert nodes.bob.read(f"{APP}/file") is None
