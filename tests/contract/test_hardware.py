@@ -119,7 +119,7 @@ def test_wrong_password_is_unknown(machine):
 def test_missing_pyghmi_is_unknown(machine):
     part = read(machine, "unshare --mount sh -ec 'mount -t tmpfs none "
                 "/usr/lib/python3/dist-packages/pyghmi; python3 /bmc/read'")
-    assert part["state"] == "unknown" and "install the package python3-pyghmi" in part["text"], part
+    assert part["state"] == "unknown" and "install the python3-pyghmi package" in part["text"], part
 
 
 def by_redfish(machine, *entries, supply="OK", system="OK", **more):
