@@ -1,6 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The changes that can be made to a node. Each step has done() and apply().
 
+Words that these modules share:
+site                everything on the mail server except the operating system
+single server       the mail server before setup; its machine is the "original node" or "source"
+mail disk           the shared or mirrored disk that holds the site's data
+site list           the file on both nodes that says which units and directories move with the mail
+guard               a systemd drop-in that lets a unit start only where the cluster runs it
+
+The modules:
+
 step, runner        the interface, and the loop that runs steps; interruptions defers Ctrl-C
 state               the progress of a site's move into the cluster
 users, renumbering  create the site's accounts on the standby
@@ -13,7 +22,7 @@ volumes             create the mirror and the file system, with disk, blocks and
 growing             enlarge the mail disk while it is mounted
 data                copy the directories to the mail disk
 configuration       adjust the settings for a pair; copy /etc and /usr/local to the standby
-units               write the guards; stop and start the single server
+units               write the units' guards; stop and start the single server
 rehearsal           run the site from the copy, with clients locked out
 cluster             simulate and apply a patch to the CIB
 addresses           change the floating address, or add an IPv6 address
@@ -24,5 +33,5 @@ adoption            add services and directories to a running pair
 postfix             add Postfix to a running cluster
 single              turn the pair back into a single server
 alerts              set and test the email address for alerts
-watch_timer         set up the timer that checks mail flow
+watch_timer         set up mailha-watch.timer, which checks mail flow
 """

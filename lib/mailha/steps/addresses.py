@@ -40,9 +40,9 @@ class AddressNetwork(NamedTuple):
     card: str
 
 
-def find_network(nodes: Sequence[SiteNode], text: str) -> AddressNetwork:
+def find_network(nodes: Sequence[SiteNode], address_text: str) -> AddressNetwork:
     """Return the nodes' common network that contains an address, or raise errors.Failed."""
-    address = ipaddress.ip_address(text)
+    address = ipaddress.ip_address(address_text)
     by_node = [[(card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
                 for card in json.loads(node.run(f"ip -json -{address.version} address show "
                                                 "scope global") or "[]")
@@ -54,42 +54,47 @@ def find_network(nodes: Sequence[SiteNode], text: str) -> AddressNetwork:
             networks = sorted({str(interface.network)
                                for _, interface in by_node[nodes.index(node)]})
             raise errors.Failed(
-                f"{text} is not in any network of {node.name}, which has "
+                f"{address_text} is not in any network of {node.name}, which has "
                 + (" and ".join(networks) or f"no IPv{address.version} address"),
                 remedy="choose an address in a network in which both nodes have a fixed address")
     network, names = matching[0][0][1], {cards[0][0] for cards in matching}
     if address == network.network_address or address.version == 4 \
             and address == network.broadcast_address:
-        raise errors.Failed(f"{text} is not a host address in {network}",
+        raise errors.Failed(f"{address_text} is not a host address in {network}",
                             remedy="choose another address")
     return AddressNetwork(network.prefixlen, names.pop() if len(names) == 1 else "")
 
 
 def require_free(nodes: Sequence[SiteNode], address: str) -> None:
-    """Raise errors.Failed if an address is in use. A firewall may drop pings, but not ARP."""
+    """Raise errors.Failed if an address is in use.
+
+    A firewall may drop pings but not ARP, so the neighbour table is checked as well.
+    """
     for node in nodes:
         if node.test(f"ping -c 1 -W 1 {address} || ip neighbour show to {address} nud reachable "
                      f"| grep -q . || ip -oneline address show to {address} | grep -q ."):
             raise errors.Failed(f"{address} is already in use", remedy="choose a free address")
 
 
-def require_unbound(pair: Pair, old: str) -> None:
+def require_unbound(pair: Pair, old_address: str) -> None:
     """Raise errors.Failed if a service would not start without the old address."""
-    running, site = model.configuration(pair.active), pair.site
-    server = next(resource for resource in all_resources(running)
+    configuration, site = model.configuration(pair.active), pair.site
+    server = next(resource for resource in all_resources(configuration)
                   if resource.identifier == site.server[-1].name)
     product = of_resource(server)
-    if product and pair.active.call(_required_address, agent=product.agent.name) == old:
-        raise errors.Failed(f"{product.name} was installed for {old}, and that address is in its "
-                            "settings", remedy="setup cannot change them; keep the address")
-    for resource in all_resources(running):
-        if resource.agent != model.ADDRESS and old in resource.parameters().values():
-            raise errors.Failed(f"the resource '{resource.identifier}' uses {old} in a parameter",
-                                remedy="change both resources together, with crm or pcs")
+    if product and pair.active.call(_required_address, agent=product.agent.name) == old_address:
+        raise errors.Failed(
+            f"{product.name} was installed for {old_address}, and that address is in its settings",
+            remedy="setup cannot change them; keep the address")
+    for resource in all_resources(configuration):
+        if resource.agent != model.ADDRESS and old_address in resource.parameters().values():
+            raise errors.Failed(
+                f"the resource '{resource.identifier}' uses {old_address} in a parameter",
+                remedy="change both resources together, with crm or pcs")
     for row in map(str.split, pair.active.run("ss -Hltnp").splitlines()):
-        if canonical(row[3].rpartition(":")[0]) == old:
+        if canonical(row[3].rpartition(":")[0]) == old_address:
             program = "".join(row[5:]).partition('"')[2].partition('"')[0] or "a service"
-            files = files_with_address(pair, [old])
+            files = files_with_address(pair, [old_address])
             raise errors.Failed(
                 f"{program} listens on {row[3]}, and would not start without that address"
                 + (f" (see {errors.join_names(files)})" if files else ""),
@@ -124,7 +129,7 @@ def ipv4_only_ports(node: SiteNode) -> list[int]:
 
 @remote
 def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[str, str]:
-    """Return the result of addresses.leftovers() on this node."""
+    """Return this node's files that contain an outdated floating address, with that address."""
     return addresses.leftovers(machine, floating, is_active=is_active)
 
 
@@ -166,13 +171,13 @@ class WriteAddresses(Step):
         return not self.files()
 
     def apply(self) -> str:
-        """Change the files, and leave a marker for ReloadMta."""
+        """Change the files, and leave the marker file CHANGED for ReloadMta."""
         self.node.write(CHANGED, "")
         return " ".join(self.node.call(_correct, timeout=units.RELOAD_TIMEOUT, **self._arguments))
 
 
 class ReloadMta(Step):
-    """Reload the MTA on the active node, or restart the relay on the standby."""
+    """Reload the MTA on the active node. On the standby, restart the relay for local mail."""
 
     title = "reload the MTA"
 
@@ -206,7 +211,7 @@ class SetAddress(cluster.ChangeResources):
         self._name, self._ip = resource.name, ip
 
     def apply(self) -> None:
-        """Change the address, and wait. Raises errors.Failed if it does not start."""
+        """Change the address, and wait. Raises errors.Failed if the resource does not start."""
         super().apply()
         _require_started(self.node, self._name, self._ip)
 

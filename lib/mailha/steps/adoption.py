@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Add services and directories to a running pair, one service at a time, on the active node."""
+"""Add services and directories to a running pair, one service at a time, on the active node.
+
+The site list is the file on both nodes that says which units and directories move with the mail.
+A unit's guard is the systemd drop-in that keeps it from starting on the standby.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from mailha.site.places import is_within
 from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 
-HOLD = "zz-mailha-hold.conf"
+HOLD_DROP_IN = "zz-mailha-hold.conf"
 """A drop-in in /run that keeps a unit from being started while its data is being moved."""
 
 MAIL = ""
@@ -31,7 +35,7 @@ MAIL = ""
 @remote
 def units_using(machine: Machine, directories: Sequence[str], names: Sequence[str]
                 ) -> dict[str, list[str]]:
-    """Return the named units that use each directory, plus MAIL if it holds messages."""
+    """Return which of the named units use each directory, plus MAIL if it holds messages."""
     users: dict[str, set[str]] = {directory: set() for directory in directories}
     owners = {directory: os.stat(directory).st_uid for directory in directories}
     for pid, unit in found_units.processes(machine):
@@ -57,9 +61,10 @@ def read_site_list(node: SiteNode) -> Contents:
 
 
 def publish(pair: Pair, listed: Contents) -> None:
-    """Write a site list to both nodes, and its guards to the active node.
+    """Write a site list to both nodes, and the guards of its units to the active node.
 
-    The standby comes first: with the old list, it would run a new service on empty local data.
+    The standby gets the list first. If it took over with the old list, it would run a newly added
+    service on empty local data.
     """
     for node in (pair.standby, pair.active):
         node.write(contents.FILE, listed.to_json())
@@ -67,7 +72,7 @@ def publish(pair: Pair, listed: Contents) -> None:
 
 
 class CreateSiteList(Step):
-    """Write an empty site list, so that the new resources of a converted pair start idle."""
+    """Write an empty site list for an existing pair, so that its new resources start idle."""
 
     title = "create the list of what moves with the mail"
 
@@ -85,7 +90,10 @@ class CreateSiteList(Step):
 
 
 class ConfigurePrograms(Step):
-    """Apply the given rows of the program table, and copy the configuration to the standby."""
+    """Adjust the programs' settings for a pair, and copy the configuration to the standby.
+
+    rows: the programs, as entries of the table in mailha.products.programs.
+    """
 
     title = "adjust the settings that a pair needs, and copy them to the other node"
 
@@ -106,9 +114,10 @@ class ConfigurePrograms(Step):
 
 
 class Adoption:
-    """Directories that move together, because the same units use them.
+    """Directories that move to the mail disk together, because the same units use them.
 
-    start_time: when their first copy began.
+    users: those units.
+    start_time: when the first copy of the directories began.
     """
 
     def __init__(self, pair: Pair, directories: Sequence[str], users: Collection[str]) -> None:
@@ -159,8 +168,9 @@ class MountDirectories(Step):
         self._site = site = adoption.pair.site
         self._may_start = True
         # A unit with a resource of its own is stopped through Pacemaker, unless it is being added.
-        new = site.contents.guarded.keys() - read_site_list(self.node).guarded.keys()
-        managed = {MAIL, *(unit.name for unit in site.contents.units if not unit.part)} - new
+        added_units = site.contents.guarded.keys() - read_site_list(self.node).guarded.keys()
+        managed = {MAIL,
+                   *(unit.name for unit in site.contents.units if not unit.part)} - added_units
         self._stops_mail = not managed.isdisjoint(adoption.users)
         self._units = [name for name in adoption.users if name not in managed]
         stopped = [*self._units, *([site.title] if self._stops_mail else [])]
@@ -176,26 +186,27 @@ class MountDirectories(Step):
         adoption, site, node = self._adoption, self._site, self.node
         with self._mail_stopped() as require_stopped, self._units_stopped():
             _require_disk(adoption.pair)
-            last = data.clock(node)
+            final_copy_time = data.clock(node)
             data.copy(node, adoption.sources, site.contents.machine, since=adoption.start_time)
             require_stopped()
-            renamed = self._switch()
+            renamed = self._switch_to_copies()
             for directory in renamed:
-                # A program that keeps no file open there may still have written since the last
-                # copy.
+                # A program that keeps no file open was not stopped, and may have written to the
+                # original since the final copy. Copy those files, too.
                 old = shlex.quote(directory + BEFORE)
-                node.run(f"find {old} -mindepth 1 -type f -newerct @{last - 1} -printf '%P\\0' | "
+                node.run(f"find {old} -mindepth 1 -type f -newerct @{final_copy_time - 1} "
+                         "-printf '%P\\0' | "
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
                          f"{shlex.quote(directory)}/", timeout=data.COPY_TIMEOUT)
         adoption.pair.standby.call(
             data.set_aside, kept=site.contents.machine, timeout=data.COPY_TIMEOUT,
             directories=[directory for directory in adoption.sources if directory != "/home"])
 
-    def _switch(self) -> list[str]:
+    def _switch_to_copies(self) -> list[str]:
         """Add the copies to the site list and mount them. Return the renamed originals."""
         adoption, listed = self._adoption, self._site.contents
         try:
-            publish(adoption.pair, self._extended(read_site_list(self.node)))
+            publish(adoption.pair, self._extend_site_list(read_site_list(self.node)))
         except errors.Failed:
             if adoption.is_listed():
                 self._mount()
@@ -213,22 +224,22 @@ class MountDirectories(Step):
         try:
             rehearsal.call_agent(self.node, mounts, "start")
         except errors.Failed as error:
-            # Pacemaker sees the failure, and recovers the resource before it starts the mail
-            # service.
+            # Make Pacemaker probe the resource and see the failure. It then recovers the mounts
+            # before it starts the mail service.
             self.node.query(f"crm_resource --refresh --resource {mounts.name}")
             raise errors.Failed(error.reason, remedy="the services that use the directory stay "
                                 "stopped; fix the cause, and run 'mailha setup'") from None
         self._may_start = True
 
-    def _extended(self, listed: Contents) -> Contents:
+    def _extend_site_list(self, listed: Contents) -> Contents:
         """Return the site list with these directories and their units added."""
-        final = self._site.contents
-        added = [unit for unit in final.units if unit.name in self._units and unit.part]
+        complete_list = self._site.contents
+        added = [unit for unit in complete_list.units if unit.name in self._units and unit.part]
         names = {unit.name for unit in added}
         return listed._replace(
             units=[*(unit for unit in listed.units if unit.name not in names), *added],
-            guarded={**listed.guarded, **{name: final.guarded[name] for name in names}},
-            mounts={**listed.mounts, **self._adoption.sources}, machine=final.machine)
+            guarded={**listed.guarded, **{name: complete_list.guarded[name] for name in names}},
+            mounts={**listed.mounts, **self._adoption.sources}, machine=complete_list.machine)
 
     @contextlib.contextmanager
     def _units_stopped(self) -> Iterator[None]:
@@ -237,7 +248,7 @@ class MountDirectories(Step):
         try:
             self.node.run(f"""for unit in {shlex.join(self._units)}; do
     mkdir -p "/run/systemd/system/$unit.d"
-    printf '[Unit]\\nConditionPathExists=!/\\n' >"/run/systemd/system/$unit.d/{HOLD}"
+    printf '[Unit]\\nConditionPathExists=!/\\n' >"/run/systemd/system/$unit.d/{HOLD_DROP_IN}"
 done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
             units.stop(self.node, self._units)
             yield
@@ -248,9 +259,10 @@ done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
     @contextlib.contextmanager
     def _mail_stopped(self) -> Iterator[Callable[[], None]]:
-        """Stop the mail services through Pacemaker. The rule expires in case this node dies.
+        """Keep the mail services stopped through Pacemaker.
 
-        Yields a function that raises errors.Failed if they are still running.
+        The target-role is set by a rule that expires, so the services start again if this node
+        dies. Yields a function that raises errors.Failed if they are still running.
         """
         site = self._site
         names = [resource.name for resource in filter(None, [
@@ -284,7 +296,7 @@ done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
 def release_units(node: SiteNode) -> None:
     """Allow the units that were kept stopped to start again."""
-    node.run(f"rm -f /run/systemd/system/*.d/{HOLD}; systemctl daemon-reload",
+    node.run(f"rm -f /run/systemd/system/*.d/{HOLD_DROP_IN}; systemctl daemon-reload",
              timeout=units.RELOAD_TIMEOUT)
 
 

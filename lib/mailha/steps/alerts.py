@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Validate the address and relay for alerts, send test alerts, and manage Pacemaker's alert."""
+"""Validate the address and relay for alerts, send test alerts, and manage Pacemaker's alert.
+
+There are two kinds of alerts: mailha-watch.timer sends them through an external relay or a webhook,
+and Pacemaker's alert agent sends them through the local sendmail.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,11 @@ UNFINISHED = f"{DIRECTORY}/packages"
 """Exists from the first change until finish(), and lists the tasks for finish()."""
 POLICY = "/usr/sbin/policy-rc.d"
 INSTALLING = "/run/mailha-installing"
-"""mailha's policy-rc.d applies only while this file exists, so a power cut disables it."""
+"""Exists during an installation.
+
+mailha's policy-rc.d blocks services only while this file exists. The file is in /run, so a
+policy-rc.d that a power cut has left behind blocks nothing.
+"""
 TIMEOUT = 3 * 3600.0
 MAX_SIZE = 64 << 20
 
@@ -51,7 +55,7 @@ def architecture(machine: Machine) -> str:
     return _output(machine, "dpkg", "--print-architecture").strip()
 
 
-def _relations(text: str) -> list[list[str]]:
+def _parse_relations(text: str) -> list[list[str]]:
     return [re.findall(r"(?:^|\|)\s*([^\s:(|]+)", group)
             for group in text.split(",") if group.strip()]
 
@@ -66,9 +70,9 @@ def details(machine: Machine) -> dict[str, dict[str, Any]]:
         packages[name] = {
             "automatic": name in automatic or name.partition(":")[0] in automatic,
             "configured": status == "installed" or status.startswith("triggers"),
-            "depends": _relations(depends), "recommends": _relations(recommends),
+            "depends": _parse_relations(depends), "recommends": _parse_relations(recommends),
             "strict": re.findall(r"([^\s:,|]+)(?::\w+)? \(= ", depends),
-            "provides": [group[0] for group in _relations(provides)]}
+            "provides": [group[0] for group in _parse_relations(provides)]}
     return packages
 
 
@@ -115,7 +119,8 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
                         ignore_dangling_symlinks=True)
         repository_files.write(machine, repository_files.missing_apt(machine, files, SCRATCH),
                                SCRATCH)
-        # The _apt user cannot enter the directory, and the hooks would change the machine.
+        # Run as root, because the _apt user cannot enter the scratch directory. Clear the update
+        # hooks, because they would change the machine.
         machine.files.write_atomic(f"{SCRATCH}/apt.conf", (
             f'Dir::Etc "{scratch}/etc/apt"; Dir::State::Lists "{scratch}/lists";\n'
             f'Dir::Cache "{scratch}/cache"; Dir::Log "{scratch}"; APT::Sandbox::User "root";\n'
@@ -153,7 +158,7 @@ def _simulate(machine: Machine, requests: dict[str, str], options: list[str]) ->
             "update_error": cause(os.fsdecode(update.stderr)) if has_failed else ""}
 
 
-def _debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
+def _read_debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
     path = f"/var/cache/debconf/{name}.dat"
     text = os.fsdecode(machine.files.read(path, MAX_SIZE)) if machine.files.exists(path) else ""
     records = (dict(re.findall(r"(?m)^(\w+): (.*)$", stanza)) for stanza in text.split("\n\n"))
@@ -168,9 +173,9 @@ def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> 
     changed: packages whose scripts must not touch a database, because it may be the live
         database on another host.
     """
-    templates = _debconf(machine, "templates")
+    templates = _read_debconf(machine, "templates")
     lines = []
-    for name, question in _debconf(machine, "config").items():
+    for name, question in _read_debconf(machine, "config").items():
         owners = [owner.partition(":")[0] for owner in question.get("Owners", "").split(", ")]
         kind = templates.get(question.get("Template", ""), {}).get("Type", "")
         if re.search(r"/dbconfig-(install|reinstall|upgrade)$", name):
@@ -237,7 +242,7 @@ def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterato
         _restore_policy(machine)
 
 
-def _logged(machine: Machine, *argv: str, stdin: str = "") -> str:
+def _run_logged(machine: Machine, *argv: str, stdin: str = "") -> str:
     """Run a program and log its output. Return the cause of a failure, or "" on success."""
     with open(machine.root + LOG, "ab") as log:
         log.write(os.fsencode(f"\n$ {shlex.join(argv)}\n"))
@@ -249,8 +254,8 @@ def _logged(machine: Machine, *argv: str, stdin: str = "") -> str:
     return (cause(output) or f"exit code {code}") if code else ""
 
 
-def _require(machine: Machine, action: str, *argv: str, stdin: str = "") -> None:
-    reason = _logged(machine, *argv, stdin=stdin)
+def _run_or_fail(machine: Machine, action: str, *argv: str, stdin: str = "") -> None:
+    reason = _run_logged(machine, *argv, stdin=stdin)
     if reason:
         raise errors.Failed(f"cannot {action}: {reason}",
                             remedy=f"see {LOG}, fix the cause and repeat the command")
@@ -260,10 +265,10 @@ def _require(machine: Machine, action: str, *argv: str, stdin: str = "") -> None
 def repair(machine: Machine) -> None:
     """Resume an interrupted dpkg. install() handles the packages that dpkg cannot configure."""
     with no_service_starts(machine):
-        _logged(machine, "dpkg", "--force-confold", "--configure", "--pending")
+        _run_logged(machine, "dpkg", "--force-confold", "--configure", "--pending")
 
 
-def _unfinished(machine: Machine) -> dict[str, list[str]]:
+def _read_unfinished_tasks(machine: Machine) -> dict[str, list[str]]:
     if not machine.files.exists(UNFINISHED):
         return {"automatic": [], "start": []}
     return dict(json.loads(machine.files.read(UNFINISHED)))
@@ -274,24 +279,25 @@ def install(machine: Machine, requests: dict[str, str], remove: list[str], files
             selections: str, automatic: list[str], start: list[str]) -> None:
     """Add the repositories, then download and install the packages.
 
-    automatic, start: recorded for finish().
+    automatic: the packages that finish() will mark as automatically installed.
+    start: the units that finish() will start.
     """
     _make_directory(machine)
-    earlier = _unfinished(machine)
+    earlier = _read_unfinished_tasks(machine)
     machine.files.write_atomic(UNFINISHED, json.dumps({
         "automatic": sorted({*earlier["automatic"], *automatic}),
         "start": sorted({*earlier["start"], *start})}).encode())
     repository_files.write(machine, repository_files.missing_apt(machine, files))
-    # A broken repository matters only if a package is needed from it; the download shows that.
-    _logged(machine, "apt-get", "update")
-    _require(machine, "set the debconf answers", "debconf-set-selections", stdin=selections)
+    # Ignore errors here: if a package is needed from a broken repository, the download fails.
+    _run_logged(machine, "apt-get", "update")
+    _run_or_fail(machine, "set the debconf answers", "debconf-set-selections", stdin=selections)
     repair(machine)
     command = ["apt-get", *_INSTALL, *_arguments(requests),
                *([f"{name}-" for name in remove] or ["--no-remove"])]
-    _require(machine, "download the packages", *command, "--download-only")
-    # For example, the exim4-base package provides the exim4 service.
+    _run_or_fail(machine, "download the packages", *command, "--download-only")
+    # Guess each service's name from its package: exim4-base provides the exim4 service.
     with no_service_starts(machine, sorted({name.partition("-")[0] for name in remove})):
-        _require(machine, "install the packages", *command)
+        _run_or_fail(machine, "install the packages", *command)
 
 
 @remote
@@ -301,12 +307,12 @@ def finish(machine: Machine) -> str:
     Returns a remark for the administrator, or "".
     """
     _restore_policy(machine)
-    tasks = _unfinished(machine)
+    tasks = _read_unfinished_tasks(machine)
     if tasks["automatic"]:
-        _logged(machine, "apt-mark", "auto", *tasks["automatic"])
+        _run_logged(machine, "apt-mark", "auto", *tasks["automatic"])
     failed = [unit for unit in tasks["start"]
               if _run(machine, "systemctl", "is-enabled", unit).stdout.strip() == b"enabled"
-              and _logged(machine, "systemctl", "start", unit)]
+              and _run_logged(machine, "systemctl", "start", unit)]
     _output(machine, "sync")
     machine.files.remove(UNFINISHED)
     return f"{errors.join_names(failed)} did not start: see {LOG}" if failed else ""

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from mailha.node.machine import Machine
 from mailha.site.node import remote
 
-CHUNK = 4 << 20
+CHUNK_SIZE = 4 << 20
 """The size of one read, in bytes."""
 
 SAMPLES = 256
@@ -48,7 +48,7 @@ def scan(path: str, seconds: float) -> BlockScan:
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         size = os.lseek(file, 0, os.SEEK_END)
-        zeros = bytes(CHUNK)
+        zeros = bytes(CHUNK_SIZE)
 
         def is_empty(offset: int, length: int) -> bool:
             # Bypass the cache, because another machine may have written to the disk.
@@ -64,9 +64,9 @@ def scan(path: str, seconds: float) -> BlockScan:
         deadline = time.monotonic() + seconds
         offset = 0
         while offset < size and time.monotonic() < deadline:
-            if not is_empty(offset, CHUNK):
+            if not is_empty(offset, CHUNK_SIZE):
                 return BlockScan(size, offset, True)
-            offset += CHUNK
+            offset += CHUNK_SIZE
         return BlockScan(size, min(offset, size), False)
     finally:
         os.close(file)

@@ -17,7 +17,7 @@ from mailha.site.node import TIMEOUT, NodeUnreachable, SiteNode, remote
 IPMI, REDFISH = "fence_ipmi", "fence_bmc_redfish"
 
 GET_SYSTEM_GUID = 0x37
-"""IPMI 2.0, 22.14."""
+"""The IPMI command that reads the system GUID (IPMI 2.0, section 22.14)."""
 
 WRONG_PASSWORD = "has another password for"
 """Part of fence_ipmi's error for a wrong password."""
@@ -73,7 +73,7 @@ def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") 
                 raise errors.Failed(reason, remedy=remedy) from None
             if SEVERAL_SYSTEMS in reason:
                 raise SeveralSystems(reason) from None
-            # The agents' other remedies are about their options, which do not apply here.
+            # Drop any other remedy: it names options of the agent, which setup does not offer.
             failures.setdefault(name, reason)
             if WRONG_PASSWORD in reason:
                 break           # a few more tries would lock the user out
@@ -131,14 +131,14 @@ def local_bmc_address(node: SiteNode) -> str:
     return node.query("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
 
 
-def matches_uuid(identity: str, machine: str) -> bool:
+def matches_uuid(guid: str, machine_uuid: str) -> bool:
     """Return True if the GUID from a BMC equals the UUID that a machine's firmware reports.
 
     BMCs use different byte orders: IPMI order (last byte first), SMBIOS order, or as written.
     """
     try:
-        uuid = UUID(machine)
+        uuid = UUID(machine_uuid)
     except ValueError:
         return False
-    return bytes.fromhex(identity) in {variant for raw in (uuid.bytes, uuid.bytes_le)
-                                       for variant in (raw, raw[::-1])}
+    return bytes.fromhex(guid) in {variant for raw in (uuid.bytes, uuid.bytes_le)
+                                   for variant in (raw, raw[::-1])}

@@ -41,7 +41,10 @@ def is_old_pacemaker(node: SiteNode) -> bool:
 
 
 def require_agents(nodes: Sequence[SiteNode], agents: Collection[str]) -> None:
-    """Raise errors.Failed if a node lacks a resource agent or fence agent, such as "stonith:X"."""
+    """Raise errors.Failed if a node lacks a resource agent or fence agent.
+
+    agents: names such as "ocf:heartbeat:IPaddr2" or "stonith:fence_ipmi".
+    """
     paths = {f"/usr/sbin/{name}" if standard == "stonith" else
              f"/usr/lib/ocf/resource.d/{name.replace(':', '/')}" for agent in agents
              for standard, _, name in [agent.partition(":")] if standard in ("stonith", "ocf")}
@@ -69,10 +72,10 @@ def draft(node: SiteNode, patch: Patch) -> str:
     return document
 
 
-def require_harmless(node: SiteNode, patch: Patch, expected: Collection[str] = ()) -> None:
+def require_harmless(node: SiteNode, patch: Patch, allowed_resources: Collection[str] = ()) -> None:
     """Raise errors.Failed if a patch would disturb existing resources, or prevent a failover.
 
-    expected: the resources that Pacemaker may start, stop or move.
+    allowed_resources: the resources that Pacemaker may start, stop or move.
     """
     draft(node, patch)
     if "invalid transition" in node.query(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
@@ -88,7 +91,7 @@ def require_harmless(node: SiteNode, patch: Patch, expected: Collection[str] = (
     affected = {action.resource or f"{action.operation} {action.node}"
                 for action in scheduler.parse(transition.encode()).actions
                 if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
-                } - {*patch.resources(), *expected}
+                } - {*patch.resources(), *allowed_resources}
     if affected:
         raise errors.Failed(
             f"Pacemaker would also start, stop or move {errors.join_names(sorted(affected))}",
@@ -155,7 +158,7 @@ class ChangeResources(Step):
         running, patch = model.configuration(self.node), Patch(old=is_old_pacemaker(self.node))
         for name, values in self._values.items():
             render.set_parameters(patch, running, name, values)
-        # Pacemaker may restart a failing fencing device at any time.
+        # Pacemaker may restart a failing fencing device at any time, so allow that, too.
         require_harmless(self.node, patch, [
             *(later for name in self._values for later in started_after(running, name)),
             *(resource.identifier for resource in all_resources(running)
@@ -178,7 +181,7 @@ class LoadSite(Step):
         self._site = pair.site
 
     def done(self) -> bool:
-        """Return True if the cluster has the group. After a boot, wait for the cluster first."""
+        """Return True if the cluster has the site's group. After a boot, wait for the cluster."""
         if not self.node.exists(COMMITTED):
             return False
         wait_until(SIMULATION_TIMEOUT,
@@ -230,7 +233,7 @@ class WaitForSite(Step):
 
 
 class GuardProducts(Step):
-    """Write the guards of the mail server, the database and the MTA on a node."""
+    """Write the systemd drop-ins that guard the units of the mail server, database and MTA."""
 
     title = "check the guards of the mail server, the database and the MTA"
 

@@ -64,8 +64,8 @@ def cards(host: SiteNode) -> list[NetworkCard]:
                  for link in json.loads(host.run("ip -json -4 address show scope global"))
                  for info in link.get("addr_info", []) if info.get("local")
                  and not info.get("secondary")]
-    first = _default_route(host).get("dev", "")
-    return sorted(addresses, key=lambda card: card.name != first)
+    default_interface = _default_route(host).get("dev", "")
+    return sorted(addresses, key=lambda card: card.name != default_interface)
 
 
 def common_networks(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
@@ -74,7 +74,7 @@ def common_networks(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
     Docker and libvirt bridges are left out, because they do not connect the machines. They
     usually have the same address on every machine.
     """
-    by_host = [{card.interface.network: card for card in reversed(_connected(host))}
+    by_host = [{card.interface.network: card for card in reversed(_external_cards(host))}
                for host in hosts]
     networks = [CommonNetwork(card.interface.network,
                               tuple(host_cards[card.interface.network] for host_cards in by_host))
@@ -84,11 +84,11 @@ def common_networks(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
             if len({card.interface for card in network.cards}) == len(hosts)]
 
 
-def _connected(host: SiteNode) -> list[NetworkCard]:
+def _external_cards(host: SiteNode) -> list[NetworkCard]:
     """Return the addresses of a machine, except on bridges without a physical interface."""
     links = json.loads(host.run("ip -json -details link show"))
     kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
-    # In a container the external interface is a veth, too.
+    # In a container the external interface is a veth, too, so the default route's always counts.
     external = {_default_route(host).get("dev"),
                 *(link.get("master")
                   for link in links if kinds[link["ifname"]] not in VIRTUAL_TYPES)}
@@ -229,7 +229,7 @@ class ConfigureCorosync(Step):
         key, configuration = (secrets.token_hex(128), render_config(self._nodes, self._links)) \
             if self.node is first else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
         self.node.back_up(FILE)
-        # Debian starts a one-node cluster, "node1", when the packages are installed.
+        # Debian starts a one-node cluster, "node1", when the packages are installed. Remove it.
         self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP_TIMEOUT)
         self.node.write(KEY, key, 0o400)
         self.node.write(FILE, configuration)
@@ -261,7 +261,7 @@ class StartCluster(Step):
 
 
 class DelayBoot(Step):
-    """Keep a fenced node from joining before its fencing has been reported."""
+    """Keep a fenced node from rejoining before Pacemaker has received the fencing result."""
 
     title = "delay the start of Corosync by a few seconds after a boot"
 

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Copy the site's directories to the mail disk. The originals are kept for a rollback."""
+"""Copy the site's directories to the mail disk. The originals are kept for a rollback.
+
+"kept" always means the paths below those directories that stay on the machine and do not move.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ UNKNOWN = 1 << 40
 COPY_TIMEOUT = 7 * 24 * 3600.0
 """Timeout for copying the mail, in seconds. It is practically unlimited."""
 
-DIRTY = 60
+MMAP_WRITE_DELAY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
 
 MOVED = ".mailha-moved"
@@ -71,8 +74,9 @@ def clock(node: SiteNode) -> int:
 
 def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0
          ) -> None:
-    """Copy each directory to its source on the mail disk.
+    """Copy each directory to the mail disk.
 
+    sources: for each directory, its path on the mail disk (later the source of its bind mount).
     kept: the paths that stay on the machine.
     since: the start time of an earlier copy, made while the services were running. Files changed
         since then are copied again, because the size and time that rsync compares may still match.
@@ -84,24 +88,25 @@ def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, sin
         paths = shlex.join([f"{directory}/", f"{source}/"])
         prune = "".join(f"-path {shlex.quote(path)} -prune -o " for path in kept
                         if path.startswith(f"{directory}/"))
-        # Exit code 24 means that files have vanished. A file that is truncated meanwhile makes
-        # rsync fail, so it runs a second time. rsync's first error line gives the cause.
+        # Exit code 24 means that files have vanished, which is harmless. A file that is truncated
+        # meanwhile makes rsync fail, so retry once. rsync's first error line gives the cause.
         node.run(f"""mkdir -p {shlex.quote(source)}
 copy() {{ said=$({'' if since else 'ionice -c 3 '}{rsync} "$@" {paths} 2>&1) || [ $? = 24 ]; }}
 fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
 copy --delete || copy --delete || fail
-""" + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - DIRTY} -printf '%P\\0' |
+""" + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - MMAP_WRITE_DELAY} \
+-printf '%P\\0' |
     {{ copy --ignore-times --from0 --files-from=- || fail; }}
 sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY_TIMEOUT)
 
 
 def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
     """Return the rsync options that exclude the paths that stay on the machine."""
-    return [f"--exclude={_literal(path[len(directory):])}/**" for path in kept
+    return [f"--exclude={_escape_pattern(path[len(directory):])}/**" for path in kept
             if path.startswith(f"{directory}/")]
 
 
-def _literal(path: str) -> str:
+def _escape_pattern(path: str) -> str:
     """Return an rsync pattern that matches only this path."""
     return re.sub(r"([*?\[\\])", r"\\\1", path)
 
@@ -187,7 +192,7 @@ class LastCopy(CopyStep):
             copy(self.node, self.site.contents.mounts, self.site.contents.machine,
                  since=self.copy.start_time)
             for volume in self.site.volumes:
-                _clear(self.node, volume)
+                _remove_extra_files(self.node, volume)
                 queues = " ".join(volume.place + pattern for pattern in self._queues)
                 self.node.run(f"for queue in {queues}; do\n"
                               '[ ! -d "$queue" ] || find "$queue" -type f -delete; done',
@@ -206,18 +211,18 @@ class DiscardRehearsal(CopyStep):
         listed = self.site.contents
         with mounted(self.pair):
             for volume in self.site.volumes:
-                _clear(self.node, volume)
+                _remove_extra_files(self.node, volume)
                 self.node.run(f"find {volume.place} -type f \\( {changed} \\) -delete",
                               timeout=COPY_TIMEOUT)
             copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0])
 
 
-def _clear(node: SiteNode, volume: Volume) -> None:
-    """Remove everything but the copied directories from a disk, including the agents' records."""
+def _remove_extra_files(node: SiteNode, volume: Volume) -> None:
+    """Remove everything from a disk, even the agents' state files, but the copied directories."""
     spared = {"/lost+found", *volume.directories}
     parents = {path[:match.start()] for path in spared for match in re.finditer("/", path)}
     for parent in sorted(parents):
-        others = " ".join(f"! -name {shlex.quote(_literal(os.path.basename(path)))}"
+        others = " ".join(f"! -name {shlex.quote(_escape_pattern(os.path.basename(path)))}"
                           for path in sorted(spared | parents) if path.rpartition("/")[0] == parent
                           and path)
         place = shlex.quote(volume.place + parent)
@@ -227,7 +232,7 @@ def _clear(node: SiteNode, volume: Volume) -> None:
 
 def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
     """Remove obsolete files from an earlier copy, because they may fill the disk."""
-    _clear(node, volume)
+    _remove_extra_files(node, volume)
     for directory in volume.directories:
         source = volume.place + directory
         # With these options rsync only deletes. The copy that follows reports any error.
@@ -249,7 +254,7 @@ class Commit(Uncommitted):
         self._mark = mark
 
     def apply(self) -> None:
-        """Mark the disks, release them for Pacemaker, and write the marker on the local disk."""
+        """Mark the disks as valid, release them for Pacemaker, and write the file COMMITTED."""
         with mounted(self.pair):
             add_standby_homes(self.pair)
             for volume in self.site.volumes:
@@ -277,9 +282,9 @@ def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] 
     """Rename each directory with data to *.before-mailha, and return the renamed directories.
 
     If old data stayed under a mount point, a service that is started by mistake would serve it.
-    The new directory holds only what package scripts and administrators need on the standby: the
-    files of the packages, the SSH keys in /home, and the paths in kept, which belong to the
-    machine. A directory with a mount at or below it is not changed.
+    A new directory takes the place of the old one. It holds only what package scripts and
+    administrators need on the standby: the files of the packages, the SSH keys in /home, and the
+    paths in "kept". A directory with a mount at or below it is not changed.
     """
     database, table, renamed = PackageDatabase(machine), mounts.mounts(machine), []
     for directory in directories:
@@ -292,11 +297,11 @@ def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] 
             machine.children.run(["mv", "-T", directory, old], timeout=COPY_TIMEOUT)
             renamed.append(directory)
         if not os.path.lexists(directory):
-            for rest in (path[len(directory):] for path in topmost(kept)
-                         if path.startswith(f"{directory}/")):
-                if os.path.lexists(old + rest):
-                    os.makedirs(os.path.dirname(new + rest), exist_ok=True)
-                    os.rename(old + rest, new + rest)
+            for suffix in (path[len(directory):] for path in topmost(kept)
+                           if path.startswith(f"{directory}/")):
+                if os.path.lexists(old + suffix):
+                    os.makedirs(os.path.dirname(new + suffix), exist_ok=True)
+                    os.rename(old + suffix, new + suffix)
             os.rename(new, directory)
     os.sync()
     return renamed
@@ -325,7 +330,8 @@ def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Se
             os.mkdir(target)
         else:
             shutil.copy2(path, target, follow_symlinks=False)
-        # A mail directory that the administrator created stays owned by root, so deliveries fail.
+        # Leave a mail directory that the administrator created owned by root. A delivery to the
+        # bare mount point then fails, instead of storing mail on the local disk.
         if path != directory or path in database.owners or path.startswith("/var/lib/"):
             os.chown(target, status.st_uid, status.st_gid, follow_symlinks=False)
         if not stat.S_ISLNK(status.st_mode):

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """List the disks for the mail, check their contents, and create a file system.
 
-Until the administrator has answered the last question, disks are only read.
+Until the administrator has answered setup's last question, disks are only read. An "answer" names a
+disk either by its device path, or as "VOLUME_GROUP" or "VOLUME_GROUP:SIZE".
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ def shared_disks(hosts: Sequence[SiteNode]) -> dict[str, str]:
     for host in hosts:
         output = host.query(
             "lsblk --json --paths --output NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE")
-        links = _links(host)
+        links = _persistent_names(host)
         free = {}
         for row in json.loads(output).get("blockdevices", []) if output else []:
             serial = row.get("wwn") or row.get("serial")
@@ -76,13 +77,13 @@ def free_disks(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
                         "--output NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
     shared_names = host.query("\n".join(f"readlink -f {shlex.quote(name)}"
                                         for name in shared)).splitlines()
-    links = _links(host)
+    links = _persistent_names(host)
     candidates = []
     for row in _leaves(json.loads(output).get("blockdevices", []) if output else []):
         if row["type"] not in ("loop", "rom") and not row["fstype"] and not row["mountpoint"] \
                 and int(row["size"]) >= MIN_SIZE and str(row["ro"]).lower() in ("0", "false") \
                 and row["kname"] not in shared_names and not row["name"].startswith("/dev/zram"):
-            # After a restart /dev/sdb may be a different disk.
+            # Prefer a persistent name, because after a restart /dev/sdb may be a different disk.
             names = links.get(row["kname"], []) if row["type"] in ("disk", "part") else []
             kind = {"disk": "disk", "part": "partition", "lvm": "volume"}.get(row["type"], "RAID")
             candidates.append((int(row["size"]), min(names, key=len, default=row["name"]),
@@ -113,7 +114,7 @@ def _leaves(devices: Sequence[dict[str, Any]]) -> Iterator[dict[str, Any]]:
             yield row
 
 
-def _links(host: SiteNode) -> dict[str, list[str]]:
+def _persistent_names(host: SiteNode) -> dict[str, list[str]]:
     """Return the persistent names in /dev/disk/by-id of each device."""
     links: dict[str, list[str]] = {}
     for line in host.query("cd /dev/disk/by-id && for each in *; do "
@@ -141,8 +142,8 @@ def exists(host: SiteNode, disk: str) -> bool:
 
 def capacity(host: SiteNode, answer: str) -> int:
     """Return the size in bytes of the disk that an answer names. Raises errors.Failed."""
-    place = shlex.quote(device(answer))
-    size = host.query(f"[ -b {place} ] && blockdev --getsize64 {place}")
+    quoted = shlex.quote(device(answer))
+    size = host.query(f"[ -b {quoted} ] && blockdev --getsize64 {quoted}")
     if size:
         return int(size)
     group, _, size_text = answer.partition(":")
@@ -174,7 +175,7 @@ def make_volume(host: SiteNode, answer: str, size: int) -> None:
 
 def require_free(hosts: Sequence[SiteNode], disk: str) -> None:
     """Raise errors.Failed if a disk is missing or mounted on one of the machines."""
-    place = shlex.quote(disk)
+    quoted = shlex.quote(disk)
     for host in hosts:
         if not exists(host, disk):
             raise errors.Failed(f"the disk {disk} does not exist on {host.name}",
@@ -182,23 +183,23 @@ def require_free(hosts: Sequence[SiteNode], disk: str) -> None:
                                        "such as one in /dev/disk/by-id")
         # A run that was killed may have left its mount behind.
         host.query(f"mountpoint -q {MOUNT_POINT} && umount {MOUNT_POINT}")
-        where = host.query(f"findmnt --noheadings --output TARGET --source {place}")
+        where = host.query(f"findmnt --noheadings --output TARGET --source {quoted}")
         if where:
             raise errors.Failed(f"{disk} is mounted on {host.name} at {where.splitlines()[0]}",
                                 remedy="unmount it there")
 
 
-def describe_contents(host: SiteNode, disk: str, setup: str, seconds: float = 0) -> str:
+def describe_contents(host: SiteNode, disk: str, setup_id: str, seconds: float = 0) -> str:
     """Describe the contents of a disk: "" if it is empty, LABEL for this setup's file system.
 
     A file system without files counts as empty.
 
-    setup: the id that distinguishes this setup from earlier ones.
+    setup_id: the id that distinguishes this setup from earlier ones.
     seconds: how long to read a disk that has no signature. With 0, only samples are read.
     """
-    place = shlex.quote(disk)
-    label = host.query(f"blkid -p -s LABEL -o value {place}")
-    kind = host.query(f"blkid -p -o export {place} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
+    quoted = shlex.quote(disk)
+    label = host.query(f"blkid -p -s LABEL -o value {quoted}")
+    kind = host.query(f"blkid -p -o export {quoted} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
     if not kind:
         scan = blocks.BlockScan(*host.call(blocks.read, path=disk, seconds=seconds,
                                            timeout=seconds + TIMEOUT))
@@ -209,13 +210,14 @@ def describe_contents(host: SiteNode, disk: str, setup: str, seconds: float = 0)
                 "samples across the disk; the rest was not read"
         return ""
     # Without noload, even a read-only mount would replay the journal.
-    files = host.query(f"mkdir -p {MOUNT_POINT}; mount -t ext4 -o ro,noload {place} {MOUNT_POINT}\n"
+    files = host.query(f"mkdir -p {MOUNT_POINT}; "
+                       f"mount -t ext4 -o ro,noload {quoted} {MOUNT_POINT}\n"
                        f"trap 'umount {MOUNT_POINT}; rmdir {MOUNT_POINT}' EXIT\n"
                        f"[ ! -e {MOUNT_POINT}/{MOVED} ] || cat {MOUNT_POINT}/{MOVED}\n"
                        f"echo files: $(ls -A {MOUNT_POINT} | grep -vxF lost+found | head -n 5)")
     mark, _, names = files.rpartition("files:")
     if label == LABEL and files:
-        return LABEL if mark.strip() in ("", setup) else "mail from an earlier setup"
+        return LABEL if mark.strip() in ("", setup_id) else "mail from an earlier setup"
     if files == "files:":
         return ""
     named = f" '{label}'" if label else ""
@@ -224,9 +226,9 @@ def describe_contents(host: SiteNode, disk: str, setup: str, seconds: float = 0)
 
 def erase(host: SiteNode, disk: str) -> None:
     """Erase all signatures and the first MiB of a disk. Raises errors.Failed."""
-    place = shlex.quote(disk)
-    host.run(f"wipefs --all --quiet {place}\n"
-             f"dd if=/dev/zero of={place} bs=1M count=1 oflag=direct conv=fsync,notrunc "
+    quoted = shlex.quote(disk)
+    host.run(f"wipefs --all --quiet {quoted}\n"
+             f"dd if=/dev/zero of={quoted} bs=1M count=1 oflag=direct conv=fsync,notrunc "
              "status=none")
 
 
@@ -247,11 +249,10 @@ sha256sum <$mark""")
 def make_file_system(host: SiteNode, disk: str, *, journal_data: bool) -> None:
     """Create an ext4 file system with LABEL, destroying all data. Raises errors.Failed.
 
-    journal_data: True if a power cut must not leave partly written files. This is set in the file
-        system and not as a mount option, because a node that has mounted the disk without the
-        option could not switch over.
+    journal_data: True if a power cut must not leave partly written files. This is stored in the
+        file system and not given as a mount option: ext4 cannot change the mode on a remount.
     """
-    place = shlex.quote(disk)
-    host.run(f"mkfs.ext4 -q -F -L {LABEL} {place}"
-             + (f"\ntune2fs -o journal_data {place} >&2" if journal_data else ""),
+    quoted = shlex.quote(disk)
+    host.run(f"mkfs.ext4 -q -F -L {LABEL} {quoted}"
+             + (f"\ntune2fs -o journal_data {quoted} >&2" if journal_data else ""),
              timeout=FORMAT_TIMEOUT)

@@ -36,14 +36,14 @@ MAX_RATE = 20
 Using more than a third of the link and disk speed would stall deliveries.
 """
 
-SAMPLE = 64
+SAMPLE_MIB = 64
 """The amount of data that is read to measure the speed of a disk, in MiB."""
 
 SYNC_TIMEOUT = 7 * 24 * 3600.0
 """Timeout for the first synchronisation, in seconds. It is practically unlimited."""
 
-MODULE = "Debian's kernels include it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
-    "RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
+MODULE_REMEDY = "Debian's kernels include it; on Ubuntu install linux-modules-extra-$(uname -r), " \
+    "on RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
 
 MANUAL = "/usr/share/doc/mailha/docs/drbd.md"
 
@@ -62,7 +62,7 @@ def require(hosts: Sequence[SiteNode]) -> None:
         releases[host.name] = version = release(host)
         if version < (8, 4):
             raise errors.Failed(f"the kernel on {host.name} has no module for DRBD 8.4 or 9",
-                                remedy=MODULE)
+                                remedy=MODULE_REMEDY)
         others = set(host.query("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
         if others:
             raise errors.Failed(
@@ -82,9 +82,9 @@ def release(host: SiteNode) -> tuple[int, int]:
     return number >> 16, number >> 8 & 255
 
 
-def devices(number: int) -> list[str]:
+def devices(count: int) -> list[str]:
     """Return the names of the mirrored disks."""
-    return [f"/dev/drbd{volume}" for volume in range(number)]
+    return [f"/dev/drbd{volume}" for volume in range(count)]
 
 
 def render_resource(hosts: Sequence[SiteNode], link: CommonNetwork,
@@ -144,7 +144,7 @@ def resource_text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping
     secret = re.search(r'shared-secret "(\w+)"', existing)
     rate = re.search(r"c-min-rate (\d+)M", existing)
     return render_resource(hosts, link, disks, secret[1] if secret else secrets.token_hex(16),
-                           rate=int(rate[1]) if rate else _rate(hosts, link, disks),
+                           rate=int(rate[1]) if rate else _measure_resync_rate(hosts, link, disks),
                            major=release(hosts[0])[0])
 
 
@@ -157,8 +157,9 @@ def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
                                    lambda _: f'disk "{next(names)}"', rest, count=len(disks))
 
 
-def _rate(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
-          ) -> int:
+def _measure_resync_rate(hosts: Sequence[SiteNode], link: CommonNetwork,
+                         disks: Mapping[str, Sequence[str]]
+                         ) -> int:
     """Return a third of the speed of the slowest link or disk in MiB/s, at most MAX_RATE."""
     speeds = [3.0 * MAX_RATE]
     for host, card in zip(hosts, link.cards):
@@ -166,7 +167,7 @@ def _rate(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Se
         speed = host.query(f"cat /sys/class/net/{card.name}/speed")
         speeds += [int(speed) / 8] if speed.isdigit() and speed != "0" else []
         for disk in disks[host.name]:
-            output = host.query(f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE} "
+            output = host.query(f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE_MIB} "
                                 "iflag=direct 2>&1")
             match = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", output, re.MULTILINE)
             speeds += [int(match[1]) / 2**20 / float(match[2])] if match else []

@@ -31,11 +31,20 @@ RESTART_TIMEOUT = 900.0
 """Timeout for a server to get through its firmware and boot, in seconds."""
 
 POWER_ON = "mailha-power-on"
-"""The unit that repeats the "on" command. It runs on both machines, because the machine that should
-send the command may be the one that is off."""
+"""The transient systemd unit that repeats the "on" command during a test.
 
-FIRST_ON, NEXT_ON, LAST_ON = 30, 15, 300
-"""Timing of that unit, in seconds: before the first "on", between commands, and in total."""
+It runs on both machines. With swapped devices, the machine that should send the command is the one
+that is off.
+"""
+
+POWER_ON_DELAY = 30
+"""Seconds before that unit sends its first "on" command."""
+
+POWER_ON_INTERVAL = 15
+"""Seconds between its commands."""
+
+POWER_ON_DURATION = 300
+"""Seconds after which the unit ends."""
 
 
 class SwappedDevices(errors.Failed):
@@ -51,21 +60,21 @@ def compare_guids(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevic
 
     Many BMCs report an unrelated GUID, which proves nothing. Only IPMI devices are queried.
     """
-    machines = {name: host.query(f"cat {UUID}") for name, host in hosts.items()}
-    if len(set(machines.values())) < len(machines):
+    uuids = {name: host.query(f"cat {UUID}") for name, host in hosts.items()}
+    if len(set(uuids.values())) < len(uuids):
         return
     for node, device in bmcs.items():
         if device.agent != bmc.IPMI:
             continue
         peer = next(host for name, host in hosts.items() if name != node)
         try:
-            identity = peer.call(bmc.query_guid, address=device.parameters["ip"],
-                                 user=device.parameters["username"],
-                                 privilege=device.parameters["privlvl"])
+            guid = peer.call(bmc.query_guid, address=device.parameters["ip"],
+                             user=device.parameters["username"],
+                             privilege=device.parameters["privlvl"])
         except CommandFailed:
             continue
-        for name, machine in machines.items():
-            if identity and name != node and bmc.matches_uuid(identity, machine):
+        for name, uuid in uuids.items():
+            if guid and name != node and bmc.matches_uuid(guid, uuid):
                 raise SwappedDevices(device.place, name, node)
 
 
@@ -73,7 +82,7 @@ def read_boot_ids(hosts: Mapping[str, SiteNode]) -> dict[str, str]:
     """Return an id of the current boot for each node that responds."""
     boot_ids = {}
     for name, host in hosts.items():
-        with contextlib.suppress(NodeUnreachable):      # it is powered off on purpose
+        with contextlib.suppress(NodeUnreachable):      # the test may have powered it off
             boot_ids[name] = host.query("systemctl show --value -p UserspaceTimestampMonotonic -p "
                                         "UserspaceTimestamp", timeout=15)
     return {name: boot for name, boot in boot_ids.items() if boot}
@@ -108,13 +117,14 @@ def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
     Raises errors.Failed if it does not. If the local machine restarts, the next run of setup
     evaluates the test with finish().
     """
-    on = "\n".join(f"{device.command('on')} >/dev/null 2>&1 || :" for device in node_devices)
+    on_commands = "\n".join(f"{device.command('on')} >/dev/null 2>&1 || :"
+                            for device in node_devices)
     for host in hosts.values():
-        host.write(f"/run/{POWER_ON}", f"sleep {FIRST_ON}\nwhile :; do\n{on}\nsleep {NEXT_ON}\n"
-                   "done\n", 0o600)
+        host.write(f"/run/{POWER_ON}", f"sleep {POWER_ON_DELAY}\nwhile :; do\n{on_commands}\n"
+                   f"sleep {POWER_ON_INTERVAL}\ndone\n", 0o600)
         host.run(f"systemctl stop {POWER_ON} 2>/dev/null || :\n"
-                 f"systemd-run --quiet --collect --unit={POWER_ON} -p RuntimeMaxSec={LAST_ON} "
-                 f"sh /run/{POWER_ON}")
+                 f"systemd-run --quiet --collect --unit={POWER_ON} "
+                 f"-p RuntimeMaxSec={POWER_ON_DURATION} sh /run/{POWER_ON}")
         # Either machine may lose its power now.
         host.run("sync")
     record = {"node": node, "address": place(node_devices), "boots": read_boot_ids(hosts)}
@@ -123,7 +133,8 @@ def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
     try:
         devices.power_off_and_on(peer, node_devices)
     except errors.Failed:
-        # Either the device refused the command, or the machine that sent it is off.
+        # Either the device refused the command, or the machine that sent it is off. If no machine
+        # has gone down, it was a refusal.
         if read_boot_ids(hosts) == record["boots"]:
             machine.files.remove(PENDING_TEST)
             raise
@@ -153,7 +164,8 @@ def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
     for host in hosts.values():
         host.query(f"systemctl stop {POWER_ON}")
     if len(restarted) == 1:
-        # Record the wrong machine, too, so that it need not be powered off again.
+        # Record the machine that restarted, even if it is the wrong one. After the administrator
+        # has swapped the answers, it then need not be powered off again.
         tested = _tested(machine) | {f"{restarted[0]} {record['address']}"}
         text = "".join(f"{entry}\n" for entry in sorted(tested))
         machine.files.write_atomic(TESTED_DEVICES, text.encode())
@@ -169,7 +181,8 @@ class VerifyFencing(Step):
     """Power-cycle a node with its fencing devices, and verify that the right node restarts.
 
     nodes: both nodes, by name.
-    listed: the site list, if the site is running on this node. The site is stopped first.
+    listed: what moves with the mail, if the site is running on this node. The site is then
+        stopped first.
     """
 
     def __init__(self, machine: Machine, node: SiteNode, nodes: Mapping[str, SiteNode],

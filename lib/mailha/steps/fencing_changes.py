@@ -22,7 +22,7 @@ from mailha.steps.fencing import UUID
 from mailha.steps.step import Step
 
 NEXT = ".next"
-"""The suffix of the password script whose password is not in use yet."""
+"""The suffix of a second password script, which holds the new password until it is in use."""
 
 CERTIFICATE = "certificate_sha256"
 
@@ -34,7 +34,7 @@ def nodes_of(pair: Pair, device: FencingDevice) -> tuple[SiteNode, SiteNode]:
 
 
 def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevice:
-    """Return the device with the new password script, if its script is among the given programs."""
+    """Return the device with the new password script, if its current script is in "programs"."""
     program = device.parameters.get("password_script", "")
     return replace(device, parameters={**device.parameters, "password_script": program + NEXT}) \
         if program in programs else device
@@ -62,22 +62,23 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
     node, peer = nodes_of(pair, device)
     address, node_uuid, peer_uuid = (
         device.parameters["ip"], node.query(f"cat {UUID}"), peer.query(f"cat {UUID}"))
-    identity = _identity(peer, device)
-    is_distinct = bool(identity) and node_uuid != peer_uuid
-    numeric = _resolve(peer, address)
-    is_alone = "systems_uri" not in device.parameters
-    if is_distinct and bmc.matches_uuid(identity, peer_uuid) or is_alone and (
-            bmc.local_bmc_address(peer) in numeric
-            or peer_device and numeric & _resolve(peer, peer_device.parameters.get("ip", ""))):
+    guid = _read_guid(peer, device)
+    can_compare_guid = bool(guid) and node_uuid != peer_uuid
+    bmc_addresses = _resolve(peer, address)
+    manages_one_machine = "systems_uri" not in device.parameters
+    if can_compare_guid and bmc.matches_uuid(guid, peer_uuid) or manages_one_machine and (
+            bmc.local_bmc_address(peer) in bmc_addresses
+            or peer_device
+            and bmc_addresses & _resolve(peer, peer_device.parameters.get("ip", ""))):
         raise errors.Failed(f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
                             remedy=f"correct the address; 'ipmitool lan print' on {node.name} "
                                    "shows it")
-    if is_distinct and bmc.matches_uuid(identity, node_uuid) \
-            or is_alone and bmc.local_bmc_address(node) in numeric:
+    if can_compare_guid and bmc.matches_uuid(guid, node_uuid) \
+            or manages_one_machine and bmc.local_bmc_address(node) in bmc_addresses:
         return True
-    # Some vendors give all their BMCs the same GUID. So a match is grounds to refuse, but not
-    # proof.
-    if identity and peer_device and identity == _identity(node, peer_device):
+    # Some vendors give all their BMCs the same GUID. So equal GUIDs do not prove that this is the
+    # peer's BMC, but they are reason enough to refuse it.
+    if guid and peer_device and guid == _read_guid(node, peer_device):
         raise errors.Failed(f"the BMC at {address} has the same GUID as the BMC of {peer.name}",
                             remedy=f"correct the address; if it is right, install ipmitool on "
                                    f"{node.name}, so that setup can read it there")
@@ -88,7 +89,7 @@ def _resolve(node: SiteNode, name: str) -> set[str]:
     return set(node.query(f"getent ahosts {shlex.quote(name)} | cut -d ' ' -f 1").split())
 
 
-def _identity(peer: SiteNode, device: FencingDevice) -> str:
+def _read_guid(peer: SiteNode, device: FencingDevice) -> str:
     """Return the GUID of a BMC, "" if it has none or does not speak IPMI."""
     if device.agent != bmc.IPMI:
         return ""
@@ -131,7 +132,7 @@ class RetryDevices(Step):
     title = "clear the failures of the fencing devices, so that Pacemaker starts them"
 
     def done(self) -> bool:
-        """Return False: an action may be about to fail."""
+        """Return False: even if no failure shows yet, a pending action may be about to fail."""
         return False
 
     def apply(self) -> None:

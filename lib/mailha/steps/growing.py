@@ -39,7 +39,7 @@ class Enlarge(Step):
     """A step that is planned only while the sizes show that it is needed."""
 
     def done(self) -> bool:
-        """Return False."""
+        """Return False: the step would not have been planned if it were done."""
         return False
 
 
@@ -57,7 +57,7 @@ class ResizeMap(Enlarge):
         answer = self.node.run(
             f'multipathd resize map "$(lsblk --nodeps --noheadings --output NAME {path})" 2>&1 '
             "|| :")
-        # Some releases of multipathd print "fail" and exit with 0.
+        # Check the size, because some releases of multipathd print "fail" and exit with 0.
         if disks.device(self.node, self._device.name).size < self._device.limit:
             raise errors.Failed(
                 f"multipathd on {self.node.name} did not resize {self._device.name}: "
@@ -81,18 +81,18 @@ class ResizePhysicalVolume(Enlarge):
 class ExtendVolume(Enlarge):
     """Enlarge the logical volume below DRBD.
 
-    goal: the new size, in bytes.
+    new_size: in bytes.
     """
 
-    def __init__(self, node: SiteNode, device: BlockDevice, goal: int) -> None:
+    def __init__(self, node: SiteNode, device: BlockDevice, new_size: int) -> None:
         super().__init__(node)
         self._device = device
-        self._goal = goal
-        self.title = f"extend {device.name} from {size(device.size)} to {size(goal)}"
+        self._new_size = new_size
+        self.title = f"extend {device.name} from {size(device.size)} to {size(new_size)}"
 
     def apply(self) -> None:
         """Run lvextend, which cannot shrink a volume."""
-        self.node.run(f"lvextend --size {self._goal}b {shlex.quote(self._device.name)}",
+        self.node.run(f"lvextend --size {self._new_size}b {shlex.quote(self._device.name)}",
                       timeout=RESIZE_TIMEOUT)
 
 
@@ -100,13 +100,13 @@ class ResizeMirror(Enlarge):
     """Resize a DRBD device to the size of its backing disks.
 
     volumes: the volume of each node, the primary first.
-    goal: the size of the smaller disk, in bytes.
+    new_size: the size of the smaller disk, in bytes.
     """
 
-    def __init__(self, volumes: Mapping[SiteNode, DrbdVolume], goal: int) -> None:
+    def __init__(self, volumes: Mapping[SiteNode, DrbdVolume], new_size: int) -> None:
         super().__init__(next(iter(volumes)))
         self._volumes = volumes
-        self._goal = goal
+        self._new_size = new_size
         self.title = f"resize /dev/drbd{volumes[self.node].minor} on both nodes"
 
     def apply(self) -> None:
@@ -114,14 +114,15 @@ class ResizeMirror(Enlarge):
         primary = self._volumes[self.node]
         self.node.run(f"drbdadm resize minor-{primary.minor}", timeout=RESIZE_TIMEOUT)
         if not wait_until(PEER_TIMEOUT, lambda: all(
-                fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._goal)
+                fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._new_size)
                 for node, volume in self._volumes.items())):
             raise errors.Failed(
-                f"/dev/drbd{primary.minor} has not grown to {size(self._goal)} on both nodes",
+                f"/dev/drbd{primary.minor} has not grown to {size(self._new_size)} on both nodes",
                 remedy=f"see 'drbdadm status {primary.resource}', and check whether the resource "
                        "has a fixed 'size'; then run 'mailha grow' again")
-        # The metadata is at the end of the disk. If the disk grows and the node boots before the
-        # next resize, DRBD finds it from a recorded size, which drbdadm updates only locally.
+        # DRBD's metadata is at the end of the disk. If the disk grows again and the node reboots
+        # before the next resize, DRBD finds the metadata from the disk size that it last recorded.
+        # "drbdadm resize" updates that record only on its own node, so update it on both.
         for node, volume in self._volumes.items():
             node.run(f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
                      timeout=RESIZE_TIMEOUT)
@@ -132,17 +133,18 @@ class GrowFileSystem(Enlarge):
 
     nodes: both nodes, the active node first.
     device: the path of the device on both nodes.
-    goal: the new size in bytes, for the title.
+    new_size: in bytes. It is used only in the title.
     """
 
     def __init__(self, nodes: Sequence[SiteNode], device: str, place: str, mounted: FileSystem,
-                 goal: int) -> None:
+                 new_size: int) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
         self._device = device
         self._place = place
         self._mounted = mounted
-        self.title = f"grow the file system at {place} from {size(mounted.size)} to {size(goal)}"
+        self.title = f"grow the file system at {place} from {size(mounted.size)} " \
+            f"to {size(new_size)}"
 
     def apply(self) -> None:
         """Grow the file system. Raises errors.Failed if the standby could not mount the result."""

@@ -18,9 +18,10 @@ SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT, signal.
 
 
 class Uninterrupted:
-    """Defers signals until the block ends, and then raises KeyboardInterrupt.
+    """Defers signals until the block ends, and then raises KeyboardInterrupt if one has arrived.
 
-    done: the message of that exception if the block succeeded. Otherwise the error is the message.
+    done: the message of the KeyboardInterrupt if the block succeeded. If the block raised
+        errors.Failed, the text of that error is used instead.
     """
 
     def __init__(self, done: str = "") -> None:

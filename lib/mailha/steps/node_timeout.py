@@ -2,10 +2,13 @@
 """The node timeout: how many seconds a node can be unresponsive before its peer fences it.
 
 This is Corosync's token timeout. After it expires, Corosync waits for a consensus on the new
-membership, by default for even longer. corosync.conf(5) allows a short consensus timeout for two
-nodes. With that change alone, a node that stalls for little more than half the token timeout would
-be lost: knet has marked its links as down by then, and needs two pings before it uses them again.
-So the ping interval is shortened to fit within the consensus timeout. bench/stalls measures this.
+membership, by default for longer than the token timeout itself. corosync.conf(5) allows a short
+consensus timeout for two nodes, so this module sets one.
+
+With that change alone, a node that stalls for little more than half the token timeout would be
+declared lost: knet has marked its links as down by then, and needs two pings before it uses them
+again. So the ping interval is shortened, too, until two pings fit within the consensus timeout.
+bench/stalls measures this.
 """
 
 from __future__ import annotations
@@ -20,7 +23,10 @@ from mailha.steps import corosync
 from mailha.steps.step import Step
 
 PHYSICAL, VIRTUAL = 3, 10
-"""The defaults, in seconds. A busy host can stall a virtual machine for several seconds."""
+"""The default timeouts for physical and for virtual machines, in seconds.
+
+A busy host can stall a virtual machine for several seconds.
+"""
 
 MAXIMUM = 20
 """The maximum, in seconds.
@@ -29,21 +35,26 @@ The two sides of a network split notice it at different times, up to a fifth of 
 apart. The fencing delay of 8 s and the watchdog's reserve of 5 s must cover that difference.
 """
 
-CONSENSUS, PING_INTERVAL, PING_TIMEOUT = 600, 200, 500
-"""Corosync settings, in milliseconds.
+CONSENSUS = 600
+"""Corosync's consensus timeout, in milliseconds."""
 
-The ping timeout is a sixth of the token timeout, and at least PING_TIMEOUT. For a few seconds after
-a link was down, knet waits up to ten times as long. With the default of half the token timeout,
-knet would not abandon a flapping link before the node is lost.
+PING_INTERVAL = 200
+"""knet's ping interval, in milliseconds."""
+
+PING_TIMEOUT = 500
+"""The minimum of knet's ping timeout, in milliseconds. Above it, a sixth of the token timeout.
+
+For a few seconds after a link was down, knet waits up to ten times the ping timeout. With its
+default of half the token timeout, knet would not abandon a flapping link before the node is lost.
 """
 
-RELOAD = 30.0
+RELOAD_TIMEOUT = 30.0
 
 _COMMENT = "# The node timeout; 'mailha setup --change' changes it."
 
 _REPLACED = re.compile(rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stops .*"
                        r"|(?:token|consensus|knet_ping_interval|knet_ping_timeout) *:.*)\n")
-"""Matches the lines that set the previous timeout. Earlier releases wrote the second comment."""
+"""Matches the lines that set the previous timeout. "# A busy host" is from earlier releases."""
 
 
 def timeout_error(text: str) -> str:
@@ -110,6 +121,6 @@ class SetNodeTimeout(Step):
         """Write both files, and reload Corosync. Raises errors.Failed."""
         corosync.require_both(self._nodes)
         corosync.edit(self._nodes, lambda text: with_timeout(text, self._seconds))
-        if not wait_until(RELOAD, self.done):
+        if not wait_until(RELOAD_TIMEOUT, self.done):
             raise errors.Failed(f"Corosync has not applied the new settings in {corosync.FILE}",
                                 remedy="see 'journalctl -u corosync' on both nodes")

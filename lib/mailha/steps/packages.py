@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Install the site's packages on the standby, in the same versions as on the source node.
 
+The source node is the one that already runs the site. A "source package" is something else: the
+package from which binary packages are built.
+
 This module decides what to install. steps/apt.py and steps/rpm.py run the package manager.
 """
 
@@ -20,7 +23,10 @@ from mailha.steps.step import Step
 
 MTA = "mail-transport-agent"
 FIREWALLS = ("nftables", "iptables")
-"""Machine packages that fail2ban needs for banning, although it only recommends them."""
+"""Packages that fail2ban needs for banning, although it only recommends them.
+
+They belong to the machine and not to the site, so they would otherwise not be installed.
+"""
 TIMEOUT = 4 * 3600.0
 
 _is_kernel = matcher(["linux-image*", "linux-modules*", "linux-generic*", "linux-virtual*",
@@ -82,7 +88,8 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
     else:
         manager, architecture = rpm.manager(machine), os.uname().machine
         version = version.partition(".")[0] if manager == "dnf" else version
-        # rpm has no record of manual installations. Only the site's packages are requested.
+        # rpm has no record of manual installations. So treat the site's packages as manual, and
+        # all others as automatic.
         details = {name: {"automatic": package.kind != SITE}
                    for name, package in database.packages.items()}
     return {"system": f"{release.get('ID', 'linux')} {version} ({architecture})",
@@ -92,7 +99,7 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
                 **details.get(name, {})} for name, package in database.packages.items()}}
 
 
-def _required(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
+def _required_packages(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
     """Return the source node's packages that the standby must have."""
     pending = [name for name, package in source.packages.items()
                if package.kind != MACHINE and (name in needed or not package.automatic)]
@@ -120,7 +127,7 @@ def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dic
     """Return the packages to install, each with its version, or with "" if any version will do."""
     requests = {}
     aligned = set()     # source packages whose binary packages must all match the source node
-    for name in _required(source, standby, needed):
+    for name in _required_packages(source, standby, needed):
         package, present = source.packages[name], standby.packages.get(name)
         is_needed = name in needed and package.kind != MACHINE
         if present and present.configured and (present.version == package.version or not is_needed):
@@ -132,7 +139,8 @@ def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dic
             aligned.update(source.packages[dependency].source for dependency in package.strict
                            if dependency in source.packages
                            and source.packages[dependency].kind != MACHINE)
-    # The old and new versions, for the siblings that only the standby has.
+    # Packages that only the standby has must follow the others from the same source package.
+    # "changes" maps a source package and its old version to the new version.
     changes = {}
     for name, present in standby.packages.items():
         sibling = source.packages.get(name)
@@ -153,7 +161,11 @@ class PackagePlan:
 
 
 class _Comparison:
-    """The packages of both nodes, and the requests for the standby's package manager."""
+    """The packages of both nodes, and the requests for the standby's package manager.
+
+    model: the software of the source node.
+    present: the software of the standby.
+    """
 
     def __init__(self, source: SiteNode, standby: SiteNode, needed: Sequence[str],
                  machine_sources: Sequence[str]) -> None:
@@ -217,12 +229,12 @@ class _Comparison:
             raise errors.Failed(
                 f"the packages from {source} would remove {errors.join_names(lost)} from {standby}",
                 remedy=f"if {standby} does not need them: apt remove {' '.join(lost)}")
-        newer = [name for name, version in install.items() if name in self._needed
-                 and name in self.model.packages and self.model.packages[name].kind != MACHINE
-                 and self.model.packages[name].version != version]
-        if newer:
+        mismatched = [name for name, version in install.items() if name in self._needed
+                      and name in self.model.packages and self.model.packages[name].kind != MACHINE
+                      and self.model.packages[name].version != version]
+        if mismatched:
             raise errors.Failed(
-                f"apt would give {standby} a different version of {errors.join_names(newer)}",
+                f"apt would give {standby} a different version of {errors.join_names(mismatched)}",
                 remedy=f"update the first machine: apt update && apt upgrade on {source}")
         kernels = [name for name in install if _is_kernel(name)]
         if kernels:
@@ -280,9 +292,9 @@ class InstallPackages(Step):
             standby.call(apt.repair, timeout=TIMEOUT)
         comparison = self._compare()
         changes = comparison.simulate()
-        model = comparison.model.packages
+        originals = comparison.model.packages
         new = [name for name in changes.install
-               if name in model and name not in comparison.present.packages]
+               if name in originals and name not in comparison.present.packages]
         if changes.install and comparison.model.manager != "apt":
             standby.call(rpm.install, timeout=TIMEOUT, requests=comparison.requests,
                          files=comparison.repositories)
@@ -294,9 +306,9 @@ class InstallPackages(Step):
                 selections=source.call(apt.debconf_selections, new=new, changed=changes.install),
                 automatic=[name for name in changes.install
                            if name in present and present[name].automatic
-                           or name in new and model[name].automatic],
+                           or name in new and originals[name].automatic],
                 start=source.call(apt.running_units,
-                                  packages=[name for name in new if model[name].kind == BASE]))
+                                  packages=[name for name in new if originals[name].kind == BASE]))
         if standby.exists(apt.UNFINISHED):
             return standby.call(apt.finish, timeout=TIMEOUT) or None
         return None

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Add Postfix to a running cluster.
 
-The mail server is not restarted. Postfix is started on the mail disk before the cluster has its
-resource. If that start fails, no failover happens, and Postfix continues as before. Otherwise the
-cluster finds it running.
+The mail server is not restarted. Postfix is first started by hand, with its queue on the mail disk,
+and only then gets its resource. So a failed start causes no failover, and Postfix continues as
+before. After a successful start, Pacemaker's probe finds Postfix already running.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from mailha.site.node import CommandFailed, install_hint, rsync
 from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 
-COPIED = ("/etc/postfix", "/etc/aliases", "/etc/aliases.db")
+FILES_TO_COPY = ("/etc/postfix", "/etc/aliases", "/etc/aliases.db")
 """The files that Postfix needs on the standby of a cluster without config-sync."""
 
 MOVED = "moved"
@@ -49,11 +49,11 @@ for part in maildrop hold; do
 -exec mv -t {DEFAULT_QUEUE}/$part {{{{}}}} +
 done
 fi"""
-"""Moves messages back to the node's local queue after a start moved them to the mail disk."""
+"""Moves messages from the queue on the mail disk back to the local queue, for a rollback."""
 
 FSTAB = "/etc/fstab"
 
-BINDS = f"""awk -v queue={DEFAULT_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
+LIST_BIND_MOUNTS = f"""awk -v queue={DEFAULT_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
     (index($1, queue) == 1 || index($2, queue) == 1) {{ print $1, $2, $4 }}' {FSTAB}"""
 """Prints the source, target and options of the bind mounts into and out of the queue directory."""
 
@@ -97,7 +97,8 @@ class CopyQueueMounts(Step):
 
     def _missing(self) -> list[list[str]]:
         """Return the source, target and options of each mount that only the active node has."""
-        on_active, on_standby = ([line.split() for line in node.query(BINDS).splitlines()]
+        on_active, on_standby = ([line.split()
+                                  for line in node.query(LIST_BIND_MOUNTS).splitlines()]
                                  for node in (self._active, self.node))
         return [row for row in on_active if row[1] not in [target for _, target, _ in on_standby]
                 and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")]
@@ -190,12 +191,12 @@ class AddPostfix(Step):
 
         No message is lost: the standby deletes its files only after the copy.
         """
-        standby, drop = self._pair.standby, f"{DEFAULT_QUEUE}/maildrop"
+        standby, maildrop = self._pair.standby, f"{DEFAULT_QUEUE}/maildrop"
         units.stop(standby, PRODUCT.units)
         if standby.run(TO_MAILDROP, timeout=units.STOP_TIMEOUT):
             rsync(standby, self.node, ["--archive", f"--include={MOVED}*", "--exclude=*"],
-                  f"{drop}/", f"{drop}/", timeout=data.COPY_TIMEOUT)
-            standby.run(f"find {drop} -name '{MOVED}*' -delete")
+                  f"{maildrop}/", f"{maildrop}/", timeout=data.COPY_TIMEOUT)
+            standby.run(f"find {maildrop} -name '{MOVED}*' -delete")
 
     def _roll_back(self) -> None:
         """Start Postfix on both nodes as before."""
@@ -213,8 +214,8 @@ class AddPostfix(Step):
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""
         pair = self._pair
-        # With a profile from an earlier release, config-sync skips a file that contains the node's
-        # address.
+        # Copy the table of trusted addresses directly. It contains the node's address, and with a
+        # profile from an earlier release config-sync skips such files.
         table = programs.POSTFIX.files[-1]
         pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
         self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION_TIMEOUT)
@@ -228,6 +229,6 @@ class AddPostfix(Step):
         if pair.site.sync:
             self.node.run(f"mailha sync push {pair.site.sync} --timeout 600", timeout=630)
             return
-        for path in filter(self.node.exists, COPIED):
+        for path in filter(self.node.exists, FILES_TO_COPY):
             pair.standby.back_up(path)
             rsync(self.node, pair.standby, ["--archive"], path, "/etc/")

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rehearsal: the site runs from the copy on each node, and the results are compared.
+"""The rehearsal: each node runs the site from the copy on the mail disk, and setup compares them.
 
 The resource agents are called directly, in the order in which Pacemaker will call them. So the
-cluster has no resources yet, and a rollback does not need the cluster. Apart from the guards, a
-rehearsal only writes to /run and adds mounts, so a power cut undoes it.
+cluster has no resources yet, and a rollback does not need the cluster. Apart from the systemd
+drop-ins that guard the units, a rehearsal only writes to /run and adds mounts, so a power cut
+undoes it.
 
 Clients are locked out by IPAddressDeny= on each unit. That works in both directions, so no message
 can leave either. SSH, Corosync and the firewall are not affected.
@@ -28,7 +29,7 @@ from mailha.steps import configuration, data, units
 from mailha.steps.data import CopyState
 from mailha.steps.state import Uncommitted
 
-LOCKOUT = "zz-mailha-lockout.conf"
+LOCKOUT_DROP_IN = "zz-mailha-lockout.conf"
 
 LISTEN_TIMEOUT = 60.0
 """Seconds to wait after the start for all services to listen."""
@@ -135,7 +136,7 @@ class Baseline(Uncommitted):
 
 
 class LockoutBreached(errors.Failed):
-    """A client has delivered a message to the copy, so it is missing from the original."""
+    """A client has delivered a message to the copy, so the original data lacks that message."""
 
 
 class Rehearse(Uncommitted):
@@ -163,13 +164,13 @@ class Rehearse(Uncommitted):
         observed = self._findings.observed[self.node.name] = self.node.call(
             observation.banners, address=self.site.ip, ports=sorted(_ports(self.site)),
             nodes=self.site.nodes, timeout=4 * observation.REPLY_TIMEOUT)
-        before = self._count()
+        before = self._count_messages()
         self._compare_counts(before)
         result = self._send_test(observed)
         self._findings.counts = self._require_no_new_mail(before)
         end(self.node, self.site)
         self._copy.rehearsals.append((begin, data.clock(self.node)))
-        self._compare()
+        self._compare_nodes()
         listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
         counted = f"mailboxes: {len(before)}, messages: {sum(before.values())}" if before else \
             "found no messages to count"
@@ -186,7 +187,7 @@ for unit in {shlex.join(names)}; do
     case $unit in *.socket) section=Socket ;; *) section=Service ;; esac
     mkdir -p "/run/systemd/system/$unit.d"
     printf '[%s]\\nIPAddressDeny=any\\nIPAddressAllow=\\nIPAddressAllow=%s\\n' $section \\
-        {shlex.quote(allowed)} >"/run/systemd/system/$unit.d/{LOCKOUT}"
+        {shlex.quote(allowed)} >"/run/systemd/system/$unit.d/{LOCKOUT_DROP_IN}"
 done
 systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
@@ -202,18 +203,18 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
         if wait_until(REACH_TIMEOUT, reaches_all):
             return
         closed = [port for port in expected if port not in reached]
-        inside = self.node.call(observation.reachable, address=ip, ports=closed)
+        open_locally = self.node.call(observation.reachable, address=ip, ports=closed)
         target = f"port {errors.join_names(list(map(str, closed)))} of {ip} on {self.node.name}"
-        if not inside:
+        if not open_locally:
             raise errors.Failed(f"nothing is listening on {target}",
                                 remedy="configure the services to listen on all addresses")
-        network = "; if they are open, the network might not allow a floating address, as in " \
+        cloud_hint = "; if they are open, the network might not allow a floating address, as in " \
             "most clouds"
         raise errors.Failed(f"{self._peer.name} cannot reach {target}",
                             remedy=f"open the ports in the firewall on {self.node.name}"
-                                   f"{'' if reached else network}")
+                                   f"{'' if reached else cloud_hint}")
 
-    def _count(self) -> dict[str, int]:
+    def _count_messages(self) -> dict[str, int]:
         return self.node.call(messages.count, server=self.site.contents.server,
                               directories=self._directories, timeout=2 * messages.LISTING)
 
@@ -240,7 +241,8 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
                 messages.send_test, server=self.site.contents.server, address=self.site.ip,
                 recipient=recipient, directories=self._directories, queues=queues(self.site),
                 timeout=messages.LISTING)
-            # A user's mail may be forwarded to another server, which is locked out.
+            # A user's mail may be forwarded to another server, which is locked out. In that case
+            # try the next recipient.
             if outcome["code"] == 250:
                 break
         if outcome is None:
@@ -256,7 +258,7 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
     def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
         """Return the current counts. Raises LockoutBreached if a real message has arrived."""
-        after = self._count()
+        after = self._count_messages()
         places = [f"the mailbox {name}" for name, number in after.items()
                   if number > before.get(name, 0) and number - before.get(name, 0)
                   > self.node.call(messages.count_tests, mailbox=name, timeout=messages.LISTING)]
@@ -270,7 +272,7 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
                        "asks before it erases the disk")
         return after
 
-    def _compare(self) -> None:
+    def _compare_nodes(self) -> None:
         """Raise errors.Failed if the standby behaves differently from the original node."""
         first, second = (self._findings.observed.get(node.name) for node in self.pair.nodes)
         if first is not None and second is not None:
@@ -286,7 +288,10 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
 
 def _is_generated(item: str, *values: str | None) -> bool:
-    """Return True if a server generates a certificate at each start, as Exim may do."""
+    """Return True if the item is a certificate that differed in each observation.
+
+    Such a certificate is generated at each start, as Exim may do, so the difference is harmless.
+    """
     return item.startswith("the certificate") and "none" not in values \
         and len(set(filter(None, values))) == len(values)
 
@@ -330,7 +335,7 @@ def end(node: SiteNode, site: Site) -> None:
             call_agent(node, resource, "stop")
         # A local connection may have started a unit through its socket.
         units.stop(node, site.contents.guarded)
-        node.run(f"rm -f /run/systemd/system/*.d/{LOCKOUT}; systemctl daemon-reload\n"
+        node.run(f"rm -f /run/systemd/system/*.d/{LOCKOUT_DROP_IN}; systemctl daemon-reload\n"
                  f"systemctl reset-failed -- {shlex.join(site.contents.guarded)} 2>/dev/null || :\n"
                  f"rm {REHEARSAL}", timeout=units.RELOAD_TIMEOUT)
 

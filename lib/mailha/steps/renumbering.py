@@ -31,12 +31,12 @@ TIMEOUT = 600.0
 
 CONTAINER_DIRECTORIES = {f"/var/lib/{name}" for name in (
     "docker", "containerd", "containers", "lxc", "lxd", "incus", "machines")}
-"""The ids in a container belong to the container's own accounts."""
+"""Not scanned, because the ids in a container belong to the container's own accounts."""
 _CONTAINER = re.compile(r"/(machine\.slice|docker|lxc\.payload[^/]*|docker-\w+\.scope)(/|$)")
 _SERVICE = re.compile(r"/system\.slice/(?:[^/]+\.slice/)*([^/]+\.service)")
 
 _must_not_stop = matcher(["ssh.*", "ssh@*", "sshd*", "dbus*", "systemd-*"])
-"""Setup's SSH connection depends on these services, so they are only restarted at the end."""
+"""Setup's SSH connection needs these services, so they keep running until a final restart."""
 
 
 class FileOwner(NamedTuple):
@@ -102,8 +102,8 @@ def _run(machine: Machine, journal: RenumberingJournal) -> list[str]:
         raise errors.Failed(f"another program is changing {PASSWD}", remedy="try again")
     try:
         stopped = _stop_services(machine, journal)
-        # Files are changed only after the ids. If the ids are still unchanged, scan again, because
-        # an earlier scan may have missed new files.
+        # The files' owners change only after the ids in /etc/passwd and /etc/group. If no id has
+        # changed yet, it is safe to scan again, which finds files created since an earlier scan.
         if journal.files is None or all(
                 int(row[2]) != ids[row[0]]
                 for path, ids in ((PASSWD, journal.uids), (GROUP, journal.gids))
@@ -118,7 +118,7 @@ def _run(machine: Machine, journal: RenumberingJournal) -> list[str]:
             _set_owner(machine, FileOwner(*entry))
     finally:
         lock.release()
-        # Each of these programs is optional.
+        # Restore the SELinux labels and flush the account caches. Any of these may be missing.
         machine.children.run(["sh", "-c", f"restorecon {PASSWD} {GROUP}; nscd -i passwd -i group; "
                               "sss_cache -E; sync"], timeout=TIMEOUT)
         remarks = _restart_services(machine, journal.restart)
@@ -143,7 +143,7 @@ def _set_columns(machine: Machine, path: str, columns: dict[int, dict[str, int]]
     machine.files.write_atomic(path, os.fsencode("".join(f"{':'.join(row)}\n" for row in rows)))
 
 
-def _mapping(machine: Machine, path: str, ids: dict[str, int]) -> dict[int, int]:
+def _old_to_new_ids(machine: Machine, path: str, ids: dict[str, int]) -> dict[int, int]:
     """Return the new id for each old one. Ids that another name keeps, such as 0, are left out."""
     rows = [row for row in _rows(machine, path) if len(row) > 3 and row[2].isdigit()]
     kept = {row[2] for row in rows if row[0] not in ids}
@@ -153,7 +153,8 @@ def _mapping(machine: Machine, path: str, ids: dict[str, int]) -> dict[int, int]
 def _processes(machine: Machine, uids: dict[str, int],
                gids: dict[str, int]) -> tuple[list[str], list[str]]:
     """Return the services that use these accounts, and the processes outside any service."""
-    old_uids, old_gids = _mapping(machine, PASSWD, uids), _mapping(machine, GROUP, gids)
+    old_uids, old_gids = _old_to_new_ids(machine, PASSWD, uids), _old_to_new_ids(machine, GROUP,
+                                                                                 gids)
     names = {row[2]: row[0] for row in _rows(machine, PASSWD) if len(row) > 3}
     services, others = set(), []
     for pid in filter(str.isdigit, machine.files.names("/proc")):
@@ -183,7 +184,10 @@ def _systemctl(machine: Machine, *arguments: str) -> str:
 
 
 def _stop_services(machine: Machine, journal: RenumberingJournal) -> list[str]:
-    """Stop and return the services that use the accounts. The site's services stay stopped."""
+    """Stop and return the services that use the accounts.
+
+    The journal notes them for a restart, except for the site's services, which stay stopped.
+    """
     services = _processes(machine, journal.uids, journal.gids)[0]
     if services:
         database = PackageDatabase(machine)
@@ -203,7 +207,7 @@ def _restart_services(machine: Machine, units: list[str]) -> list[str]:
     remarks = []
     commands = [("restart", unit) for unit in units if not unit.startswith(("ssh@", "sshd@"))]
     if any(unit.startswith("dbus") for unit in units):
-        # These do not reconnect to a new bus.
+        # logind does not reconnect to a restarted D-Bus, so restart it, too.
         commands += [("try-restart", "systemd-logind.service")]
     for verb, unit in commands:
         try:
@@ -231,11 +235,12 @@ def _local_files(machine: Machine) -> Iterator[tuple[str, os.stat_result]]:
 
 
 def _scan(machine: Machine, journal: RenumberingJournal) -> None:
-    uids, gids = _mapping(machine, PASSWD, journal.uids), _mapping(machine, GROUP, journal.gids)
+    uids, gids = _old_to_new_ids(machine, PASSWD, journal.uids), _old_to_new_ids(machine, GROUP,
+                                                                                 journal.gids)
     journal.primary = {row[0]: gids[int(row[3])] for row in _rows(machine, PASSWD)
                        if len(row) > 3 and row[3].isdigit() and int(row[3]) in gids}
     if machine.files.exists(STATOVERRIDE):
-        # dpkg stores names, which stay valid, or "#104".
+        # dpkg stores either names, which stay valid, or ids such as "#104", which must change.
         numbers = [{f"#{old}": f"#{new}" for old, new in ids.items()} for ids in (uids, gids)]
         old_text = os.fsdecode(machine.files.read(STATOVERRIDE))
         text = re.sub(r"(?m)^(\S+) (\S+)", lambda match: " ".join(

@@ -49,7 +49,8 @@ class RevokeSecrets(Step):
         key, secret = digests(self.node)
         if key == self._old[0]:
             name = self._pair.site.standby
-            # The fencing test of the old machine proves nothing about the new one.
+            # Remove the old machine's keys. Forget its fencing test, too, which proves nothing
+            # about the new machine.
             self.node.run(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
 [ ! -e {AUTHORIZED} ] ||
     sed -i --follow-symlinks '/ {COMMENT}$/d; / {access.COMMENT}$/d' {AUTHORIZED}
@@ -72,7 +73,7 @@ def has_key(pair: Pair) -> bool:
 
 
 class CopyMailhaFiles(Step):
-    """Copy the site list and the passwords. config-sync never copies these files."""
+    """Copy /etc/mailha and the fencing passwords. config-sync never copies these files."""
 
     title = "copy the site list, the alert settings and the fencing passwords"
 
@@ -169,8 +170,8 @@ def backing_sizes(pair: Pair) -> list[int]:
 def require_other_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed if a disk of the new machine is a backing disk of the active node.
 
-    The check writes nothing. DRBD has written a random number into the last block of a backing
-    disk.
+    The check only reads: it compares the last block of the disks. That block is unique, because
+    DRBD has written a random number into it.
     """
     def last_block(node: SiteNode, path: str) -> str:
         return node.run(f"""disk={shlex.quote(path)}
@@ -238,7 +239,7 @@ class PutInService(SetService):
     """Allow the new node to run resources."""
 
     def done(self) -> bool:
-        """Return False: an earlier step of the same plan takes the node out of service."""
+        """Return False: the node may be in service now, but an earlier step will take it out."""
         return False
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Copy the files that define package repositories from the source to the standby.
+"""Copy the files that define package repositories from the source node to the standby.
 
 They are transferred as JSON: for each path its mode and its bytes, decoded as Latin-1.
 """
@@ -16,11 +16,11 @@ from mailha.node.machine import Machine
 
 _SOURCES = ("/etc/apt/sources.list", "/etc/apt/sources.list.d/*.list",
             "/etc/apt/sources.list.d/*.sources")
-_OTHERS = ("/etc/apt/trusted.gpg", "/etc/apt/trusted.gpg.d/*", "/etc/apt/auth.conf",
-           "/etc/apt/auth.conf.d/*", "/etc/apt/preferences", "/etc/apt/preferences.d/*")
-_PARTS = {"/etc/apt/sources.list": "mailha.list", "/etc/apt/trusted.gpg": "mailha.gpg",
-          "/etc/apt/auth.conf": "mailha.conf", "/etc/apt/preferences": "mailha.pref"}
-"""The source's main files are stored as fragments in the standby's *.d directories."""
+_OTHER_FILES = ("/etc/apt/trusted.gpg", "/etc/apt/trusted.gpg.d/*", "/etc/apt/auth.conf",
+                "/etc/apt/auth.conf.d/*", "/etc/apt/preferences", "/etc/apt/preferences.d/*")
+_FRAGMENT_NAMES = {"/etc/apt/sources.list": "mailha.list", "/etc/apt/trusted.gpg": "mailha.gpg",
+                   "/etc/apt/auth.conf": "mailha.conf", "/etc/apt/preferences": "mailha.pref"}
+"""The name in the standby's *.d directory for each main file of the source node."""
 
 
 def read(machine: Machine, patterns: Iterable[str]) -> dict[str, Any]:
@@ -52,23 +52,24 @@ def _entries(path: str, text: str) -> list[tuple[str, set[tuple[str, str]]]]:
     """Return the enabled entries for binary packages, each with its pairs of URI and suite."""
     text = re.sub(r"(?m)^[ \t]*#.*\n?", "", text)
     if not path.endswith(".sources"):
-        return [(match[0], {(_plain(match[1]), match[2])}) for match in re.finditer(
+        return [(match[0], {(_normalize_uri(match[1]), match[2])}) for match in re.finditer(
             r"(?m)^[ \t]*deb[ \t]+(?:\[.*?\][ \t]*)?(\S+)[ \t]+(\S+).*", text)]
     entries = []
     for stanza in re.split(r"\n\s*\n", text):
         fields = {name.lower(): value.split() for name, value in
                   re.findall(r"(?m)^([\w-]+):(.*(?:\n[ \t].*)*)", stanza)}
         if "deb" in fields.get("types", ()) and fields.get("enabled") != ["no"]:
-            entries.append((stanza.strip(), {(_plain(uri), suite) for uri in fields.get("uris", ())
-                                             for suite in fields.get("suites", ())}))
+            entries.append((stanza.strip(),
+                            {(_normalize_uri(uri), suite) for uri in fields.get("uris", ())
+                             for suite in fields.get("suites", ())}))
     return entries
 
 
-def _plain(uri: str) -> str:
+def _normalize_uri(uri: str) -> str:
     return re.sub(r"^https?://([^/]*@)?", "", uri).rstrip("/")
 
 
-def _keys(text: str) -> list[str]:
+def _signing_key_paths(text: str) -> list[str]:
     return [path for value in re.findall(r"(?i)signed-by(?:=|:[ \t]*)(/[^\]\n]*)", text)
             for path in re.split(r"[,\s]+", value) if path.startswith("/")]
 
@@ -76,8 +77,8 @@ def _keys(text: str) -> list[str]:
 def read_apt(machine: Machine) -> dict[str, Any]:
     """Return apt's source lists, keys, credentials and pins."""
     sources = read(machine, _SOURCES)
-    keys = [glob.escape(key) for _, text in sources.values() for key in _keys(text)]
-    return {**read(machine, [*keys, *_OTHERS]), **sources}
+    keys = [glob.escape(key) for _, text in sources.values() for key in _signing_key_paths(text)]
+    return {**read(machine, [*keys, *_OTHER_FILES]), **sources}
 
 
 def _is_usable(machine: Machine, uri: str) -> bool:
@@ -105,19 +106,19 @@ def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> di
         if not entries:
             continue
         text = "\n\n".join(entries) + "\n"
-        for key in set(_keys(text)):
+        for key in set(_signing_key_paths(text)):
             if key in files and not machine.files.exists(key):
                 keys[key] = files[key]
                 text = text.replace(key, prefix + key)
-        target = f"{path}.d/{_PARTS[path]}" if path in _PARTS else path
+        target = f"{path}.d/{_FRAGMENT_NAMES[path]}" if path in _FRAGMENT_NAMES else path
         while machine.files.exists(target):
             target = f"{os.path.dirname(target)}/mailha-{os.path.basename(target)}"
         lists[target] = [mode, text]
     if not lists:
         return {}
     for path, content in files.items():
-        if path.startswith(_OTHERS[::2]) and local_files.get(path, [0, None])[1] != content[1]:
-            target = f"{path}.d/{_PARTS[path]}" if path in _PARTS else path
+        if path.startswith(_OTHER_FILES[::2]) and local_files.get(path, [0, None])[1] != content[1]:
+            target = f"{path}.d/{_FRAGMENT_NAMES[path]}" if path in _FRAGMENT_NAMES else path
             if not machine.files.exists(target):
                 keys[target] = content
     return {**keys, **lists}

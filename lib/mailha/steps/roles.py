@@ -17,11 +17,13 @@ from mailha.steps.step import Step
 from mailha.sync import ssh
 
 QUERY_TIMEOUT = 30.0
+"""Timeout for a Pacemaker query, in seconds."""
+
 PUSH_TIMEOUT = 120.0
-"""Timeouts for a Pacemaker query and for a config-sync comparison of the nodes, in seconds."""
+"""Timeout for a config-sync comparison of the nodes, in seconds."""
 
 CONFIG_SYNC = "config-sync"
-"""The value of --ignore that allows a task to start although the configuration differs."""
+"""The value of --ignore that lets a command start although the nodes' configurations differ."""
 
 
 class ClusterStep(Step):
@@ -77,7 +79,7 @@ class SwitchOverTo(ClusterStep):
     def apply(self) -> None:
         """Switch over, and wait. Raises errors.Failed with the cause if the start fails."""
         service = self._service
-        if service.node(self._status()) == self._target:        # crm_resource would refuse that
+        if service.node(self._status()) == self._target:        # crm_resource would refuse a move
             self.node.run(f"crm_resource --quiet --resource {service.server} --clear")
             cluster.wait_until_idle(self.node)
         else:

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Minimal dnf and zypper support for steps/packages.py. Only apt is tested on real machines.
 
-rpm packages do not start their services, and neither tool removes a package unless asked to.
+Unlike with apt, no precautions are needed: rpm packages do not start their services, and neither
+tool removes a package unless asked to.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
         result = machine.children.run(command, timeout=TIMEOUT, accept=range(256))
     finally:
         shutil.rmtree(machine.root + SCRATCH, ignore_errors=True)
-    # dnf also fails after a successful simulation, because the answer was "no".
+    # With --assumeno, dnf exits with an error even after a successful simulation.
     if result.code and b"Operation aborted" not in result.stdout + result.stderr:
         raise errors.Failed(
             f"{tool} cannot install the packages: {_cause(result.stdout + result.stderr)}",

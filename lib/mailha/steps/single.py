@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Turn a pair back into a single server, which keeps the mail disk and the floating addresses.
 
-At each boot one unit does what the cluster did before it started the services. /etc/fstab cannot do
-that: a path that stays on the machine must be bound before the mount of its parent hides it. The
-unit and its script do not need mailha, so the package can be removed.
+At each boot one systemd unit mounts the disk and the directories and adds the addresses, as the
+cluster did. /etc/fstab cannot do that: a path that stays on the machine must be bound before the
+mount of its parent hides it. The unit and its script do not need mailha, so the package can be
+removed.
 """
 
 from __future__ import annotations
@@ -132,7 +133,7 @@ def require_good_copy(node: SiteNode, resources: Sequence[str]) -> None:
 
 
 class VerifyCopy(Step):
-    """Check the active node's copy again, because the plan may be from an interrupted run."""
+    """Check the active node's DRBD disk again: the plan may be from an earlier, interrupted run."""
 
     title = "verify that this node's DRBD disk is up to date"
 
@@ -142,7 +143,7 @@ class VerifyCopy(Step):
         self._single = single
 
     def done(self) -> bool:
-        """Return True if the standby has left, after which its copy cannot become newer."""
+        """Return True if the standby has left the cluster, so its data cannot become newer."""
         return not self._standby.exists(corosync.FILE) \
             or self._single.has_watchdog and watchdog.StopPacemaker(self._standby).done()
 
@@ -152,7 +153,7 @@ class VerifyCopy(Step):
 
 
 class StopTimer(Step):
-    """Stop the probes and alerts of a node."""
+    """Stop mailha-watch.timer, which probes mail flow and sends alerts."""
 
     title = "stop the timer that checks mail flow and sends alerts"
 
@@ -183,7 +184,8 @@ class LeaveCluster(Step):
     def apply(self) -> None:
         """Stop the cluster and archive its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
-            # Stopping the MTA resource would start the relay, which uses a different queue.
+            # Remove the relay for local mail first. Otherwise stopping the MTA resource would
+            # start the relay, which uses a different queue.
             self.node.run(programs.REMOVE_RELAY)
         self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP_TIMEOUT)
         for place in self._single.places:
@@ -220,7 +222,7 @@ class RemoveMirror(Step):
         """Remove the resource. Raises errors.Failed if its device is in use."""
         name = shlex.quote(self._resource)
         self.node.run(f"! drbdadm status {name} >/dev/null 2>&1 || drbdadm down {name}")
-        # A failed disk on the standby must not keep the mail services down.
+        # Only warn if this fails: a broken disk on the standby must not keep the mail down.
         is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}",
                                   timeout=drbd.METADATA_TIMEOUT)
         self.node.run(f"mv {shlex.quote(resource_file(self._resource))} {BACKUP_DIRECTORY}; sync",
@@ -285,14 +287,14 @@ sync; systemctl daemon-reload""", timeout=units.STOP_TIMEOUT)
                                 remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup "
                                        "--undo' again")
         failed = units.start(self.node, single.units)
-        if not wait_until(LISTEN_TIMEOUT, lambda: not self._closed()):
+        if not wait_until(LISTEN_TIMEOUT, lambda: not self._closed_ports()):
             raise errors.Failed(
-                f"nothing is listening on port {self._closed()[0]} of {self.node.name}",
+                f"nothing is listening on port {self._closed_ports()[0]} of {self.node.name}",
                 remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again")
         return "\n".join(f"warning: {name} did not start; see 'journalctl -u {name}'"
                          for name in failed) or None
 
-    def _closed(self) -> list[int]:
+    def _closed_ports(self) -> list[int]:
         return sorted(set(self._single.ports) - listening(self.node))
 
 

@@ -8,19 +8,22 @@ from mailha.site.node import DIRECTORY, SiteNode
 from mailha.steps.step import Step
 
 PLAN = f"{DIRECTORY}/plan.json"
-"""The site that is being moved. Exists as long as the move is under way."""
+"""The site that is being moved, as JSON. The file exists as long as the move is under way."""
 
 PAUSED = f"{DIRECTORY}/paused"
-"""The units that were stopped in order to test the original node's fencing."""
+"""Lists the units that were stopped in order to test the original node's fencing."""
 
 BEGUN = f"{DIRECTORY}/begun"
-"""The copy has begun. A move that is interrupted now is rolled back, not resumed."""
+"""Exists once the copy has begun. A move that is interrupted then is rolled back, not resumed."""
 
 STOPPED = f"{DIRECTORY}/stopped"
-"""The single server is being changed and stopped. Lists the units that a rollback starts."""
+"""Exists once setup begins to change and stop the single server.
+
+It lists the units that a rollback must start.
+"""
 
 COMMITTED = f"{DIRECTORY}/committed"
-"""The point of no return: from now on the data on the mail disk is the valid copy."""
+"""Marks the point of no return: from then on the data on the mail disk is the valid copy."""
 
 REPLACED = f"{DIRECTORY}/replaced"
 """A directory with the configuration files as they were before the move changed them."""

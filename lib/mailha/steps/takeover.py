@@ -54,7 +54,7 @@ class FencePeer(ClusterStep):
 
 
 class RaiseEpoch(ClusterStep):
-    """Give this node's CIB precedence. The other node may have a newer one."""
+    """Give this node's CIB precedence, so that the other node's newer CIB cannot replace it."""
 
     title = "give this node's cluster configuration precedence when the other node returns"
 
@@ -80,12 +80,12 @@ class UseLocalCopy(ClusterStep):
         """Return True if DRBD and the cluster would promote this copy."""
         mirror = drbd.status(self._machine, QUERY_TIMEOUT).get(self._resource)
         return mirror is not None and mirror.is_up_to_date \
-            and self._newest() in ("", self._local_name)
+            and self._node_with_newest_data() in ("", self._local_name)
 
     def apply(self) -> None:
-        """Force a promotion. The handler then keeps the other copy from being promoted."""
+        """Force a promotion. DRBD's fence-peer handler then bans the other node's promotion."""
         name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUERY_TIMEOUT)
-        if self._newest() not in ("", self._local_name):
+        if self._node_with_newest_data() not in ("", self._local_name):
             self.node.run("cibadmin --delete --xml-text " + shlex.quote(
                 f'<rsc_location id="{mirrors.constraint(self._resource)}"/>'))
         self.node.run(f"""modprobe drbd 2>/dev/null || :
@@ -96,12 +96,12 @@ drbdadm secondary {name} || :
 crm_resource --quiet --cleanup --resource {mirrors.clone_of(configuration, self._resource)}""",
                       timeout=cluster.SERVING_TIMEOUT)
 
-    def _newest(self) -> str:
+    def _node_with_newest_data(self) -> str:
         return mirrors.newest(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
 
 
 class ContinueAlone(ClusterStep):
-    """End Corosync's wait for the other node. After each boot it waits again."""
+    """End Corosync's wait for the other node. This lasts only until the next boot."""
 
     title = "stop waiting for the other node"
 

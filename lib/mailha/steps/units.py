@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Write the site list and the guards, and stop or start units outside the cluster."""
+"""Write the site list and the guards, and stop or start units outside the cluster.
+
+The site list is the file on both nodes that says which units and directories move with the mail.
+A unit's guard is the systemd drop-in that lets it start only where the cluster runs it.
+"""
 
 from __future__ import annotations
 
@@ -152,7 +156,7 @@ def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
 
 
 def resume(node: SiteNode) -> None:
-    """Start the units that paused() stopped. A boot starts only the enabled ones."""
+    """Start the units that paused() stopped. A reboot would have started only the enabled ones."""
     if node.exists(PAUSED):
         start(node, node.run(f"cat {PAUSED}").split())
         node.run(f"rm {PAUSED}; systemctl stop mailha-resume.timer 2>/dev/null || :")

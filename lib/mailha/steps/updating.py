@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The steps of an update other than apt: pause config-sync, take the standby out, and reboot.
 
-An update marks its temporary changes with its name. So a second run can distinguish them from the
-administrator's maintenance or pause, and no separate record is needed.
+An update labels its temporary changes: the "standby" attribute by its id, and the pause of
+config-sync by its reason. So a second run can distinguish them from changes that the administrator
+has made, and needs no state file.
 """
 
 from __future__ import annotations
@@ -23,36 +24,36 @@ from mailha.steps.step import Step
 from mailha.steps.upgrades import REBOOT_FLAG
 from mailha.sync.settings import SyncPlaces
 
-REASON = "mailha update has not ended"
+PAUSE_REASON = "mailha update has not ended"
 
-SYNC_MONITOR = 90.0
+SYNC_MONITOR_TIMEOUT = 90.0
 
-BOOT = 1200.0
-"""Promise: a node has this many seconds to reboot, and as long again to join the cluster."""
+BOOT_TIMEOUT = 1200.0
+"""Guarantee: a node has this many seconds to reboot, and as long again to join the cluster."""
 
 
-def _mark(node: str) -> str:
+def _standby_attribute_id(node: str) -> str:
     """Return the id of the "standby" attribute when it is set by an update."""
     return f"mailha-update-{node}"
 
 
 def is_taken_out(configuration: Cib, node: str) -> bool:
     """Return True if an update has taken a node out of service."""
-    pair = configuration.by_id(_mark(node))
-    return pair is not None and pair.get("value") == "on"
+    nvpair = configuration.by_id(_standby_attribute_id(node))
+    return nvpair is not None and nvpair.get("value") == "on"
 
 
 def is_sync_paused(node: SiteNode, resource: str) -> bool:
     """Return True if an update has paused config-sync on a node."""
     return node.test(
-        f"grep -qsF '{REASON}' {shlex.quote(SyncPlaces(resource).state_directory)}/paused")
+        f"grep -qsF '{PAUSE_REASON}' {shlex.quote(SyncPlaces(resource).state_directory)}/paused")
 
 
 class PauseSync(Step):
     """Pause or resume config-sync, so that it does not undo package changes on the standby.
 
-    config-sync pauses automatically only for the packages that setup has found, not for a file such
-    as /etc/logrotate.conf.
+    config-sync pauses by itself only for the packages that setup has found. It would still undo
+    the update of a file from another package, such as /etc/logrotate.conf.
     """
 
     def __init__(self, node: SiteNode, resource: str, *, paused: bool) -> None:
@@ -70,7 +71,7 @@ class PauseSync(Step):
     def apply(self) -> None:
         """Pause or resume config-sync."""
         name = shlex.quote(self._resource)
-        self.node.run(f"mailha sync pause --reason '{REASON}' {name}" if self._paused else
+        self.node.run(f"mailha sync pause --reason '{PAUSE_REASON}' {name}" if self._paused else
                       f"mailha sync resume {name}")
 
 
@@ -90,7 +91,7 @@ class WaitForSync(ClusterStep):
 
     def apply(self) -> None:
         """Wait. If config-sync stays degraded, there is another cause, which the status shows."""
-        wait_until(SYNC_MONITOR, self.done)
+        wait_until(SYNC_MONITOR_TIMEOUT, self.done)
 
 
 class TakeOut(SetService):
@@ -104,8 +105,8 @@ class TakeOut(SetService):
         """Set the attribute, and wait for Pacemaker. Raises errors.Failed after a failover."""
         _require_mail_elsewhere(self._machine, self._service, self._name)
         command = f"crm_attribute --quiet --node {shlex.quote(self._name)} --name standby"
-        self.node.run(f"{command} --delete; {command} --id {shlex.quote(_mark(self._name))} "
-                      "--update on")
+        self.node.run(f"{command} --delete; {command} "
+                      f"--id {shlex.quote(_standby_attribute_id(self._name))} --update on")
         cluster.wait_until_idle(self.node)
 
 
@@ -156,7 +157,7 @@ class Reboot(Step):
         """Return True if no reboot is required."""
         return not self.node.exists(REBOOT_FLAG)
 
-    def _boot(self) -> str:
+    def _boot_id(self) -> str:
         """Return an id of the current boot, or "" while the node does not respond."""
         try:
             return self.node.query("cat /proc/sys/kernel/random/boot_id; "
@@ -168,20 +169,22 @@ class Reboot(Step):
         """Reboot the node.
 
         Raises errors.Failed if this node cannot serve alone, or if the other node is not back
-        within BOOT seconds.
+        within BOOT_TIMEOUT seconds.
         """
         node = self.node
         _require_mail_elsewhere(self._machine, self._service, self._name)
         require_spare_vote(local(self._machine))        # only this node's votes count afterwards
-        before = self._boot()
+        before = self._boot_id()
         with contextlib.suppress(NodeUnreachable):
             node.run("systemctl reboot")
-        if not wait_until(BOOT, lambda: self._boot() not in ("", before)):
-            raise errors.Failed(f"{node.name} is not back {BOOT / 60:.0f} minutes after its reboot",
-                                remedy="check its console")
+        if not wait_until(BOOT_TIMEOUT, lambda: self._boot_id() not in ("", before)):
+            raise errors.Failed(
+                f"{node.name} is not back {BOOT_TIMEOUT / 60:.0f} minutes after its reboot",
+                remedy="check its console")
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.query("systemctl start --no-block corosync pacemaker")
         if not wait_until(
-                BOOT, lambda: self._name in pacemaker.status(self._machine, QUERY_TIMEOUT).online):
+                BOOT_TIMEOUT,
+                lambda: self._name in pacemaker.status(self._machine, QUERY_TIMEOUT).online):
             raise errors.Failed(f"{node.name} has booted, but has not joined the cluster",
                                 remedy="see 'journalctl -b -u corosync -u pacemaker' there")

@@ -21,32 +21,37 @@ from mailha.steps import apt
 from mailha.steps.step import Step
 
 UNIT = "mailha-update.service"
-"""dpkg runs in a separate unit, so it continues if the task is killed."""
+"""dpkg runs in this separate unit, so it continues if `mailha update` is killed."""
 
 DIRECTORY = os.path.dirname(ANNOUNCEMENT)
 LOG = "/var/lib/mailha/update.log"
 REBOOT_FLAG = "/run/reboot-required"
 
-UNCHECKED, READY = 1800, 60
-"""Promise: the monitors pause for at most UNCHECKED seconds while apt runs on the active node, and
-for at most READY seconds afterwards, until the services are ready."""
+MAX_MONITOR_PAUSE = 1800
+"""Guarantee: the monitors pause for at most this many seconds while apt runs on the active node."""
+
+READY_TIMEOUT = 60
+"""Guarantee: after apt, they pause until the services are ready, for at most this many seconds."""
 
 QUERY_TIMEOUT = 600.0
 
-# Ubuntu would offer a phased update to only one of two nodes.
+# Phased updates are excluded, because Ubuntu might offer one to only one of the two nodes.
 _APT = shlex.join(["apt-get", *apt.OPTIONS, "--fix-broken",
                    "-o", "APT::Get::Never-Include-Phased-Updates=true"])
 _FORMAT = "${db:Status-Status} ${binary:Package} ${source:Package} ${Version}\\n"
 
-_ONLY_RESTARTS = """\
+_ALLOW_ONLY_RESTARTS = """\
 [ "$1" != --quiet ] || shift
 case $1 in corosync*|pacemaker*|drbd*|sbd*|dlm*) exit 101; esac
 case $2 in *restart|*reload) ! systemctl --quiet is-active "$1" || exit 0; esac
 case "$1 $2 $(systemctl is-enabled "$1" 2>&1)" in *".target restart static") exit 0; esac"""
-"""For policy-rc.d on the standby: a running service may be restarted. sshd's package also restarts
-a static target, which deb-systemd-invoke then skips."""
+"""Lines for policy-rc.d on the standby, which allow a running service to be restarted.
 
-_ON_STANDBY = f"""\
+The restart of a static target is allowed, too. sshd's package requests one, and deb-systemd-invoke
+then skips it.
+"""
+
+_PREPARE_STANDBY = f"""\
 finish() {{
     cp -a {DIRECTORY}/dbconfig/. /etc/dbconfig-common/ 2>/dev/null
     rm -rf {DIRECTORY}/dbconfig {apt.POLICY} {apt.INSTALLING}
@@ -61,19 +66,25 @@ if [ -d /etc/dbconfig-common ]; then
     find /etc/dbconfig-common -name '*.conf' -exec \\
         sed -i "s/^dbc_upgrade=.*/dbc_upgrade='false'/" {{}} + || exit
 fi"""
-"""On the standby, the dbconfig-common scripts would find no database, or a live remote one."""
+"""Installs the policy-rc.d, and disables database upgrades until finish() runs.
 
-_IN_PLACE = f"""\
+On the standby, the dbconfig-common scripts would find no database, or a live remote one.
+"""
+
+_PREPARE_ACTIVE_NODE = f"""\
 finish() {{
     for unit in $running; do
         systemctl --quiet is-active "$unit" || systemctl start "$unit"
     done
-    touch -d '{READY} seconds' {ANNOUNCEMENT}
+    touch -d '{READY_TIMEOUT} seconds' {ANNOUNCEMENT}
 }}
 running=$(systemctl list-units --plain --no-legend --state=active --type=service,socket,timer,path |
     cut -d ' ' -f 1 | grep -Ev '^(user|session|systemd|mailha|corosync|pacemaker|ssh@|run-)')
-touch -d '{UNCHECKED} seconds' {ANNOUNCEMENT} || exit"""
-"""A package may stop its service, and not start it again because the unit is disabled."""
+touch -d '{MAX_MONITOR_PAUSE} seconds' {ANNOUNCEMENT} || exit"""
+"""Pauses the monitors, and notes the running units so that finish() can start them again.
+
+A package may stop its service, and not start it again because the unit is disabled.
+"""
 
 
 class InstalledVersion(NamedTuple):
@@ -142,7 +153,7 @@ def offer(node: SiteNode) -> UpgradeOffer:
     kept_back = re.search(r"(?m)kept back:\n((?: .*\n)+)", output)
     system = re.search(r"Candidate: (\d\S*)", node.run("apt-cache policy base-files",
                                                        timeout=QUERY_TIMEOUT))
-    return UpgradeOffer(packages, {**unfinished, **_changes(output)},
+    return UpgradeOffer(packages, {**unfinished, **_parse_simulation(output)},
                         kept_back[1].split() if kept_back else [], system[1] if system else "",
                         node.exists(REBOOT_FLAG))
 
@@ -151,11 +162,11 @@ def with_dependencies(node: SiteNode, versions: Mapping[str, str]) -> dict[str, 
     """Return these upgrades together with their dependencies. Raises errors.Failed."""
     if not versions:
         return {}
-    return {**versions, **_changes(_apt(node, "plan the update",
-                                        f"{_command(versions)} --simulate"))}
+    return {**versions, **_parse_simulation(_apt(node, "plan the update",
+                                                 f"{_command(versions)} --simulate"))}
 
 
-def _changes(simulation: str) -> dict[str, str]:
+def _parse_simulation(simulation: str) -> dict[str, str]:
     return dict(re.findall(r"(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)", simulation))
 
 
@@ -173,7 +184,7 @@ def _apt(node: SiteNode, action: str, command: str, timeout: float = QUERY_TIMEO
     return f"{output}\n"
 
 
-def _counted(versions: Mapping[str, str]) -> str:
+def _format_count(versions: Mapping[str, str]) -> str:
     return f"{len(versions)} package{'s' * (len(versions) != 1)}"
 
 
@@ -182,7 +193,7 @@ class Download(Step):
 
     def __init__(self, node: SiteNode, versions: Mapping[str, str]) -> None:
         super().__init__(node)
-        self.title = f"download {_counted(versions)}"
+        self.title = f"download {_format_count(versions)}"
         self._versions = versions
 
     def done(self) -> bool:
@@ -205,14 +216,17 @@ class Install(Step):
     def __init__(self, node: SiteNode, versions: Mapping[str, str], *, in_place: bool,
                  needs_reboot: bool) -> None:
         super().__init__(node)
-        self.title = f"install {_counted(versions)}" + (
+        self.title = f"install {_format_count(versions)}" + (
             " on the active node" if in_place else "; none of the site's services will start")
         self._versions = versions
         self._in_place = in_place
         self._needs_reboot = needs_reboot
 
     def done(self) -> bool:
-        """Return True if each package is fully installed at the right version. Ignores new ones."""
+        """Return True if each package is fully installed at the right version.
+
+        Packages that the node does not have yet are ignored.
+        """
         return not self._missing()
 
     def _missing(self) -> list[str]:
@@ -225,8 +239,8 @@ class Install(Step):
         return "\n".join([
             f"exec >{LOG} 2>&1 </dev/null",
             f"export {shlex.join(f'{name}={value}' for name, value in apt.UNATTENDED.items())}",
-            _IN_PLACE if self._in_place else _ON_STANDBY,
-            # apt marks a package as manual if it is named with a version.
+            _PREPARE_ACTIVE_NODE if self._in_place else _PREPARE_STANDBY,
+            # apt marks a package as manual if it is named with a version, so restore the marks.
             "automatic=$(apt-mark showauto)",
             "trap 'code=$?; finish; apt-mark auto $automatic >/dev/null; sync; exit $code' EXIT",
             "trap 'exit 1' TERM",
@@ -240,7 +254,7 @@ class Install(Step):
     def apply(self) -> None:
         """Run apt in its unit. Raises errors.Failed with the package's error."""
         node = self.node
-        node.write(f"{DIRECTORY}/policy", apt.policy([_ONLY_RESTARTS]))
+        node.write(f"{DIRECTORY}/policy", apt.policy([_ALLOW_ONLY_RESTARTS]))
         node.write(f"{DIRECTORY}/install", self.script())
         has_passed = node.test(
             f"mkdir -p {os.path.dirname(LOG)}; systemd-run --quiet --wait --collect --unit={UNIT} "

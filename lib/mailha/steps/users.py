@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Give the standby the users and groups of the source, with the same uids and gids.
+"""Give the standby the users and groups of the source node, with the same uids and gids.
 
-The shared disk stores uids and gids, not names. The source is never changed.
+The ids must match, because the mail disk stores uids and gids, not names. The source node, which
+already runs the site, is never changed.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ FIRST_REGULAR_UID = 1000
 RESERVED = (0, 65534)
 """The ids of the users "root" and "nobody", which never change."""
 FIRST_SPARE_SYSTEM_ID, FIRST_SPARE_REGULAR_ID = 500, 50000
-"""Where the search for a free id starts: far from the ids that the source will assign next."""
+"""Where the search for a free id starts: far from the ids that the source node will assign next."""
 TIMEOUT = 3600.0
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The timer that checks mail flow and sends alerts, its settings, and the test mailbox."""
+"""Set up mailha-watch.timer, which checks mail flow and sends alerts, and its test mailbox."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from mailha.steps.step import Step
 
 SERVICE = TIMER.replace(".timer", ".service")
 
-FIRST_RUN = 90.0
+FIRST_PROBE_TIMEOUT = 90.0
 """How long setup waits for the first probe, in seconds."""
 
 
@@ -84,8 +84,8 @@ class StartTimer(Step):
         """Start the timer. A failed probe does not fail the step: `mailha status` reports it."""
         self.node.run(f"systemctl enable --quiet --now {TIMER}; sync {os.path.dirname(LINK)}")
         if self._wait:
-            self.node.query(f"timeout {FIRST_RUN:.0f} systemctl start {SERVICE}",
-                            timeout=FIRST_RUN + 30)
+            self.node.query(f"timeout {FIRST_PROBE_TIMEOUT:.0f} systemctl start {SERVICE}",
+                            timeout=FIRST_PROBE_TIMEOUT + 30)
 
 
 def files(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
@@ -107,7 +107,7 @@ def try_login(machine: Machine, address: str, user: str, password: str) -> str:
 
     The password is sent only once, because fail2ban counts each failed login.
 
-    address: the floating address, which a single server does not have yet.
+    address: the floating address. A single server does not have it yet, and uses 127.0.0.1.
     """
     server = address if address in machine.sockets.local_addresses() else "127.0.0.1"
     try:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Set up sbd on a node, verify that its watchdog resets it, and remove sbd again.
 
-No step stops anything on the active node. A script that stops Pacemaker runs as a separate unit,
-and also starts Pacemaker again. So an interrupted task never leaves a node without its cluster.
+No step stops anything on the active node. Each script that stops Pacemaker also starts it again,
+and runs as a separate systemd unit. So a node gets its cluster back even if setup is interrupted.
 """
 
 from __future__ import annotations
@@ -31,24 +31,27 @@ PRESET = "/etc/systemd/system-preset/00-mailha-sbd.preset"
 MODULES = "/etc/modules-load.d/mailha-softdog.conf"
 
 TRIAL = "/var/lib/mailha/watchdog-test"
-"""The uptime, recorded several times a second from the start of the test until the reset."""
+"""The log of the watchdog test: the uptime, written several times a second until the reset."""
 
 ARMED = "/run/mailha-watchdog-test"
-"""The test script. It disappears when the node reboots."""
+"""The test script. It is in /run, so its absence shows that the node has rebooted."""
 
 TRIAL_UNIT, RESTART_UNIT = "mailha-watchdog-test", "mailha-restart-pacemaker"
 
-EARLIEST, LATEST = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
-"""Promise: a watchdog passes if the reset comes EARLIEST to LATEST seconds after its last feed."""
+EARLIEST_RESET, LATEST_RESET = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
+"""Guarantee: a watchdog passes if it resets the node within this range.
 
-READY = 900.0
+The values are seconds after the watchdog was last fed.
+"""
+
+READY_TIMEOUT = 900.0
 """Seconds to wait until a node that has joined can take over."""
 
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync"
 DISABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd 2>/dev/null || :; sync"
 
 # The node records the time of its reset itself, so the result does not depend on an observer.
-_TRIAL = f"""\
+_TRIAL_SCRIPT = f"""\
 survive() {{
     [ ! -e {DEVICE} ] || printf V >{DEVICE}
     echo survived >>{TRIAL}; sync {TRIAL}
@@ -66,19 +69,19 @@ done
 survive
 """
 
-_START = f"""systemctl stop pacemaker; {ENABLE}
+_START_SBD_SCRIPT = f"""systemctl stop pacemaker; {ENABLE}
 systemctl start pacemaker && exit
 {DISABLE}; systemctl start pacemaker; exit 1"""
 
-# systemd stops sbd only together with Corosync, whose vote the other node may need. On SIGTERM, sbd
-# disarms the watchdog.
-_STOP = f"""systemctl stop pacemaker || exit; {DISABLE}
+# systemd would stop sbd only together with Corosync, whose vote the other node may need. So send
+# SIGTERM to sbd directly, upon which it disarms the watchdog.
+_STOP_SBD_SCRIPT = f"""systemctl stop pacemaker || exit; {DISABLE}
 systemctl kill --kill-who=main --signal=TERM sbd
 for second in $(seq 60); do systemctl is-active --quiet sbd || break; sleep 1; done
 systemctl start pacemaker"""
 
 Guard = Callable[[SiteNode], None]
-"""Raises errors.Failed unless Pacemaker may be stopped on a node now."""
+"""A check that raises errors.Failed unless Pacemaker may be stopped on a node now."""
 
 
 def file_of(node: SiteNode) -> str:
@@ -107,9 +110,9 @@ def holders(node: SiteNode) -> list[str]:
 
 def needs_softdog(node: SiteNode) -> bool:
     """Return True if a node has no hardware watchdog. No device is opened."""
-    first = "/sys/class/watchdog/watchdog0"
-    return node.test(f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {first}/identity || "
-                     f"{{ [ -d /sys/module/softdog ] && [ ! -e {first}/device ]; }}")
+    sysfs = "/sys/class/watchdog/watchdog0"
+    return node.test(f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {sysfs}/identity || "
+                     f"{{ [ -d /sys/module/softdog ] && [ ! -e {sysfs}/device ]; }}")
 
 
 def require_usable(node: SiteNode) -> None:
@@ -127,14 +130,14 @@ def require_usable(node: SiteNode) -> None:
 
 
 def trial_error(record: str) -> str:
-    """Return why the record of a finished test shows a failure, or "" if the test passed."""
+    """Return why the log of a finished test (TRIAL) shows a failure, or "" if the test passed."""
     # A reset can leave zero bytes at the end of a file, or half a line.
     lines = record.replace("\0", "").splitlines()
     times = [float(line) for line in lines if line.replace(".", "", 1).isdecimal()]
     if "survived" in lines or not times:
         return "did not reset the node"
     elapsed = max(times) - times[0]
-    return "" if EARLIEST <= elapsed <= LATEST else \
+    return "" if EARLIEST_RESET <= elapsed <= LATEST_RESET else \
         f"reset the node after {elapsed:.0f} s instead of {watchdog.TIMEOUT} s"
 
 
@@ -197,7 +200,7 @@ class CreateSbdDisk(Step):
         self._device = device
 
     def done(self) -> bool:
-        """Return True if a node's settings name the disk. The next step writes them."""
+        """Return True if a node's sbd settings, which the next step writes, name the disk."""
         return any((sbd := settings(node)) and sbd.disks == (self._device,)
                    for node in self._nodes)
 
@@ -242,23 +245,25 @@ class WriteSbdSettings(Step):
 class VerifyWatchdog(Step):
     """Test the watchdog by letting it reset the node.
 
-    listed: the site list, if the site is running on that node outside the cluster.
+    listed: what moves with the mail, if the site is running on that node outside the cluster.
+        The site is then stopped for the test.
     """
 
     title = "stop the cluster here, and test that the watchdog resets this node"
 
-    def __init__(self, node: SiteNode, guard: Guard, listed: Contents | None = None) -> None:
+    def __init__(self, node: SiteNode, require_may_stop: Guard,
+                 listed: Contents | None = None) -> None:
         super().__init__(node)
-        self._guard = guard
+        self._require_may_stop = require_may_stop
         self._listed = listed
 
-    def _record(self) -> str:
-        """Return the record of a test, or "" if the node has not rebooted since."""
+    def _read_trial(self) -> str:
+        """Return the log of a test, or "" if the node has not rebooted since."""
         return self.node.query(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
 
     def done(self) -> bool:
         """Return True if the node has booted after a reset at the right time."""
-        return not trial_error(self._record())
+        return not trial_error(self._read_trial())
 
     def _has_ended(self) -> bool:
         with contextlib.suppress(NodeUnreachable):
@@ -272,16 +277,16 @@ class VerifyWatchdog(Step):
         with contextlib.ExitStack() as stack:
             if not node.exists(TRIAL):
                 require_usable(node)
-                self._guard(node)
+                self._require_may_stop(node)
                 if self._listed is not None:
                     stack.enter_context(units.paused(node, self._listed))
-                node.write(ARMED, _TRIAL, 0o600)
+                node.write(ARMED, _TRIAL_SCRIPT, 0o600)
                 node.run(f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
                          f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}")
             if not wait_until(corosync.STOP_TIMEOUT + fencing.RESTART_TIMEOUT, self._has_ended):
                 raise errors.Failed(f"{node.name} has not come back after the watchdog test",
                                     remedy="check its console, and run 'mailha setup' again")
-        record = self._record()
+        record = self._read_trial()
         if error := trial_error(record):
             node.run(f"rm -f {TRIAL} {ARMED}")
             raise errors.Failed(
@@ -298,9 +303,9 @@ class _RestartPacemaker(Step):
 
     script = ""
 
-    def __init__(self, node: SiteNode, guard: Guard) -> None:
+    def __init__(self, node: SiteNode, require_may_stop: Guard) -> None:
         super().__init__(node)
-        self._guard = guard
+        self._require_may_stop = require_may_stop
 
     def apply(self) -> None:
         """Wait for the script of an earlier run, then run this one. Raises errors.Failed."""
@@ -309,7 +314,7 @@ class _RestartPacemaker(Step):
                    lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"))
         if self.done():
             return
-        self._guard(node)
+        self._require_may_stop(node)
         node.write(f"/run/{RESTART_UNIT}", f"{self.script}\n", 0o600)
         node.query(f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh "
                    f"/run/{RESTART_UNIT}", timeout=2 * corosync.STOP_TIMEOUT)
@@ -327,7 +332,7 @@ class StartSbd(_RestartPacemaker):
     """Start sbd, which feeds the watchdog. Pacemaker does not rely on it yet."""
 
     title = "restart Pacemaker with sbd"
-    script = _START
+    script = _START_SBD_SCRIPT
 
     def done(self) -> bool:
         """Return True if sbd holds the watchdog."""
@@ -338,7 +343,7 @@ class StopSbd(_RestartPacemaker):
     """Stop sbd. Pacemaker must restart, or it would keep no-quorum-policy=suicide."""
 
     title = "restart Pacemaker without sbd"
-    script = _STOP
+    script = _STOP_SBD_SCRIPT
 
     def done(self) -> bool:
         """Return True if sbd is neither running nor enabled."""
@@ -375,16 +380,16 @@ class WaitForBoth(Step):
         """Return False: Pacemaker may still be busy."""
         return False
 
-    def _has_copy(self) -> bool:
+    def _is_mirror_ready(self) -> bool:
         return not any(map(drbd.behind, self._nodes)) and not cluster.has_element(
             self.node, mirrors.constraint(self._mirror))
 
     def apply(self) -> None:
         """Wait. Raises errors.Failed."""
-        wait_until(READY, lambda: corosync.both_online(self._nodes))
+        wait_until(READY_TIMEOUT, lambda: corosync.both_online(self._nodes))
         corosync.require_both(self._nodes)
         cluster.wait_until_idle(self.node)
-        if self._mirror and not wait_until(READY, self._has_copy):
+        if self._mirror and not wait_until(READY_TIMEOUT, self._is_mirror_ready):
             raise errors.Failed("the mirrored disk is not up to date",
                                 remedy="run 'mailha setup' again when 'mailha status' shows that "
                                        "it is synchronised")
@@ -448,13 +453,14 @@ class DisableWatchdogFencing(Step):
 
 def removal(running: Cib) -> str:
     """Return the command that deletes all watchdog settings from the CIB."""
-    first = [level.get("devices", "") for level in running.section("fencing-topology")
-             if level.get("id", "").startswith(render.FIRST_LEVEL)]
+    first_level_devices = [level.get("devices", "") for level in running.section("fencing-topology")
+                           if level.get("id", "").startswith(render.FIRST_LEVEL)]
     paths = [*(f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES),
              f"//fencing-level[@index='{render.LAST_RESORT}']",
              f"//fencing-level[starts-with(@id, '{render.FIRST_LEVEL}')]",
              f"//configuration//primitive[@type='{model.SBD}']",
-             *(f"//primitive[@id='{name}']//nvpair[@name='{render.RETRIES}']" for name in first)]
+             *(f"//primitive[@id='{name}']//nvpair[@name='{render.RETRIES}']"
+               for name in first_level_devices)]
     return f"cibadmin --delete-all --force --xpath {shlex.quote(' | '.join(paths))}"
 
 

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Add the vote of a witness to a pair, or return to two votes. Corosync keeps running.
 
+The witness is a third machine that runs corosync-qnetd.
+
 These steps need both nodes online, because two nodes that see each other have a quorum without the
 witness.
 """
@@ -31,7 +33,7 @@ SIGNED_BY = "/etc/corosync/qdevice/net/mailha-ca"
 """Contains the hash of the witness's CA. It is written when DATABASE is complete."""
 
 AUTHORITY, SIGN = "ca", "sign"
-"""The requests that a witness answers."""
+"""The requests that a witness answers over SSH: send its CA certificate, and sign a certificate."""
 
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
@@ -41,7 +43,7 @@ VOTE_TIMEOUT = 90.0
 DISABLE = f"""systemctl stop {UNIT} 2>/dev/null || :
 SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet {UNIT} 2>/dev/null || :; sync"""
 
-# So "systemctl start corosync pacemaker" also brings the vote back.
+# Corosync "wants" the unit, so that "systemctl start corosync pacemaker" also brings the vote back.
 ENABLE = f"""SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload {UNIT}
 systemctl add-wants --quiet corosync.service {UNIT}; sync"""
 
@@ -71,7 +73,8 @@ def command(machine: Machine, node: SiteNode) -> str:
 def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
     """Send a request to the witness, and return its reply. Raises errors.Failed.
 
-    Only setup's key is offered. With any other root key, the verb would run as a shell command.
+    Only setup's key is offered, because the witness binds that key to its request handler. With
+    any other root key, the verb would run as a shell command.
     """
     try:
         return machine.children.run(
