@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The mail site and the pair of nodes that runs it.
 
-One rule defines the site: everything except the operating system moves with the mail.
+One rule defines the site: everything except the operating system moves with the mail. What does
+not move is said to "belong to the machine". The "site list" is the file on both nodes that names
+the units and directories that move.
 
 packages            which packages belong to the operating system
 units, places       the services and the files of the site, found on the running machine
@@ -9,7 +11,7 @@ inventory           the packages, units and places combined
 survey              which resource runs which unit; the result is mailha.services.contents
 mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
-unit_guards         the guards of all the site's units
+unit_guards         the systemd drop-ins that keep the site's units from starting on the standby
 devices             a fencing device, and the parameters of its agent
 disks               the layers below a mail disk, and their sizes
 model               the pair, as setup's questions describe it and as it is read from the cluster
@@ -20,6 +22,6 @@ observation         the listeners, banners and certificates of a running site
 messages            the site's mailboxes and test messages
 backup              the paths and databases to back up
 history             the last failover and the last drill
-watch_settings      the settings of the timer that checks mail flow and sends alerts
+watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
 node, access        run commands on either node; get a temporary root login for that
 """

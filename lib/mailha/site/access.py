@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Give a task a root login on the other node, without a prompt and without a permanent key.
+"""Give a command a root login on the other node, without a prompt and without a permanent key.
 
-The task creates an SSH key in /run, and puts its hash into a cluster attribute for a moment. It
-then sends the key over the pairing connection of config-sync. The other node accepts the key only
-if the hash is there, and only for a day. Only root on a node can set the attribute, so a stolen
-pairing key is of no use. The task deletes its key on both nodes when it ends.
+A command such as `mailha update` creates an SSH key in /run, and puts the key's hash into a cluster
+attribute for a moment. It then sends the public key over config-sync's SSH connection. The other
+node accepts the key only if the attribute has its hash, and only for a day. Only root on a node can
+set the attribute, so a stolen config-sync key is not enough for a root login. The command deletes
+its key on both nodes when it ends.
 """
 
 from __future__ import annotations
@@ -26,8 +27,11 @@ from mailha.sync import peers, ssh
 ATTRIBUTE = "mailha-join"
 COMMENT = "mailha-task"
 
-OFFER, LIFETIME = 600, 24 * 3600
-"""Validity periods in seconds: of the hash if the task dies, and of an accepted key."""
+OFFER_LIFETIME = 600
+"""Seconds for which the hash stays valid if the command dies before it clears the attribute."""
+
+KEY_LIFETIME = 24 * 3600
+"""Seconds for which an accepted key is valid."""
 
 TIMEOUT = 60.0
 
@@ -67,22 +71,22 @@ def temporary_key(machine: Machine, address: str) -> Iterator[None]:
     address: the address of that node.
     """
     machine.files.make_directory(DIRECTORY, 0o700)
-    key, accepted = task_key(), ""
+    key, accepted_key = task_key(), ""
     try:
         with contextlib.suppress(errors.Failed):
             for peer in peers.peers(machine)[:1]:
                 trust(machine, address, _host_keys(machine, peer.node))
-                public = local(machine).run(
+                new_key = local(machine).run(
                     f"umask 077; mkdir -p {os.path.dirname(key)}; rm -f {key}\n"
                     f"{make_key(key, COMMENT)}\ncut -d ' ' -f 1,2 {key}.pub")
-                _offer(machine, peer.node, public)
-                accepted = public
+                _offer(machine, peer.node, new_key)
+                accepted_key = new_key
         yield
     finally:
-        if accepted:
+        if accepted_key:
             with contextlib.suppress(errors.Failed):
                 SiteNode(machine, address, address).run(
-                    f"sed -i --follow-symlinks '\\|{accepted}|d' {AUTHORIZED}")
+                    f"sed -i --follow-symlinks '\\|{accepted_key}|d' {AUTHORIZED}")
         machine.files.remove(key)
         machine.files.remove(f"{key}.pub")
 
@@ -114,7 +118,7 @@ def _host_keys(machine: Machine, node: str) -> list[str]:
 
 def _offer(machine: Machine, node: str, key: str) -> None:
     pacemaker.set_attribute(machine, ATTRIBUTE,
-                            f"{_digest(key)}:{machine.clock.wall() + OFFER:.0f}", TIMEOUT)
+                            f"{_digest(key)}:{machine.clock.wall() + OFFER_LIFETIME:.0f}", TIMEOUT)
     try:
         next(ssh.run_remote(machine, node, ssh.JOIN, TIMEOUT, key.encode()), None)
     finally:
@@ -131,7 +135,7 @@ def accept(machine: Machine, offered: str) -> None:
         raise errors.Failed("no node of this cluster has announced this key",
                             remedy="check the clocks of both nodes")
     peers.authorize(machine, lambda line: line.endswith(f" {COMMENT}") and line < key_expiry(now),
-                    [f"{key_expiry(now + LIFETIME)} {key} {COMMENT}"])
+                    [f"{key_expiry(now + KEY_LIFETIME)} {key} {COMMENT}"])
 
 
 def key_expiry(moment: float) -> str:

@@ -30,15 +30,15 @@ _GENERATED = {programs.TRUSTED_TABLE: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
 def leftovers(machine: Machine, floating: Collection[str], *, is_active: bool) -> dict[str, str]:
     """Return the files that contain an address the cluster does not have, each with that address.
 
-    An MTA may send from a fixed address of the machine on purpose. Only the active node can check
-    that.
+    An MTA may deliberately send from one of the machine's fixed addresses. Only the active node
+    can recognise its own addresses, so the MTA's files are checked only there.
     """
     mta_files = _mta_files(machine) if is_active else {}
     usable = {"0.0.0.0", "::", *floating, *machine.sockets.local_addresses()}
     return {**{path: address for path, text in mta_files.items()
-               for address in _sources(text) if address not in usable},
+               for address in _source_addresses(text) if address not in usable},
             **{path: match[2] for path, pattern in _GENERATED.items()
-               for match in [pattern.search(_text(machine, path))]
+               for match in [pattern.search(_read_text(machine, path))]
                if match and match[2] not in floating}}
 
 
@@ -60,18 +60,18 @@ def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> di
     texts = {path: _EXIM.sub(replace_exim, postfix.replace_bind_addresses(
         path, mta_files, ip, ip6, lambda address: canonical(address) in old)) for path in mta_files}
     for path, pattern in _GENERATED.items():
-        texts[path] = pattern.sub(lambda match: match[1] + ip, _text(machine, path))
+        texts[path] = pattern.sub(lambda match: match[1] + ip, _read_text(machine, path))
     if texts[contents.FILE] and contents.read(machine).address6 != ip6:
         texts[contents.FILE] = contents.parse(texts[contents.FILE])._replace(
             address6=ip6).to_json()
     texts["/etc/hosts"] = re.sub(
         r"^()([\da-fA-F.:]+)(?=\s)", lambda match: replace(
             match, (ip6 or match[2]) if ":" in match[2] else ip),
-        _text(machine, "/etc/hosts"), flags=re.MULTILINE)
-    return {path: text for path, text in texts.items() if text != _text(machine, path)}
+        _read_text(machine, "/etc/hosts"), flags=re.MULTILINE)
+    return {path: text for path, text in texts.items() if text != _read_text(machine, path)}
 
 
-def _sources(text: str) -> Iterator[str]:
+def _source_addresses(text: str) -> Iterator[str]:
     """Yield the source addresses for outgoing mail in an MTA's settings."""
     for pattern in (postfix.BIND_ADDRESS, postfix.BIND_ADDRESS6, _EXIM):
         for match in pattern.finditer(text):
@@ -81,11 +81,12 @@ def _sources(text: str) -> Iterator[str]:
 
 def _mta_files(machine: Machine) -> dict[str, str]:
     """Return the text of each file that may set the source address of outgoing mail."""
-    paths = [*postfix.configuration_files(_text(machine, postfix.MAIN_CF)), *programs.EXIM.files]
-    return {path: text for path in paths for text in [_text(machine, path)] if text}
+    paths = [*postfix.configuration_files(_read_text(machine, postfix.MAIN_CF)),
+             *programs.EXIM.files]
+    return {path: text for path in paths for text in [_read_text(machine, path)] if text}
 
 
-def _text(machine: Machine, path: str) -> str:
+def _read_text(machine: Machine, path: str) -> str:
     """Return the text of a file, "" if it is missing. Raises errors.Failed."""
     try:
         return os.fsdecode(machine.files.read(path, contents.LARGEST))

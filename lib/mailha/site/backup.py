@@ -34,9 +34,9 @@ CONFIGURATION = ("/etc", "/usr/local")
 
 QUERY_TIMEOUT = 30.0
 
-_NO_SERVICE = (FILESYSTEM, MOUNTS_AGENT, STORAGE, ADDRESS, SYNC, "ocf:heartbeat:IPaddr")
+_NON_SERVICE_AGENTS = (FILESYSTEM, MOUNTS_AGENT, STORAGE, ADDRESS, SYNC, "ocf:heartbeat:IPaddr")
 
-_TIME = "%Y-%m-%d %H:%M:%SZ"
+_TIME_FORMAT = "%Y-%m-%d %H:%M:%SZ"
 
 
 class BackupResources(NamedTuple):
@@ -69,12 +69,12 @@ class DatabaseDump(NamedTuple):
 def resources(cib: Cib, server: str) -> BackupResources:
     """Return the resources of a mail server. Raises errors.Failed if a backup cannot cover it."""
     needs = constraints.reverse([*constraints.orders(cib), *constraints.colocations(cib)])
-    single = [resource for resource in all_resources(cib) if not resource.is_cloned]
+    uncloned = [resource for resource in all_resources(cib) if not resource.is_cloned]
     needed = constraints.closure({server}, needs)
     # A database may have a group of its own, which is only ordered before the mail server.
-    colocated = {name for resource in single if resource.identifier in needed
+    colocated = {name for resource in uncloned if resource.identifier in needed
                  for name in constraints.on_same_node(cib, resource.identifier)}
-    members = [resource for resource in single if resource.identifier in colocated]
+    members = [resource for resource in uncloned if resource.identifier in colocated]
     if any(resource.identifier not in colocated for resource in mail_servers(cib)):
         raise errors.Failed("this cluster has several mail servers, which move separately",
                             remedy="back up each one with 'mailha here RESOURCE && PROGRAM'")
@@ -85,11 +85,12 @@ def resources(cib: Cib, server: str) -> BackupResources:
         raise errors.Failed(f"the cluster mounts no disk exclusively for '{server}', so the "
                             "location of the mail is unknown",
                             remedy="use 'mailha here && PROGRAM'")
-    kept = constraints.closure({disk.identifier for disk in disks}, needs)
+    needed_by_disks = constraints.closure({disk.identifier for disk in disks}, needs)
     jobs = [resource.identifier for resource in members
             if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS]
     services = [resource.identifier for resource in members
-                if resource.identifier not in (*kept, *jobs) and resource.agent not in _NO_SERVICE
+                if resource.identifier not in (*needed_by_disks, *jobs)
+                and resource.agent not in _NON_SERVICE_AGENTS
                 and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
     return BackupResources(members, disks, services, jobs)
 
@@ -127,7 +128,8 @@ def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) ->
     points = {real(disk.value("directory")): real(disk.value("device"))
               if {"bind", "rbind"} & set(disk.value("options").split(",")) else ""
               for disk in disks if disk.agent == FILESYSTEM and not disk.is_stopped}
-    # A listed directory that is not mounted yet is read from its source on the disk.
+    # Leave out a directory of the site that is not mounted yet: the backup finds its data under
+    # the mount point of the disk.
     mounted = mounts.mounts(machine).points()
     return {**{point: source for point, source in site.mounts.items() if point in mounted},
             **points}
@@ -177,7 +179,7 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
         timeout=QUERY_TIMEOUT).stdout.decode()
     units = {*(line.split()[0] for line in running.splitlines() if line.strip()),
              *(unit.name for unit in site.units if unit.daemon)}
-    if site.group:      # the others belong to the machine
+    if site.group:      # with a site list, a database outside it belongs to the machine
         units &= {*site.guarded, *(unit.name for unit in site.units)}
     result = []
     for dump in DUMPS:
@@ -204,13 +206,13 @@ def ban(services: Collection[str], until: float) -> str:
 def ban_end(until: float) -> str:
     """Return the element that holds the expiry time of that constraint."""
     return (f'<date_expression id="{UNIT}-end" operation="lt" '
-            f'end="{time.strftime(_TIME, time.gmtime(until))}"/>')
+            f'end="{time.strftime(_TIME_FORMAT, time.gmtime(until))}"/>')
 
 
 def banned(cib: Cib, now: float) -> set[str]:
     """Return the resources that a backup keeps stopped at this time."""
     end, services = cib.by_id(f"{UNIT}-end"), cib.by_id(f"{UNIT}-services")
     if end is None or services is None \
-            or end.get("end", "") <= time.strftime(_TIME, time.gmtime(now)):
+            or end.get("end", "") <= time.strftime(_TIME_FORMAT, time.gmtime(now)):
         return set()
     return {reference.get("id", "") for reference in services}

@@ -15,9 +15,10 @@ from mailha.common import errors
 from mailha.site.node import SiteNode, make_key
 
 BMC_PASSWORD = "/etc/mailha/bmc-password"
+"""The script that prints the password of the BMCs. It keeps the password out of the CIB."""
+
 PASSWORD = "/etc/mailha/fencing-password"
-"""The scripts that print the password of the BMCs, and of any other device. They keep the password
-out of the CIB."""
+"""The same for any other kind of fencing device."""
 
 TIMEOUT = 90.0
 """Timeout for one fence agent action, in seconds."""
@@ -33,7 +34,7 @@ _COMMONLY_NEEDED = ("username", "auth_url", "cloud", "project", "project_name", 
 
 _SET_BY_PACEMAKER = ("action", "nodename", *PLUG)
 
-_ENCRYPTED = (("ssl_secure", "1"), ("ssh", "1"))
+_ENCRYPTION_PARAMETERS = (("ssl_secure", "1"), ("ssh", "1"))
 """Without these parameters some agents send the password in clear text."""
 
 
@@ -72,9 +73,12 @@ class FencingDevice:
         return f"printf '%s\\n' {lines} | /usr/sbin/{self.agent}"
 
 
-def _call(device: FencingDevice, action: str) -> str:
-    """Return a shell script that prints "on" or "off" for "status", or fails with one reason."""
-    # The last line from the ClusterLabs agents is often "Please use '-h' for usage".
+def _action_script(device: FencingDevice, action: str) -> str:
+    """Return a shell script that runs one action of the fence agent.
+
+    For "status" the script prints "on" or "off". If the agent fails, it prints one line of error.
+    """
+    # The last line from the ClusterLabs agents is often "Please use '-h' for usage", so skip it.
     return f"""said=$({device.command(action)} 2>&1 >/dev/null) && code=0 || code=$?
 case {action}$code in
     status0) echo on ;;
@@ -89,16 +93,17 @@ esac
 def power_off_and_on(peer: SiteNode, devices: Sequence[FencingDevice]) -> None:
     """Make the peer power off a machine, and power it on when all its devices are off.
 
-    This is one script without output, because the local machine may be off meanwhile, and then no
-    process reads the output. Raises errors.Failed.
+    Both actions are in one script that prints nothing. The local machine may be the one that is
+    powered off, and can then neither send the "on" command nor read output. Raises errors.Failed.
     """
-    peer.run("".join(_call(device, action) for action in ("off", "on") for device in devices),
+    peer.run("".join(_action_script(device, action) for action in ("off", "on")
+                     for device in devices),
              timeout=2 * TIMEOUT * len(devices))
 
 
 def require_on(peer: SiteNode, device: FencingDevice) -> None:
     """Raise ReportsOff unless a device reports its running machine as on. Raises errors.Failed."""
-    if peer.run(_call(device, "status"), timeout=TIMEOUT) != "on":
+    if peer.run(_action_script(device, "status"), timeout=TIMEOUT) != "on":
         raise ReportsOff(f"{device.place} reports {device.node} as off, but the node is running",
                          remedy="the device belongs to another machine: correct the answers")
 
@@ -178,9 +183,11 @@ def parse(metadata: str, offer: SetupOffer) -> AgentParameters:
                             "the command line of snmpget",
                             remedy="specify an SSH or HTTPS agent, if the device has one")
     preset = {name: value
-              for name, value in (*_ENCRYPTED, *offer.fixed_parameters) if name in declared}
+              for name, value in (*_ENCRYPTION_PARAMETERS, *offer.fixed_parameters)
+              if name in declared}
     if offer.agent == "fence_pve":
-        # Pacemaker passes the node in "nodename", which the agent otherwise treats as the host.
+        # Pacemaker passes the cluster node in "nodename". Without pve_node_auto, the agent takes
+        # that for the name of the Proxmox host.
         if "pve_node_auto" not in declared:
             raise errors.Failed("this fence_pve looks for a Proxmox host named after the "
                                 "cluster node, and so finds no virtual machine",

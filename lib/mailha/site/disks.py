@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from mailha.common import errors
 from mailha.site.node import SiteNode
 
-LVM = "--noheadings --nosuffix --units b"
+LVM_OPTIONS = "--noheadings --nosuffix --units b"
 
 
 class BlockDevice(NamedTuple):
@@ -125,14 +125,15 @@ def volume_group(node: SiteNode, volume: BlockDevice) -> VolumeGroup | None:
     if volume.kind != "lvm":
         return None
     segments = [line.split() for line in node.run(
-        f"lvs {LVM} --options segtype,vg_name,vg_extent_size,vg_free {shlex.quote(volume.name)}"
-    ).splitlines()]
+        f"lvs {LVM_OPTIONS} --options segtype,vg_name,vg_extent_size,vg_free "
+        f"{shlex.quote(volume.name)}").splitlines()]
     if {segment[0] for segment in segments} != {"linear"}:
         return None
     name, extent, free = segments[0][1], int(segments[0][2]), int(segments[0][3])
     members = []
     for path, start, used in map(str.split, node.run(
-            f"pvs {LVM} --options pv_name,pe_start,pv_size --select vg_name={name}").splitlines()):
+            f"pvs {LVM_OPTIONS} --options pv_name,pe_start,pv_size "
+            f"--select vg_name={name}").splitlines()):
         disk = device(node, path, rescan=True)
         unused = (disk.limit - int(start)) // extent * extent - int(used)
         members.append(PhysicalVolume(disk, max(0, unused)))

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The last failover and the last drill, as far as this node has seen them.
 
-Pacemaker forgets a fencing action once both nodes have restarted, and `mailha why` takes too long.
+They are kept in files, because Pacemaker forgets a fencing action once both nodes have restarted,
+and `mailha why` takes too long to find it in the logs.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find everything on this machine that is not the operating system.
 
-No mail program's configuration is parsed. There are countless settings that name a path, but
-only a few places where data can be.
+No mail program's configuration is parsed, because countless settings can name a path. Instead, the
+few places where data can be are searched.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp"
             "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha")
 """These directories do not move, even if a service writes to a file in them."""
 
-_JOBS = ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/root", "/var/spool/cron/*/root",
-         "/etc/systemd/system/*.service", "/etc/aliases")
+_JOB_FILES = ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/root", "/var/spool/cron/*/root",
+              "/etc/systemd/system/*.service", "/etc/aliases")
 _IN_ROOT = re.compile(r"""(?<![\w/.-])/root"?/([\w.@+-]+)""")
 _IMPLICIT_ROOT_FILES = (".my.cnf", ".pgpass")
 """Files in /root that jobs use without naming them."""
@@ -42,7 +42,7 @@ class Inventory:
     """The site on one machine.
 
     units: the site's units.
-    staying: the machine's units.
+    staying: the units that belong to the machine, and do not move.
     related: the site's units and all other units in their packages.
     directories, files: see SitePaths.
     volumes: separate disks at or below these directories.
@@ -50,7 +50,7 @@ class Inventory:
     kept: the paths that stay on the machine although they could belong to the site.
     excluded, owned, packages: see Contents.
     reassigned: the source packages that are assigned to the machine.
-    strays: listeners that no unit would start again.
+    strays: listeners that no unit has started, so that they would be missing after a failover.
     containers: the running containers.
     selinux: True if SELinux is enforcing.
     """
@@ -92,8 +92,8 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
 
     Raises errors.Failed.
     """
-    result = Inventory(selinux=_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
-    _sort_units(machine, database, all_units, result, stays, both)
+    result = Inventory(selinux=_read_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
+    _classify_units(machine, database, all_units, result, stays, both)
     table = mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
@@ -108,7 +108,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
         raise errors.Failed(f"cannot read {error.filename}: {error.strerror}") from None
     if not system_users and not has_users(machine, accounts.administrators(machine)):
         places.directories = [path for path in places.directories if path != "/home"]
-    written = [path for path in _written(machine, result.units)
+    written = [path for path in _written_directories(machine, result.units)
                if not is_within(path, [*_NO_DATA, *taken, *result.kept])
                and path not in PARENTS | WHOLE and database.kinds(path) <= {SITE}]
     result.directories = sorted(topmost([*places.directories, *written, *(
@@ -117,22 +117,22 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
                     for directory in WHOLE.intersection(result.directories) for path in programs
                     if path.startswith(f"{directory}/")}
-    result.files = [path for path in [*places.files, *_in_root(machine)]
+    result.files = [path for path in [*places.files, *_job_files_in_root(machine)]
                     if not is_within(path.rstrip("/"), [*result.directories, *result.kept])]
     nested_mounts = [mount for mount in table if is_within(mount.mount_point, result.directories)
                      and not is_within(mount.mount_point, result.kept)]
     result.volumes = sorted({mount.mount_point for mount in nested_mounts if is_volume(mount)})
     result.kept += topmost(mount.mount_point for mount in nested_mounts if not is_volume(mount))
-    _sort_configuration(database, result)
-    _find_outsiders(machine, result)
+    _classify_configuration(database, result)
+    _find_containers_and_strays(machine, result)
     return result
 
 
-def _sort_units(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit],
-                result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
+def _classify_units(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit],
+                    result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
     """Assign each unit and its package to the site or to the machine."""
     resolvers = {f"{address}:53" for address in re.findall(
-        r"^nameserver\s+(127\.\S+)", _text(machine, "/etc/resolv.conf"), re.MULTILINE)}
+        r"^nameserver\s+(127\.\S+)", _read_text(machine, "/etc/resolv.conf"), re.MULTILINE)}
     resolvers |= {"0.0.0.0:53"} if resolvers else set()
     staying = {unit.family for unit in all_units if is_named(unit, stays)
                or resolvers.intersection(unit.listens)}
@@ -164,7 +164,7 @@ def is_named(unit: InventoryUnit, names: Sequence[str]) -> bool:
                for name in names)
 
 
-def _sort_configuration(database: PackageDatabase, result: Inventory) -> None:
+def _classify_configuration(database: PackageDatabase, result: Inventory) -> None:
     """Assign the paths in /etc to the machine or the site. List the packages that must match."""
     excluded, owned, packages = [], [], set(result.packages)
     copied = {*result.directories, *result.files}
@@ -183,7 +183,7 @@ def _sort_configuration(database: PackageDatabase, result: Inventory) -> None:
     result.owned, result.packages = sorted(owned), sorted(packages)
 
 
-def _find_outsiders(machine: Machine, result: Inventory) -> None:
+def _find_containers_and_strays(machine: Machine, result: Inventory) -> None:
     """Find the containers, and the listeners that no unit has started."""
     managed = {unit.name for unit in (*result.units, *result.staying)} - {"rc-local.service"}
     result.containers = sorted({
@@ -194,7 +194,7 @@ def _find_outsiders(machine: Machine, result: Inventory) -> None:
         if unit and unit not in managed for port in units.ports_of(sockets)})
 
 
-def _written(machine: Machine, site: Iterable[InventoryUnit]) -> set[str]:
+def _written_directories(machine: Machine, site: Iterable[InventoryUnit]) -> set[str]:
     """Return the directories in which these units have a file open for writing."""
     names = {unit.name for unit in site}
     return {os.path.dirname(path) for pid, unit in units.processes(machine) if unit in names
@@ -207,13 +207,13 @@ def _repositories(machine: Machine) -> list[str]:
                                   "/etc/yum.repos.d/*", "/etc/zypp/repos.d/*")
              for path in _glob(machine, pattern)]
     return [os.path.normpath(f"/{path}") for listing in lists for path in re.findall(
-        r"^[^#\n]*\bfile:/+(\S+)", _text(machine, listing), re.MULTILINE)]
+        r"^[^#\n]*\bfile:/+(\S+)", _read_text(machine, listing), re.MULTILINE)]
 
 
-def _in_root(machine: Machine) -> list[str]:
+def _job_files_in_root(machine: Machine) -> list[str]:
     """Return the paths in /root that jobs use. The rest of /root belongs to the machine."""
-    names = {name for pattern in _JOBS for path in _glob(machine, pattern)
-             for name in _IN_ROOT.findall(_text(machine, path))}
+    names = {name for pattern in _JOB_FILES for path in _glob(machine, pattern)
+             for name in _IN_ROOT.findall(_read_text(machine, path))}
     return [f"/root/{name}/" if os.path.isdir(f"{machine.root}/root/{name}") else f"/root/{name}"
             for name in sorted({*names, *_IMPLICIT_ROOT_FILES} - {".ssh", ".", ".."})
             if machine.files.exists(f"/root/{name}")]
@@ -223,7 +223,7 @@ def _glob(machine: Machine, pattern: str) -> list[str]:
     return [path[len(machine.root):] for path in glob.glob(machine.root + pattern)]
 
 
-def _text(machine: Machine, path: str) -> str:
+def _read_text(machine: Machine, path: str) -> str:
     """Return the content of a file, "" if it cannot be read."""
     try:
         return os.fsdecode(machine.files.read(path))

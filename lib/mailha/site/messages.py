@@ -28,7 +28,7 @@ LISTING = doveadm.TIMEOUT
 """Timeout for counting all messages, in seconds."""
 
 SMTP_TIMEOUT = 90.0
-ARRIVAL = 60.0
+ARRIVAL_TIMEOUT = 60.0
 """Seconds to wait for a message to pass the filters. Without DNS, some filters time out first."""
 
 STORED, LEFT, QUEUED = "is stored in the mailbox", "has left the queue", "stays in the queue"
@@ -71,7 +71,7 @@ def count_tests(machine: Machine, mailbox: str) -> int:
 def count_queued(machine: Machine, queues: Sequence[str]) -> int:
     """Return how many queued messages are not test messages."""
     files = _queue_files(machine, queues)
-    # Exim and Courier keep one message in two files, whose names differ in one character.
+    # Count queue ids, not files: Exim and Courier keep one message in two files.
     tests = {_queue_id(path) for path in files if _contains(path, SUBJECT)}
     return len({_queue_id(path) for path in files} - tests)
 
@@ -85,7 +85,7 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
         users = cyrus.mailbox_owners(walk(machine, directories))
     users = users or postfix.virtual_mailboxes(machine)
     home_names = machine.files.names("/home")
-    # Dovecot also lists system accounts, which have no mailbox.
+    # Dovecot also lists system accounts, which have no mailbox, so try those last.
     users = sorted(users or home_names, key=lambda user: "@" not in user and user not in home_names)
     candidates = [candidate for user in [*users[:10], "postmaster"]
                   for candidate in addresses(machine, user)[:3]]
@@ -132,7 +132,7 @@ def send_test(machine: Machine, server: str, address: str, recipient: str,
         return any(_contains(path, subject) for path in _queue_files(machine, queues))
 
     # Search twice, because one search can miss a message that moves within the queue.
-    if not wait_until(ARRIVAL, lambda: not is_queued() and not is_queued()):
+    if not wait_until(ARRIVAL_TIMEOUT, lambda: not is_queued() and not is_queued()):
         return {"result": QUEUED, "code": 450, "headers": []}
     names = [recipient, recipient.partition("@")[0]] if server == "dovecot" else []
     stored = [header for name in names for header in _headers(machine, name, subject)] or [
@@ -149,7 +149,7 @@ def _refused(code: int, reply: bytes | str) -> dict[str, Any]:
 
 
 def _connect(address: str) -> smtplib.SMTP:
-    """Return a client of this node's MTA, which trusts the loopback address most."""
+    """Connect to this node's MTA. Try 127.0.0.1 first, because an MTA trusts that address most."""
     try:
         client = smtplib.SMTP("127.0.0.1", 25, "localhost.localdomain", SMTP_TIMEOUT)
     except ConnectionRefusedError:
@@ -163,7 +163,7 @@ def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -
     if not mailbox.startswith("/"):
         return doveadm.fetch_headers(machine, mailbox, subject)
     paths = [f"{mailbox}/{name}" for name in message_files(mailbox, os.listdir(mailbox))]
-    return [re.split(r"\r?\n\r?\n", _head(path))[0] for path in paths
+    return [re.split(r"\r?\n\r?\n", _read_beginning(path))[0] for path in paths
             if os.lstat(path).st_ctime >= since and _contains(path, subject)]
 
 
@@ -177,10 +177,10 @@ def _queue_id(path: str) -> str:
 
 
 def _contains(path: str, text: str) -> bool:
-    return text in _head(path)
+    return text in _read_beginning(path)
 
 
-def _head(path: str) -> str:
+def _read_beginning(path: str) -> str:
     try:
         with open(path, "rb") as file:
             return file.read(1 << 16).decode("latin-1")

@@ -174,7 +174,7 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
     if not servers:
         raise errors.Failed("this cluster has no mail server", remedy="run 'mailha setup'")
     server, colocated = servers[-1], on_same_node(running, servers[-1].identifier)
-    # A database may have a disk and an address of its own on the same node.
+    # A database may have its own disk and address, so put the mail server's group first.
     members = sorted(
         (resource for resource in all_resources(running) if resource.identifier in colocated),
         key=lambda resource: resource.containers != server.containers)
@@ -190,13 +190,13 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
     mta = next(filter(is_mta, all_resources(running)), None)
     watchdog, sbd_disk = watchdog_of(running)
     return Site(
-        product.name if product else "the mail server", nodes, "", _primitive(addresses[0]),
+        product.name if product else "the mail server", nodes, "", _to_primitive(addresses[0]),
         _volumes(mounts, listed),
-        [*(_primitive(resource) for resource in members if resource.agent == STORAGE),
-         _primitive(server)],
-        database=_primitive(database) if database else None,
+        [*(_to_primitive(resource) for resource in members if resource.agent == STORAGE),
+         _to_primitive(server)],
+        database=_to_primitive(database) if database else None,
         needs_database=database is not None and database.containers == server.containers,
-        mta=_primitive(mta) if mta else None,
+        mta=_to_primitive(mta) if mta else None,
         sync=next((resource.identifier for resource in all_resources(running)
                    if resource.agent == SYNC), ""),
         mirror=_parameter(running, mirrors.AGENT, "drbd_resource"), fencing=_fencing(running),
@@ -206,7 +206,7 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         contents=listed,
         address_last=addresses[0].containers == server.containers
         and names.index(addresses[0].identifier) > names.index(server.identifier),
-        address6=next((_primitive(resource) for resource in addresses[1:]
+        address6=next((_to_primitive(resource) for resource in addresses[1:]
                        if ":" in resource.value("ip")), None),
         watchdog=watchdog, sbd_disk=sbd_disk)
 
@@ -241,7 +241,7 @@ def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:
             for place in [mount.value("directory").rstrip("/")]]
 
 
-def _primitive(resource: Resource) -> Primitive:
+def _to_primitive(resource: Resource) -> Primitive:
     operations = [" ".join([operation.get("name", ""), *(
         f"{name}={value}" for name in ("interval", "timeout")
         for value in [operation.get(name, "0s")] if not cib.is_zero(value)), *(

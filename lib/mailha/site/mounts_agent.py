@@ -21,15 +21,18 @@ from mailha.node.mounts import MountTable, is_at_or_below
 from mailha.services import contents
 
 DIRECTORY = "/run/mailha/site-mounts"
-"""One file for each resource, listing the directories that its start action mounted."""
+"""Holds each resource's record: a file that lists the directories that its start action mounted."""
 
 KILL_AFTER = 5.0
 """Seconds between SIGTERM and SIGKILL for a process that keeps a directory busy."""
 
-SPOOLS = ("/var/mail", "/var/spool/mail")
-"""The directories of mbox files. A stale lock after a power cut blocks a mailbox for minutes."""
+MBOX_DIRECTORIES = ("/var/mail", "/var/spool/mail")
+"""Stale locks are removed from these directories at each start.
 
-PAUSE = 0.2
+After a power cut, such a lock would block a mailbox for minutes.
+"""
+
+RETRY_INTERVAL = 0.2
 
 
 def start(call: Call, machine: Machine) -> None:
@@ -43,14 +46,15 @@ def start(call: Call, machine: Machine) -> None:
     # Write the record first, so that a stop finds every mount left by a failed start.
     machine.files.make_directory(DIRECTORY)
     machine.files.write_atomic(resource_path(DIRECTORY, call.resource), pack(
-        path for pair in {**_recorded(call, machine), **site.mounts}.items() for path in pair))
+        path for pair in {**_recorded_mounts(call, machine), **site.mounts}.items()
+        for path in pair))
     for directory, source in site.mounts.items():
         if not _is_mounted(table, directory, source):
             _mount(call, machine, directory, source, site.machine)
 
 
 def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequence[str]) -> None:
-    """Mount one directory. The machine's paths below it stay visible."""
+    """Mount one directory. The paths below it that stay on the machine (kept) remain visible."""
     def run(*argv: str) -> None:
         machine.children.run(argv, timeout=call.time_left())
 
@@ -66,8 +70,9 @@ def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequ
                 run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
                 # A slave mount receives later mounts, and unmounting it spares the original.
                 run("mount", "--rbind", "--make-rslave", path, place)
-    if directory in SPOOLS:
-        # No process can hold a lock before the mount. A file of this size holds no message.
+    if directory in MBOX_DIRECTORIES:
+        # Before the mount no process can hold a lock, so every lock is stale. The size limit
+        # spares a mailbox named *.lock: no message fits into 32 bytes.
         try:
             run("find", source, "-maxdepth", "1", "-type", "f", "-name", "*.lock", "-size", "-32c",
                 "-delete")
@@ -90,13 +95,13 @@ def stop(call: Call, machine: Machine) -> None:
                                  timeout=max(1.0, call.time_left()))
         except ChildFailed as error:
             busy = _to_unmount(mounts.mounts(machine), sources)
-            if busy and call.time_left() < 2 * PAUSE:
+            if busy and call.time_left() < 2 * RETRY_INTERVAL:
                 raise errors.Failed(f"cannot unmount {busy[0]}: {error.reason}",
                                     remedy=f"see what uses it: fuser -vm {shlex.quote(busy[0])}"
                                     ) from None
             is_late = machine.clock.monotonic() >= kill_at
             _signal_users(call, machine, busy, signal.SIGKILL if is_late else signal.SIGTERM)
-            machine.clock.sleep(PAUSE if busy else 0)
+            machine.clock.sleep(RETRY_INTERVAL if busy else 0)
     try:
         if machine.files.exists(resource_path(DIRECTORY, call.resource)):
             machine.files.remove(resource_path(DIRECTORY, call.resource))
@@ -108,7 +113,7 @@ def monitor(call: Call, machine: Machine) -> None:
     """Check that all directories that the start action mounted are still mounted."""
     table = mounts.mounts(machine)
     is_started = machine.files.exists(resource_path(DIRECTORY, call.resource))
-    sources = _recorded(call, machine) if is_started else _possible_mounts(call, machine)
+    sources = _recorded_mounts(call, machine) if is_started else _possible_mounts(call, machine)
     missing = [directory for directory, source in sources.items()
                if not _is_mounted(table, directory, source)]
     if len(missing) == len(sources) and (sources or not is_started):
@@ -126,7 +131,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         yield error
 
 
-def _recorded(call: Call, machine: Machine) -> dict[str, str]:
+def _recorded_mounts(call: Call, machine: Machine) -> dict[str, str]:
     """Return the source of each directory that a start has mounted since the boot."""
     try:
         paths = unpack(machine.files.read(resource_path(DIRECTORY, call.resource)))
@@ -141,7 +146,7 @@ def _possible_mounts(call: Call, machine: Machine) -> dict[str, str]:
         listed = contents.read(machine).mounts
     except errors.MailhaError:
         listed = {}
-    return {**listed, **_recorded(call, machine)}
+    return {**listed, **_recorded_mounts(call, machine)}
 
 
 def _is_on_separate_disk(table: MountTable, source: str) -> bool:

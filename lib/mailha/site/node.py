@@ -23,7 +23,7 @@ KEY = f"{DIRECTORY}/key"
 MIRRORED = f"{DIRECTORY}/drbd"
 """A copy of the DRBD resource file, written when the machine's disks have their metadata."""
 WATCH_BEFORE = f"{DIRECTORY}/watch.conf"
-"""The timer's settings from before this setup changed them; empty if there were none."""
+"""The settings of mailha-watch.timer from before this setup; empty if there were none."""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 AUTHORIZED = "/root/.ssh/authorized_keys"
 
@@ -98,7 +98,7 @@ class SiteNode:
         except ChildFailed as error:
             stderr = error.stderr.decode("utf-8", "replace")
             LOG.debug("%s: exit code %s: %s", self.name, error.exit_code, stderr.strip())
-            # mount's last line only refers to dmesg.
+            # Skip mount's last line, which only refers to dmesg.
             lines = [line.strip() for line in stderr.splitlines()
                      if line.strip() and "dmesg(1)" not in line]
             reason = lines[-1].removeprefix("mailha: ") if lines and error.exit_code is not None \
@@ -222,7 +222,7 @@ def task_key() -> str:
 
 def login(address: str) -> list[str]:
     """Return the ssh command that logs in as root, with mailha's key or the administrator's."""
-    # If one key is named, ssh no longer tries the default keys.
+    # If one key is named, ssh no longer tries the default keys, so name those as well.
     default_keys = [path for name in ("id_ed25519", "id_ecdsa", "id_rsa")
                     for path in [os.path.expanduser(f"~/.ssh/{name}")] if os.path.exists(path)]
     keys = [*filter(os.path.exists, [task_key()]), KEY, *default_keys]
@@ -230,7 +230,7 @@ def login(address: str) -> list[str]:
             *(word for path in keys for word in ("-o", f"IdentityFile={path}")),
             "-o", "StrictHostKeyChecking=accept-new",
             "-o", f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
-            # A node that has lost its power does not close the connection.
+            # Use keepalives, because a node that has lost its power does not close the connection.
             "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=6",
             "-o", "ControlMaster=auto", "-o", "ControlPersist=60",
             # Each process has its own socket, because the connections may end with the process.
@@ -243,14 +243,14 @@ def make_key(path: str, comment: str) -> str:
         f"ssh-keygen -q -t {' '.join(kind)} -N '' -C {comment} -f {path}" for kind in KEY_TYPES)])
 
 
-def _key_of(host: SiteNode) -> str:
+def _setup_public_key(host: SiteNode) -> str:
     """Return setup's public key on a machine. The key is created if it is missing."""
     return host.run(f"umask 077; mkdir -p {DIRECTORY}\n{make_key(KEY, COMMENT)}\ncat {KEY}.pub")
 
 
 def public_key(machine: Machine) -> str:
     """Return setup's public key on this machine. Raises errors.Failed."""
-    return _key_of(SiteNode(machine, "this machine"))
+    return _setup_public_key(SiteNode(machine, "this machine"))
 
 
 def fingerprint(machine: Machine, address: str) -> str:
@@ -287,11 +287,12 @@ def host_fingerprints(machine: Machine) -> str:
 
 
 def authorize_peer(guest: SiteNode, host: SiteNode) -> None:
-    """Authorize one machine's setup key on the other machine. Raises errors.Failed.
+    """Authorize the setup key of "guest" for root on "host". Raises errors.Failed.
 
-    The administrator's keys may be in an SSH agent, which a service cannot reach.
+    The administrator's own keys are not enough: they may be in an SSH agent, which a service cannot
+    reach.
     """
-    host.run(f"mailha setup --join {shlex.quote(_key_of(guest))}")
+    host.run(f"mailha setup --join {shlex.quote(_setup_public_key(guest))}")
 
 
 def remove_keys(hosts: Sequence[SiteNode]) -> None:

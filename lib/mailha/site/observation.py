@@ -29,11 +29,14 @@ _LAST_LINE = {SMTP: r"\d{3}(?!-)", IMAP: r"\* (OK|BYE|PREAUTH)|a ", POP3: r"[+-]
               SIEVE: r"OK|NO|BYE"}
 _START_TLS = {SMTP: ("EHLO localhost.localdomain", "STARTTLS"), IMAP: ("a STARTTLS",),
               POP3: ("STLS",), SIEVE: ("STARTTLS",)}
-_CHANGING = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
+_VARIABLE_PARTS = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
 """Matches the APOP challenge and the date."""
 
-CONNECT_TIMEOUT, REPLY_TIMEOUT = 3.0, 30.0
-"""Timeouts in seconds. postscreen sends its banner after 6 s."""
+CONNECT_TIMEOUT = 3.0
+"""Timeout for testing whether a port is open, in seconds."""
+
+REPLY_TIMEOUT = 30.0
+"""Timeout for a reply, in seconds. It allows for postscreen, which sends its banner after 6 s."""
 
 
 @remote
@@ -110,10 +113,10 @@ def _normalize(banner: str, protocol: str, nodes: Sequence[str]) -> str:
     The host name of an MTA stays, because it determines the local domains.
     """
     if protocol != SMTP:
-        # A server may keep the name of the original node on both nodes.
+        # A server may show its own node's name or that of the original node, so mask both.
         names = "|".join(re.escape(node.partition(".")[0]) for node in nodes)
         banner = re.sub(rf"\b({names})\b[\w.-]*", "NODE", banner)
-    # SASL lists its mechanisms in the order in which their plugins appear in a directory.
+    # Sort the capabilities: SASL lists its mechanisms in the directory order of their plugins.
     banner = re.sub(r"(?<=\[CAPABILITY )[^]]*", lambda match: " ".join(sorted(match[0].split())),
                     banner)
-    return " ".join(_CHANGING.sub("", banner).split())
+    return " ".join(_VARIABLE_PARTS.sub("", banner).split())

@@ -51,8 +51,11 @@ _MACHINE = """
     corosync* pacemaker* heartbeat pcs pcsd crmsh sbd booth* dlm* drbd* csync2 resource-agents*
     fence-agents* cluster-glue* openipmi ipmitool freeipmi* openhpi* srvadmin* hp-health mailha*
 """.split()
-"""Patterns for the name of a package or of its source. Monitoring agents are listed, because the
-standby needs them too. Backup agents are not listed, because they must follow the data."""
+"""Patterns for the packages of the kind MACHINE, by their own name or that of their source.
+
+Monitoring agents are listed, because the standby needs them too. Backup agents are not listed,
+because they must follow the data.
+"""
 
 _BASE = """
     systemd* dbus* init-system-helpers sysvinit* insserv glibc util-linux* shadow* pam e2fsprogs
@@ -187,7 +190,8 @@ class PackageDatabase:
         for path, diverted in zip(map(self.canonical, lines[::3]), lines[1::3]):
             if path in self.owners:
                 self.owners[self.canonical(diverted)] = self.owners[path]
-                # With two owners, is_modified() does not compare the file.
+                # Repeat the owner: is_modified() skips a file with several owners, and a diverted
+                # file does not match its package's checksum.
                 self.owners[path] = self.owners[path] * 2
 
     def _read_rpm(self) -> None:

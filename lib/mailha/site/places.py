@@ -3,7 +3,7 @@
 
 The location decides, not the content. A directory in /, /var, /var/lib, /var/spool, /opt or /mnt
 moves as a whole unless a package of the operating system owns it. The search does not descend into
-it, so the search time does not depend on the amount of mail.
+a directory that moves, so the search time does not depend on the amount of mail.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /opt /mnt /medi
 WHOLE = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local /var/opt".split())
 """These directories move even if they are empty, so that later files in them move, too."""
 
-_IGNORED = matcher("""
+_is_ignored = matcher("""
     /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
     /bin /sbin /lib /lib32 /lib64 /libx32 /*.usr-is-merged /vmlinuz* /initrd.img* /.* /afs
     */lost+found *.before-mailha */.updated */__pycache__ *.pyc *.cache *.dpkg-*
@@ -37,9 +37,10 @@ _IGNORED = matcher("""
     /usr/share/keyrings /usr/share/glib-2.0 /usr/sbin/policy-rc.d /usr/sbin/mailha*
     /usr/sbin/fence_* /usr/lib/systemd/system/mailha-* /usr/share/cockpit
 """.split())
-"""The machine's paths, caches that packages generate, and mailha after `make install`."""
+"""Matches the machine's paths, generated caches, and mailha's files from `make install`."""
 
-_PROGRAMS = frozenset("bin etc games include lib lib64 libexec man sbin share src".split())
+_STANDARD_LOCAL_DIRECTORIES = frozenset(
+    "bin etc games include lib lib64 libexec man sbin share src".split())
 """The standard directories in /usr/local."""
 
 MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
@@ -82,7 +83,8 @@ class SitePaths:
         for name in sorted(os.listdir(self._root + directory)):
             path = os.path.join(directory, name)
             # A network mount is never accessed, because its server may be down.
-            if _IGNORED(path) or path in self._taken or path in self._kept or path in self._foreign:
+            if _is_ignored(path) or path in self._taken or path in self._kept \
+                    or path in self._foreign:
                 continue
             try:
                 yield path, os.lstat(self._root + path)
@@ -114,7 +116,8 @@ class SitePaths:
             elif path == "/usr/local":
                 self.directories += [
                     child for child, child_status in self._entries(path)
-                    if child == "/usr/local/var" or os.path.basename(child) not in _PROGRAMS
+                    if child == "/usr/local/var"
+                    or os.path.basename(child) not in _STANDARD_LOCAL_DIRECTORIES
                     and self._is_service_directory(child, child_status)]
             elif path in self._site_directories or self._database.kinds(path) == {SITE}:
                 self._search_software(path)
@@ -154,7 +157,7 @@ class SitePaths:
 def may_move(directory: str) -> bool:
     """Return True if the administrator may add a directory to those that move."""
     return directory.startswith("/") and os.path.normpath(directory) == directory \
-        and directory not in (*PARENTS, "/usr") and not _IGNORED(directory)
+        and directory not in (*PARENTS, "/usr") and not _is_ignored(directory)
 
 
 def is_volume(mount: Mount) -> bool:
@@ -166,7 +169,7 @@ def has_users(machine: Machine, administrators: Collection[str]) -> bool:
     """Return True if /home holds mail, or anything except the administrators' homes."""
     return any(name not in administrators
                or any(machine.files.exists(f"/home/{name}/{box}") for box in MAILBOXES)
-               for name in machine.files.names("/home") if not _IGNORED(f"/home/{name}"))
+               for name in machine.files.names("/home") if not _is_ignored(f"/home/{name}"))
 
 
 def topmost(paths: Iterable[str]) -> list[str]:

@@ -35,7 +35,8 @@ PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
 PRIORITY_DELAY = {"priority-fencing-delay": "8s"}
 """Decides which node wins if both are running but have lost contact.
 
-mailha's fence agents use race_delay instead, and do not wait for a node that has no power.
+It is not needed with mailha's fence agents. They use race_delay instead, which skips the wait if
+the other node has no power.
 """
 DEFAULTS = {"resource-stickiness": "200", "migration-threshold": "3", "failure-timeout": "10min",
             "multiple-active": "stop_unexpected"}
@@ -47,7 +48,7 @@ LAST_RESORT = "9"
 """The level of the watchdog in the fencing topology."""
 
 FIRST_LEVEL = "before_watchdog_"
-"""The id prefix of a fencing level that a device needs only because of the watchdog."""
+"""The id prefix of a fencing level that exists only to put a device before the watchdog."""
 
 RETRIES = "pcmk_reboot_retries"
 
@@ -177,9 +178,10 @@ def mounts(listed: Contents) -> Primitive:
 
 
 def part(listed: Contents, name: str) -> Primitive:
-    """Return the resource that runs one part of the site."""
-    # The mail server follows the services in the group, and would be restarted with them. Their
-    # monitor restarts a dead service itself, so even a monitor timeout is ignored.
+    """Return the site-services resource for one part of the site's units, such as its jobs."""
+    # The mail server comes after the services in the group, so Pacemaker would restart it with
+    # them. Their monitor restarts a dead service itself, so Pacemaker can ignore any failure of
+    # that monitor, even a timeout.
     return Primitive(listed.resource(name), SERVICES_AGENT, [
         f"{words} on-fail=ignore" if name == SERVICES and words.startswith("monitor") else words
         for words in operations(services_agent.AGENT)], {"part": name})
@@ -201,21 +203,23 @@ def new_pair(site: Site, *, old: bool) -> Patch:
                          for device in node_devices)
     patch.pairs("crm_config", "cluster_property_set",
                 {**PROPERTIES, **({} if has_race_delay else PRIORITY_DELAY),
-                 **_watchdog_properties(site, is_alone=not site.fencing)}, "cib-bootstrap-options")
+                 **_watchdog_properties(site, is_only_fencing=not site.fencing)},
+                "cib-bootstrap-options")
     for node in (site.active, site.standby):
         delay = {"race_delay": "8s"} if has_race_delay else \
             {} if node == site.active else {"pcmk_delay_base": "3s"}
         node_devices = site.fencing.get(node, [])
         is_first_level = bool(site.watchdog) and len(node_devices) == 1
-        _fencing(patch, node, node_devices, {**delay, **({RETRIES: "1"} if is_first_level else {})})
+        _add_fencing(patch, node, node_devices,
+                     {**delay, **({RETRIES: "1"} if is_first_level else {})})
         if site.watchdog:
-            _watchdog(patch, site, node, [f"fence_{node}"] * is_first_level,
-                      is_alone=not node_devices)
+            _add_watchdog(patch, site, node, [f"fence_{node}"] * is_first_level,
+                          is_only_fencing=not node_devices)
     members = patch.add("resources", "group", group)
-    patch.primitive(_guard(group), members)
-    outside = [site.mta, None if site.needs_database else site.database]
+    patch.primitive(_fencing_guard(group), members)
+    outside_group = [site.mta, None if site.needs_database else site.database]
     for resource in start_order(site):
-        if resource not in outside:
+        if resource not in outside_group:
             patch.primitive(resource, members)
     patch.add("constraints", "rsc_location", f"{group}_prefers_{site.active}", rsc=group,
               score="50", node=site.active)
@@ -223,12 +227,12 @@ def new_pair(site: Site, *, old: bool) -> Patch:
         add_database(patch, site)
     if site.mta:
         add_mta(patch, site)
-    _jobs(patch, site)
+    _add_jobs(patch, site)
     if site.mirror:
-        _mirror(patch, group, site.mirror)
-    _sync(patch, site)
+        _add_mirror(patch, group, site.mirror)
+    _add_sync(patch, site)
     if site.gateway:
-        _ping(patch, group, site.gateway)
+        _add_ping(patch, group, site.gateway)
     if site.recipient:
         add_alert(patch, site, site.recipient)
     patch.pairs("rsc_defaults", "meta_attributes", DEFAULTS, "rsc-options")
@@ -236,10 +240,10 @@ def new_pair(site: Site, *, old: bool) -> Patch:
 
 
 def conversion(site: Site, *, old: bool) -> Patch:
-    """Return the patch that makes the whole site move in a running pair.
+    """Return the patch that converts a pair in which only the mail services move so far.
 
-    All new resources are outside the group, because a new member would restart the members after
-    it.
+    Afterwards the whole site moves. All new resources are outside the group, because a new member
+    would restart the members after it.
     """
     patch = Patch(old=old)
     directories, services = mounts(site.contents), part(site.contents, SERVICES)
@@ -254,7 +258,7 @@ def conversion(site: Site, *, old: bool) -> Patch:
         patch.order(site.database.name, services.name, "Optional")
     for resource in filter(None, [site.server[-1], site.mta]):
         patch.order(services.name, resource.name, "Optional")
-    _jobs(patch, site)
+    _add_jobs(patch, site)
     return patch
 
 
@@ -276,13 +280,16 @@ def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
     site: the site with the new watchdog settings.
     """
     patch = Patch(old=old)
-    patch.pairs("crm_config", "cluster_property_set", _watchdog_properties(site, is_alone=not any(
-        power_devices(running, node) for node in running.members())), "cib-bootstrap-options")
-    first = {node: [] if levels(running, node) else power_devices(running, node)
-             for node in running.members()}
-    for node, names in first.items():
-        _watchdog(patch, site, node.name, names, is_alone=not power_devices(running, node))
-    for name in sorted({name for names in first.values() for name in names}):
+    patch.pairs("crm_config", "cluster_property_set",
+                _watchdog_properties(site, is_only_fencing=not any(
+                    power_devices(running, node) for node in running.members())),
+                "cib-bootstrap-options")
+    devices_without_level = {node: [] if levels(running, node) else power_devices(running, node)
+                             for node in running.members()}
+    for node, names in devices_without_level.items():
+        _add_watchdog(patch, site, node.name, names,
+                      is_only_fencing=not power_devices(running, node))
+    for name in sorted({name for names in devices_without_level.values() for name in names}):
         set_parameters(patch, running, name, {RETRIES: "1"})
     for resource in all_resources(running):
         if resource.agent == GUARD:
@@ -296,42 +303,48 @@ def power_devices(running: Cib, node: Node) -> list[str]:
     return sorted(name for name in configured_devices(running, node) if by_name[name].agent != SBD)
 
 
-def _watchdog_properties(site: Site, *, is_alone: bool) -> dict[str, str]:
+def _watchdog_properties(site: Site, *, is_only_fencing: bool) -> dict[str, str]:
     if site.watchdog == DISK:
         return {"fence-reaction": watchdog.PROPERTIES["fence-reaction"],
-                **(PRIORITY_DELAY if is_alone else {})}
+                **(PRIORITY_DELAY if is_only_fencing else {})}
     return watchdog.PROPERTIES if site.watchdog == WITNESS else {}
 
 
-def _watchdog(patch: Patch, site: Site, node: str, first: Sequence[str], *, is_alone: bool) -> None:
+def _add_watchdog(patch: Patch, site: Site, node: str, devices_without_level: Sequence[str], *,
+                  is_only_fencing: bool) -> None:
     """Add the watchdog of one node.
 
-    first: the node's other devices that have no fencing level yet.
+    devices_without_level: the node's other devices that have no fencing level yet.
+    is_only_fencing: True if the node has no other fencing device.
     """
-    last = watchdog.LEVEL
+    watchdog_device = watchdog.LEVEL
     if site.watchdog == DISK:
-        last = f"sbd_{node}"
+        watchdog_device = f"sbd_{node}"
         # Without a delay, both sides of a network split would reset each other.
         delay = {"pcmk_delay_base": "3s"} if node == max(site.nodes) else {}
-        _device(patch, last, SBD, {"devices": site.sbd_disk, "pcmk_host_list": node, **delay})
-    for index, name in enumerate(first, 1):
+        _add_device(patch, watchdog_device, SBD,
+                    {"devices": site.sbd_disk, "pcmk_host_list": node, **delay})
+    for index, name in enumerate(devices_without_level, 1):
         patch.add("fencing-topology", "fencing-level", f"{FIRST_LEVEL}{node}_{index}", target=node,
                   index=str(index), devices=name)
-    if not is_alone:
+    if not is_only_fencing:
         patch.add("fencing-topology", "fencing-level", f"watchdog_{node}", target=node,
-                  index=LAST_RESORT, devices=last)
+                  index=LAST_RESORT, devices=watchdog_device)
 
 
 def _lengthen_start(patch: Patch, running: Cib, guard: Resource) -> None:
-    """Raise a guard's start timeout, so it can wait for a rejoining node. Nothing restarts."""
+    """Raise the start timeout of a fencing-guard resource, so it can wait for a rejoining node.
+
+    This change restarts nothing.
+    """
     start: Mapping[str, str] = next((operation.attrib for operation in guard.operations()
                                      if operation.get("name") == "start"), {})
-    patch.add(etree.SubElement(_enclosed(patch, running, guard), "operations"), "op",
+    patch.add(etree.SubElement(_add_existing_resource(patch, running, guard), "operations"), "op",
               start.get("id", f"{guard.identifier}-start-0s"), name="start",
               interval=start.get("interval", "0s"), timeout=f"{watchdog.GUARD_START}s")
 
 
-def _enclosed(patch: Patch, running: Cib, resource: Resource) -> Any:
+def _add_existing_resource(patch: Patch, running: Cib, resource: Resource) -> Any:
     """Add an empty element for an existing resource, inside its group or clone."""
     parent: Any = "resources"
     for identifier in (*resource.containers, resource.identifier):
@@ -357,7 +370,7 @@ def add_mta(patch: Patch, site: Site) -> None:
 
 
 def tie_address6(patch: Patch, site: Site, name: str) -> None:
-    """Tie the IPv6 address to the floating address. In the group it would cause a restart."""
+    """Tie the IPv6 address to the floating address. Adding it to the group would restart mail."""
     patch.follow(name, site.address.name)
     if site.mta:
         patch.order(name, site.mta.name, "Optional")
@@ -366,7 +379,7 @@ def tie_address6(patch: Patch, site: Site, name: str) -> None:
 def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, str]) -> None:
     """Change parameters of a resource. Raises errors.Failed if they use rules or references."""
     resource = next(resource for resource in all_resources(running) if resource.identifier == name)
-    parent, element = _enclosed(patch, running, resource), running.by_id(name)
+    parent, element = _add_existing_resource(patch, running, resource), running.by_id(name)
     sets = element.findall("instance_attributes") if element is not None else []
     if len(sets) != 1 or any(child.tag != "nvpair" or child.get("id-ref") for child in sets[0]) \
             or sets[0].get("id-ref"):
@@ -390,7 +403,8 @@ def add_database(patch: Patch, site: Site) -> None:
 def first_start(patch: Patch, site: Site, until: str) -> None:
     """Keep the site on the original node until the given time (ISO 8601).
 
-    DNS still points to that node, and the other node may report its DRBD disk first.
+    DNS still points to the original node. Without this constraint, Pacemaker might promote the
+    other node if that node reports its DRBD disk first.
     """
     name = first_start_name(site)
     location = patch.add("constraints", "rsc_location", name,
@@ -424,11 +438,11 @@ def validate(document: str) -> None:
                             remedy="'cibadmin --upgrade' may help; otherwise report a bug")
 
 
-def _guard(name: str) -> Primitive:
+def _fencing_guard(name: str) -> Primitive:
     return Primitive(f"{name}_guard", GUARD, operations(FENCING_GUARD))
 
 
-def _jobs(patch: Patch, site: Site) -> None:
+def _add_jobs(patch: Patch, site: Site) -> None:
     jobs = part(site.contents, JOBS)
     patch.companion(jobs)
     patch.follow(jobs.name, site.contents.resource("mounts"))
@@ -436,36 +450,37 @@ def _jobs(patch: Patch, site: Site) -> None:
         patch.order(resource.name, jobs.name, "Optional")
 
 
-def _device(patch: Patch, name: str, agent: str, parameters: dict[str, str]) -> None:
+def _add_device(patch: Patch, name: str, agent: str, parameters: dict[str, str]) -> None:
     patch.primitive(Primitive(
         name, f"stonith:{agent}", ["start timeout=60s", "monitor interval=120s timeout=60s"],
         parameters, {"migration-threshold": "INFINITY", "failure-timeout": "2min"}))
 
 
-def _fencing(patch: Patch, node: str, node_devices: Sequence[FencingDevice],
-             delay: Mapping[str, str]) -> None:
+def _add_fencing(patch: Patch, node: str, node_devices: Sequence[FencingDevice],
+                 first_device_parameters: Mapping[str, str]) -> None:
     """Add the fencing devices of one node.
 
-    delay: extra parameters for the first device, if there is one.
+    first_device_parameters: extra parameters for the first device, such as a fencing delay.
     """
     names = [f"fence_{node}{f'_{number + 1}' if number else ''}"
              for number in range(len(node_devices))]
     for name, device in zip(names, node_devices):
         target = {"pcmk_host_map": f"{node}:{device.plug}"} if device.plug else \
             {"pcmk_host_list": node}
-        _device(patch, name, device.agent,
-                {**device.parameters, **target, **(delay if name == names[0] else {})})
+        _add_device(patch, name, device.agent,
+                    {**device.parameters, **target,
+                     **(first_device_parameters if name == names[0] else {})})
         patch.add("constraints", "rsc_location", f"{name}_not_on_{node}", rsc=name,
                   score="-INFINITY", node=node)
     if len(names) > 1:
-        # A node is off when none of its power supplies has power.
+        # A node is off only when all its power supplies are off, so put the devices in one level.
         patch.add("fencing-topology", "fencing-level", f"fencing_{node}", target=node, index="1",
                   devices=",".join(names))
 
 
-def _mirror(patch: Patch, group: str, resource: str) -> None:
-    """Add DRBD. Its fencing-guard starts before the promotion."""
-    name, guard = f"drbd_{resource}_clone", _guard("drbd")
+def _add_mirror(patch: Patch, group: str, resource: str) -> None:
+    """Add DRBD, with a fencing-guard resource that must start before the promotion."""
+    name, guard = f"drbd_{resource}_clone", _fencing_guard("drbd")
     clone = patch.add("resources", "clone", name)
     patch.pairs(clone, "meta_attributes", CLONE)
     patch.primitive(Primitive(
@@ -480,21 +495,23 @@ def _mirror(patch: Patch, group: str, resource: str) -> None:
     patch.order(name, group, first_action="promote", then_action="start")
 
 
-def _sync(patch: Patch, site: Site) -> None:
+def _add_sync(patch: Patch, site: Site) -> None:
     group = site.contents.group
     patch.companion(Primitive(
         site.sync, SYNC, ["start timeout=60s", "stop timeout=40s on-fail=ignore",
                           "monitor interval=30s timeout=60s"],
         {"profile": "site", "generation_dir": site.volumes[0].place}))
-    # Without "critical", an infinite score would let config-sync pull the group to the other node.
+    # Pacemaker 2.0 has no "critical" attribute. There, an infinite score would let a failing
+    # config-sync pull the group to the other node.
     patch.colocate(site.sync, group, "100" if patch.old else "INFINITY")
     patch.order(group, site.sync)
     if site.mta:
-        # Otherwise its start and stop would prolong the time in which no mail is accepted.
+        # Start config-sync after the MTA, and stop it before. Otherwise it would prolong the time
+        # in which no mail is accepted.
         patch.order(site.mta.name, site.sync, "Optional")
 
 
-def _ping(patch: Patch, group: str, gateway: str) -> None:
+def _add_ping(patch: Patch, group: str, gateway: str) -> None:
     """Add the rule that moves the site away from a node that cannot reach the gateway."""
     clone = patch.add("resources", "clone", "network_clone")
     patch.pairs(clone, "meta_attributes", {"interleave": "true"})

@@ -60,7 +60,7 @@ def find(cib: Cib) -> MailService | None:
         return None
     server, colocated = servers[-1], on_same_node(cib, servers[-1].identifier)
     product = of_resource(server)
-    # A database may have an address of its own on the same node.
+    # A database may have its own address, so put the mail server's group first.
     members = sorted((resource for resource in all_resources(cib)
                       if resource.identifier in colocated and not resource.is_cloned),
                      key=lambda resource: resource.containers != server.containers)

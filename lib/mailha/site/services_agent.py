@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The agent ocf:mailha:site-services: any number of systemd units as one resource.
 
+Each resource runs one "part" of the site's units: services, mailserver, mta or jobs.
+
 The agent knows nothing about the programs. A unit counts as started when it listens on a socket
-that it had on the single server, and as dead when it has no process.
+that it had on the single server before setup, and as dead when it has no process.
 
 A systemd target is not enough: its start succeeds even if a member has failed, and its stop
 returns while a member still has files open on the mail disk.
@@ -27,18 +29,19 @@ from mailha.services.service import SYSTEMD, Group, Service
 from mailha.site import mounts_agent, unit_guards
 from mailha.sync import accounts
 
-READY = 60.0
-"""Promise: a slow or dead service delays the start of the mail server by at most this many
-seconds."""
+READY_TIMEOUT = 60.0
+"""Guarantee: a slow or dead service delays the mail server's start by at most this many seconds."""
 
-RESTART = 15.0
+RESTART_TIMEOUT = 15.0
 """Seconds that the monitor waits for a service that it has restarted."""
 
-STOPPED = 60.0
-"""Seconds for which the monitor neither starts nor reports a service that was stopped. Backups and
-certbot stop a service for a moment."""
+STOP_GRACE_PERIOD = 60.0
+"""Seconds for which the monitor neither starts nor reports a service that was stopped.
 
-RECOVER = 120.0
+Backups and certbot stop a service for a moment.
+"""
+
+RECOVER_AFTER = 120.0
 """Seconds for which a mail server or MTA may be down before Pacemaker must recover it."""
 
 KILL_AFTER = 90.0
@@ -62,7 +65,8 @@ def start(call: Call, machine: Machine) -> None:
         except errors.MailhaError as error:
             call.log.warning(f"the accounts may be out of date: {error}")
     units = _units_to_run(machine, site, part)
-    # Generators, such as PostgreSQL's, read files that config-sync may have changed.
+    # Reload systemd for the services even if no drop-in has changed: generators, such as
+    # PostgreSQL's, read files that config-sync may have changed.
     if unit_guards.install(machine, site) or part == SERVICES and units:
         machine.systemd.reload(timeout=call.time_left() / 4)
     records.write(machine, Group(call.resource, SYSTEMD, [
@@ -70,16 +74,16 @@ def start(call: Call, machine: Machine) -> None:
     _systemctl(call, machine, "reset-failed", [unit.name for unit in units])
     _systemctl(call, machine, "start", [unit.name for unit in units])
     is_essential = part in (MAILSERVER, MTA)
-    late = _wait(call, machine, units, call.time_left() - 2 if is_essential
-                 else min(READY, call.time_left() - 2))
+    late = _wait_until_up(call, machine, units, call.time_left() - 2 if is_essential
+                          else min(READY_TIMEOUT, call.time_left() - 2))
     if late and is_essential and any(unit.listens for unit in units if unit.name in late):
-        raise errors.Failed(_describe(late), remedy=_journal(late))
+        raise errors.Failed(_describe(late), remedy=_journal_hint(late))
     if late:
-        call.log.warning(f"{_describe(late)}; {_journal(late)}")
+        call.log.warning(f"{_describe(late)}; {_journal_hint(late)}")
 
 
-def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: float
-          ) -> dict[str, str]:
+def _wait_until_up(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: float
+                   ) -> dict[str, str]:
     """Wait until each unit is up or has failed. Return the problem of each unit that is not up."""
     begin = machine.clock.monotonic()
     given_up: dict[str, str] = {}
@@ -94,9 +98,9 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
             if state.job or state.active == "activating" and state.sub != "auto-restart":
                 late[unit.name] = "is still starting"
             elif unit.daemon and not _has_process(machine, state):
-                given_up[unit.name] = _state(state)
+                given_up[unit.name] = _describe_problem(state)
             elif unit.listens and state.active == "active" \
-                    and sockets.isdisjoint(map(_socket, unit.listens)):
+                    and sockets.isdisjoint(map(_port_or_path, unit.listens)):
                 late[unit.name] = f"is not listening on {unit.listens[0]}"
         waited = machine.clock.monotonic() - begin
         if waited >= seconds:
@@ -108,7 +112,7 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
 
 def stop(call: Call, machine: Machine) -> None:
     """Stop the units of one part and all other units in their packages. Kill what remains."""
-    patterns = _to_stop(call, machine)
+    patterns = _units_to_stop(call, machine)
     records.remove_or_warn(call, machine)
     begin = machine.clock.monotonic()
     kill_at = begin + min(KILL_AFTER, call.time_left() * 0.75)
@@ -124,13 +128,14 @@ def stop(call: Call, machine: Machine) -> None:
             machine.clock.sleep(1)
         elif not is_requested:
             # During a shutdown, each stop job would wait for Pacemaker, which waits for this agent.
+            # Ignoring the dependencies avoids that deadlock.
             is_blocked = _is_cluster_stopping(call, machine)
             _systemctl(call, machine, "stop", running,
                        *(["--job-mode=ignore-dependencies"] if is_blocked else []))
             is_requested = True
         machine.clock.sleep(health.poll_interval(machine.clock.monotonic() - begin))
     for name in patterns:
-        _down(call, machine, name).reset()
+        _downtime(call, machine, name).reset()
 
 
 def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
@@ -141,7 +146,7 @@ def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
             [unit], timeout=call.time_left() / 4)[unit].active == "deactivating"
 
 
-def _to_stop(call: Call, machine: Machine) -> list[str]:
+def _units_to_stop(call: Call, machine: Machine) -> list[str]:
     """Return the units of the resource as patterns; a template stands for its instances."""
     names: set[str] = set()
     try:
@@ -177,10 +182,11 @@ def monitor(call: Call, machine: Machine) -> None:
 
 def _monitor(call: Call, machine: Machine) -> None:
     if not records.is_active(machine, call.resource):
-        # A process counts only where it can touch the mail disk: a failed probe on the standby
-        # would restart the mail service on the active node.
+        # Report a stray process only on a node that has the site's directories mounted. On the
+        # standby it cannot touch the mail disk, and a failed probe there would restart the mail
+        # service on the active node.
         if call.is_probe and machine.files.names(mounts_agent.DIRECTORY) and (
-                running := [name for name in _to_stop(call, machine)
+                running := [name for name in _units_to_stop(call, machine)
                             if machine.cgroups.populated(default_path(name))]):
             raise errors.Failed(f"{errors.join_names(running)} is running outside the cluster")
         raise errors.NotRunning("it is stopped")
@@ -188,20 +194,21 @@ def _monitor(call: Call, machine: Machine) -> None:
         return
     try:
         units = _units_to_run(machine, contents.read(machine), call.parameters["part"])
-        down = _restart(call, machine, [unit for unit in units if unit.daemon or unit.listens
-                                        or not unit.name.endswith(".service")])
+        down = _restart_dead_units(call, machine,
+                                   [unit for unit in units if unit.daemon or unit.listens
+                                    or not unit.name.endswith(".service")])
     except errors.MailhaError as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     if not down:
         return
     if call.parameters["part"] in (MAILSERVER, MTA) and not _is_updating(machine) and any(
-            unit.listens and _down(call, machine, unit.name).seconds() >= RECOVER
+            unit.listens and _downtime(call, machine, unit.name).seconds() >= RECOVER_AFTER
             for unit in units if unit.name in down):
-        raise errors.Failed(_describe(down), remedy=_journal(down))
-    raise errors.Degraded(_describe(down), remedy=_journal(down))
+        raise errors.Failed(_describe(down), remedy=_journal_hint(down))
+    raise errors.Degraded(_describe(down), remedy=_journal_hint(down))
 
 
-def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
+def _restart_dead_units(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
     """Restart the units that are down, and return the state of those that stay down."""
     suspects = [unit for unit in units if not machine.cgroups.populated(default_path(unit.name))]
     active = machine.systemd.active(
@@ -212,14 +219,15 @@ def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[st
             if not (unit.daemon and _has_process(machine, states[unit.name]))]
     for unit in units:
         if unit not in dead:
-            _down(call, machine, unit.name).reset()
-    down = {unit.name: _state(states[unit.name]) for unit in dead}
+            _downtime(call, machine, unit.name).reset()
+    down = {unit.name: _describe_problem(states[unit.name]) for unit in dead}
     if not dead or _is_updating(machine):
         return {name: f"{state} during a package installation" for name, state in down.items()}
     to_restart = []
     for unit in dead:
-        state, lasted = states[unit.name], _down(call, machine, unit.name).seconds()
-        if state.load == "loaded" and state.active == "inactive" and lasted < STOPPED:
+        state, seconds_down = states[unit.name], _downtime(call, machine, unit.name).seconds()
+        if state.load == "loaded" and state.active == "inactive" \
+                and seconds_down < STOP_GRACE_PERIOD:
             del down[unit.name]
         elif state.load == "loaded":
             to_restart.append(unit)
@@ -228,7 +236,8 @@ def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[st
         call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; restarting")
         _systemctl(call, machine, "reset-failed", names)
         _systemctl(call, machine, "restart", names)
-        down.update(_wait(call, machine, to_restart, min(RESTART, call.time_left() / 2)))
+        down.update(_wait_until_up(call, machine, to_restart,
+                                   min(RESTART_TIMEOUT, call.time_left() / 2)))
     return down
 
 
@@ -241,9 +250,9 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
 
 def _units_to_run(machine: Machine, site: Contents, part: str) -> list[SiteUnit]:
-    """Return the units to run. A rehearsal runs only the units that listen.
+    """Return the units to run. Setup's rehearsal runs only the units that listen on a socket.
 
-    The other units may fetch or delete mail without a client.
+    The rehearsal's data is discarded, and the other units may fetch or delete mail on their own.
     """
     is_rehearsal = machine.files.exists(contents.REHEARSAL)
     return [unit for unit in site.of_part(part) if unit.listens or not is_rehearsal]
@@ -274,15 +283,15 @@ def _sockets(machine: Machine) -> set[str]:
             *machine.sockets.unix_listeners()}
 
 
-def _socket(listener: str) -> str:
+def _port_or_path(listener: str) -> str:
     return listener if listener.startswith("/") else listener.rpartition(":")[2]
 
 
-def _down(call: Call, machine: Machine, unit: str) -> FaultTimer:
+def _downtime(call: Call, machine: Machine, unit: str) -> FaultTimer:
     return FaultTimer(call, machine, DOWN_DIRECTORY, f"{call.resource}-{unit}")
 
 
-def _state(unit: Unit) -> str:
+def _describe_problem(unit: Unit) -> str:
     """Return what is wrong with a unit that is down."""
     if unit.load != "loaded":
         return "is masked" if unit.load == "masked" else "is not installed"
@@ -293,7 +302,7 @@ def _describe(down: Mapping[str, str]) -> str:
     return ", ".join(f"{name} {state}" for name, state in down.items())
 
 
-def _journal(down: Mapping[str, str]) -> str:
+def _journal_hint(down: Mapping[str, str]) -> str:
     unit = shlex.quote(next(iter(down)))
     return f"see 'journalctl -u {unit}'; if it was removed, run 'mailha setup'"
 

@@ -37,7 +37,7 @@ TIMEOUT = 30.0
 INVENTORY_TIMEOUT = 600.0
 """Timeout for the inventory, in seconds. It allows for a busy machine with a cold cache."""
 
-COUNT_FOR = 10.0
+COUNT_SECONDS = 10.0
 """How many seconds to spend counting messages to see which machine has the mail."""
 
 
@@ -120,7 +120,7 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
     chosen = [server] if server else []
     chosen += [helper for helper in (MARIADB, POSTFIX)
                if not (server and helper.name in server.contains)
-               and _runs(helper, all_units, stays)
+               and _agent_can_run(helper, all_units, stays)
                or server and helper in server.needs]
     databases = [path for used in chosen for path in used.databases(machine)] if strict else []
     site = inventory.collect(
@@ -141,17 +141,17 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
 def _mail_server(machine: Machine,
                  units_of_site: Sequence[InventoryUnit]) -> tuple[Product | None, str]:
     """Return the mail server's product and name. The product is None if it has no agent."""
-    holders = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
+    mailbox_units = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
     servers = independent([server for server in MAIL_SERVERS if _is_installed(machine, server)
                            and any(server.runs_unit(unit.name) for unit in units_of_site)])
-    # Dovecot may be there only to check passwords for Postfix.
+    # Prefer a server that listens on a port: Dovecot may only check passwords for Postfix.
     serving = [server for server in servers
                if any(unit.ports for unit in units_of_site if server.runs_unit(unit.name))]
-    if serving or servers and not holders:
+    if serving or servers and not mailbox_units:
         server = max(serving or servers, key=lambda candidate: any(
-            candidate.runs_unit(unit.name) for unit in holders))
+            candidate.runs_unit(unit.name) for unit in mailbox_units))
         return server, server.name
-    return None, holders[0].family.capitalize() if holders else ""
+    return None, mailbox_units[0].family.capitalize() if mailbox_units else ""
 
 
 def _is_installed(machine: Machine, server: Product) -> bool:
@@ -162,7 +162,8 @@ def _is_installed(machine: Machine, server: Product) -> bool:
     return True
 
 
-def _runs(helper: Product, all_units: Sequence[InventoryUnit], stays: Sequence[str]) -> bool:
+def _agent_can_run(helper: Product, all_units: Sequence[InventoryUnit],
+                   stays: Sequence[str]) -> bool:
     """Return True if the MariaDB or Postfix agent can run that product's units on this machine."""
     helper_units = [unit for unit in all_units if helper.runs_unit(unit.name)]
     if not helper_units or any(inventory.is_named(unit, stays) for unit in helper_units):
@@ -191,7 +192,7 @@ def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
 @remote
 def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
     """Count the messages and the files in the directories, for a few seconds at most."""
-    deadline, counts = time.monotonic() + COUNT_FOR, [0, 0]
+    deadline, counts = time.monotonic() + COUNT_SECONDS, [0, 0]
     for directory, names in messages.walk(machine, directories):
         counts[0] += len(messages.message_files(directory, names))
         counts[1] += len(names)
@@ -227,8 +228,9 @@ def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
              parts: Collection[str] = (MAILSERVER, MTA)) -> Contents:
     """Return the site list, which says what moves with the mail.
 
-    before: provides the names, the address and the administrator's answers.
-    mounts: the source of each new directory.
+    before: the previous site list. It provides the names, the address and the administrator's
+        answers.
+    mounts: the path on the mail disk of each new directory.
     parts: the parts that have a resource, in addition to services and jobs.
     """
     site = survey.inventory
@@ -248,11 +250,12 @@ def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
 def _units(survey: SiteSurvey, parts: Collection[str]) -> Iterator[SiteUnit]:
     """Yield the units that the site starts, each with its part."""
     unclaimed = [unit for unit in survey.inventory.units if unit.name not in survey.claimed]
-    taken = {port for unit in survey.inventory.units if unit.name in survey.claimed
-             for port in unit.ports}
-    mailboxes = {unit.family for unit in unclaimed if unit.ports & MAILBOX_PORTS
-                 and not survey.products[0] and MAILSERVER in parts}
-    mtas = {unit.family for unit in unclaimed if SMTP in unit.ports - taken and MTA in parts}
+    claimed_ports = {port for unit in survey.inventory.units if unit.name in survey.claimed
+                     for port in unit.ports}
+    mailbox_families = {unit.family for unit in unclaimed if unit.ports & MAILBOX_PORTS
+                        and not survey.products[0] and MAILSERVER in parts}
+    mta_families = {unit.family
+                    for unit in unclaimed if SMTP in unit.ports - claimed_ports and MTA in parts}
     for unit in survey.inventory.units:
         if unit.name in survey.claimed:
             part = ""
@@ -261,6 +264,6 @@ def _units(survey: SiteSurvey, parts: Collection[str]) -> Iterator[SiteUnit]:
         elif unit.triggered and not (unit.daemon and unit.enabled):
             continue        # its socket or timer starts it
         else:
-            part = MAILSERVER if unit.family in mailboxes else \
-                MTA if unit.family in mtas else SERVICES
+            part = MAILSERVER if unit.family in mailbox_families else \
+                MTA if unit.family in mta_families else SERVICES
         yield SiteUnit(unit.name, part, unit.daemon, unit.listens, unit.oneshot)

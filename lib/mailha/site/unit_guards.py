@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The guards of all units of the site, so that none of them starts on the standby."""
+"""The guards of the site's units: systemd drop-ins that keep them from starting on the standby."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _RESTART = """\
 Restart=always
 RestartSec=1
 """
-"""For daemons only: systemd refuses a Type=oneshot unit that has Restart=always."""
+"""Added to the guard of daemons only: systemd refuses a Type=oneshot unit with Restart=always."""
 
 
 def missing(machine: Machine, site: Contents) -> dict[str, str]:

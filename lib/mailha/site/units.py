@@ -14,12 +14,12 @@ from mailha.site.packages import SITE, PackageDatabase, kind_of
 
 TIMEOUT = 30.0
 
-TYPES = (".service", ".socket", ".timer", ".path")
+UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
 
-ENABLED = ("/etc/systemd/system", "/run/systemd/generator.late")
+ENABLED_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/generator.late")
 """The directories with links to the units that start at boot. The second is for init scripts."""
 
-EPHEMERAL = 32768
+FIRST_EPHEMERAL_PORT = 32768
 """The kernel chooses the ports from this number upwards, so they differ after each start."""
 
 _PROPERTIES = ("Id,LoadState,ActiveState,SubState,FragmentPath,SourcePath,Transient,Before,"
@@ -80,15 +80,15 @@ def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
                         "--type=service,socket,timer,path", "--state=active,activating,reloading")
     names = {line.split()[0] for line in output.splitlines() if line.strip()}
     # list-unit-files is not used: systemd reads each file, which takes seconds on a busy node.
-    enabled = {name for directory in ENABLED for wants in machine.files.names(directory)
+    enabled = {name for directory in ENABLED_DIRECTORIES for wants in machine.files.names(directory)
                if wants.endswith((".target.wants", ".target.requires"))
                for name in machine.files.names(f"{directory}/{wants}")
-               if name.endswith(TYPES) and "@." not in name}
+               if name.endswith(UNIT_SUFFIXES) and "@." not in name}
     listening = listeners(machine)
     units = {}
     for properties in _show(machine, sorted(names | enabled)):
         name = properties["Id"]
-        # A transient unit would not come back after a boot either.
+        # Skip a transient unit: it would not come back after a boot, so it need not fail over.
         if properties["LoadState"] != "loaded" or properties["Transient"] == "yes":
             continue
         file = properties["SourcePath"] or properties["FragmentPath"]
@@ -124,7 +124,7 @@ def listeners(machine: Machine) -> dict[str, list[str]]:
     """Return the listening sockets of each unit or session. The key "" is systemd itself."""
     sockets = {listener.inode: f"[{listener.address}]:{listener.port}" if ":" in listener.address
                else f"{listener.address}:{listener.port}"
-               for listener in machine.sockets.listeners() if listener.port < EPHEMERAL}
+               for listener in machine.sockets.listeners() if listener.port < FIRST_EPHEMERAL_PORT}
     sockets.update((inode, path) for path, inodes in machine.sockets.unix_listeners().items()
                    for inode in inodes if path.startswith("/"))
     listening: dict[str, set[str]] = {}

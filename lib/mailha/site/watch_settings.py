@@ -17,7 +17,7 @@ FILE = "/etc/mailha/watch.conf"
 MODE = 0o600
 
 RUN_DIRECTORY = "/run/mailha/watch"
-"""The results of the timer. They are in memory, so a full disk does not stop alerts."""
+"""The results of the timer's last run. They are in memory, so a full disk does not stop alerts."""
 
 STATE_DIRECTORY = "/var/lib/mailha/watch"
 """The state that the timer keeps across a boot."""
