@@ -25,7 +25,7 @@ cli         the tool mailha: options and printing, one module for each command
 
 The commands and the agents are the interface of mailha. These modules may change in any release.
 
-Users rely on a dozen of the many timeouts. Each of those is marked: grep -rn Promise: lib
+Users rely on a dozen of the many timeouts. Each of those is marked: grep -rn Guarantee: lib
 """
 
 __version__ = "0.3.0"

@@ -8,8 +8,9 @@ needs_root(options)              returns True if only root may run it
 run(machine, terminal, options)  runs it; returns None or the exit code, or raises an error from
                                  mailha.common.errors
 
-A subcommand that answers a question exits with 1 for "no" (see console.terminal). It also defines
-TROUBLE, its exit code for all errors.
+Some subcommands answer a question, such as "is the cluster safe?". They exit with 1 for "no" (see
+console.terminal.NegativeAnswer), so their errors need a different exit code. Their modules define
+that code as the constant TROUBLE.
 
 mailha.cli.main lists the subcommands, and turns each error into a one-line message and an exit
 code.

@@ -69,7 +69,7 @@ def _accept(machine: Machine, terminal: Terminal, resource: ManagedResource, *, 
         terminal.say()
         terminal.say(f"{history[:1].upper()}{history[1:]}.")
         terminal.say()
-        _explain_upgrade(terminal, resource, installed, certain=last_run is not None)
+        _explain_upgrade(terminal, resource, installed, is_known_upgrade=last_run is not None)
         if caution := product.caution(last_run.version if last_run else None, installed):
             terminal.warn(caution)
 
@@ -89,12 +89,12 @@ def _explain_restore(terminal: Terminal, resource: ManagedResource, installed: V
 
 
 def _explain_upgrade(terminal: Terminal, resource: ManagedResource, installed: Version, *,
-                     certain: bool) -> None:
+                     is_known_upgrade: bool) -> None:
     """Print the next steps.
 
-    certain: True if the next start is known to be an upgrade.
+    is_known_upgrade: False if it is unknown which version last ran on the data.
     """
-    terminal.say(("The" if certain else "If it was an older release, the")
+    terminal.say(("The" if is_known_upgrade else "If it was an older release, the")
                  + f" next start of '{resource.name}' on this node upgrades the database. After "
                    "that, no node can go back to the older release.")
     terminal.items([
@@ -123,12 +123,12 @@ def _show(machine: Machine, terminal: Terminal, resource: str) -> None:
         if version is None:
             continue    # the resource has just started, which used up the approval
         terminal.say(f"Version {version} is accepted for the next start of '{name}' on this node.")
-        _compare(machine, terminal, version)
+        _show_installed_version(machine, terminal, version)
     if not names:
         terminal.say(f"No version is accepted for '{resource}' on this node.")
 
 
-def _compare(machine: Machine, terminal: Terminal, accepted: Version) -> None:
+def _show_installed_version(machine: Machine, terminal: Terminal, accepted: Version) -> None:
     """Print whether the accepted version is installed on this node."""
     versions, failures = approval.installed_versions(machine)
     for product, installed in versions.items():

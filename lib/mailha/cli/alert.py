@@ -17,7 +17,7 @@ DESCRIPTION = f"""\
 Test the delivery of alerts through an external mail relay, a webhook, or both. The settings are in
 {watch_settings.FILE}."""
 
-TEST = """\
+TEST_DESCRIPTION = """\
 Send a test alert from both nodes, over each configured path (relay or webhook). The command prints
 one line for each node and path, and works even if Pacemaker is not running. The exit code is 0 if
 the alert was accepted on every path and the nodes have the same settings, and 1 otherwise."""
@@ -26,10 +26,11 @@ the alert was accepted on every path and the nodes have the same settings, and 1
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     verbs = parser.add_subparsers(metavar="VERB", dest="verb", required=True)
-    test = verbs.add_parser("test", help="send a test alert from both nodes", description=TEST)
-    where = test.add_mutually_exclusive_group()
-    where.add_argument("--here", action="store_true", help="send it from this node only")
-    where.add_argument("--for-peer", action="store_true", help=argparse.SUPPRESS)
+    test = verbs.add_parser("test", help="send a test alert from both nodes",
+                            description=TEST_DESCRIPTION)
+    scope = test.add_mutually_exclusive_group()
+    scope.add_argument("--here", action="store_true", help="send it from this node only")
+    scope.add_argument("--for-peer", action="store_true", help=argparse.SUPPRESS)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -60,7 +61,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     return 0 if works else 1
 
 
-def _show(terminal: Terminal, node: str, result: AlertTestResult, here: bool) -> bool:
+def _show(terminal: Terminal, node: str, result: AlertTestResult, this_node_only: bool) -> bool:
     """Print the result of one node, and return True if nothing has failed."""
     lines = [*(f"sent {path}" for path in result.sent),
              *(f"FAILED: {failure}" for failure in result.failures),
@@ -68,8 +69,9 @@ def _show(terminal: Terminal, node: str, result: AlertTestResult, here: bool) ->
     if result.different:
         lines.append(f"DIFFERENT from {selftest.own_name()}: {', '.join(result.different)}"
                      f"; copy the correct {watch_settings.FILE} to the other node")
-    # Setup tests a node before it enables the timer.
-    if result.sent and not result.has_timer and not here:
+    # Setup uses --here to test a node before it enables mailha-watch.timer, so with --here a
+    # disabled timer is no reason for a warning.
+    if result.sent and not result.has_timer and not this_node_only:
         lines.append("warning: real alerts are not sent, because the timer is off; run 'systemctl "
                      f"enable --now {watch_settings.TIMER}' on {node}")
     for line in lines:

@@ -11,7 +11,7 @@ from mailha.products.product import Product
 
 
 def add_task_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options that mailha.operations.task reads."""
+    """Add --dry-run, --yes and the hidden --in-unit, which mailha.operations.task reads."""
     parser.add_argument("--dry-run", action="store_true", help="show the plan, and change nothing")
     parser.add_argument("--yes", action="store_true", help="start without asking for confirmation")
     parser.add_argument(unit.IN_UNIT, action="store_true", help=argparse.SUPPRESS)

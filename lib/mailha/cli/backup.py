@@ -40,7 +40,10 @@ exit code:
   2 means a usage error; any other code is the exit code of COMMAND"""
 
 TROUBLE = 125
-"""The code that env(1) and timeout(1) use, too. Backup programs use the low codes for warnings."""
+"""The exit code if mailha itself fails, as with env(1) and timeout(1).
+
+It is high, so that it cannot be mistaken for an exit code of the backup program.
+"""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -66,25 +69,26 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Make the backup, and return the backup program's exit code. Raises errors.Failed."""
     command = main.remainder(options.program)
-    # Without the "--", "mailha backup PROGRAM --dry-run" could stop the mail service.
+    # Require the "--", which shows where mailha's options end. In "mailha backup --stop PROGRAM
+    # --dry-run", the last option would go to PROGRAM, and the mail service would really stop.
     if options.program[:1] != ["--"] and command or not command and not options.dry_run:
         raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
     view = roles.read_view(machine)
-    needed = resources(view.situation.cib, view.service.server)
-    node = node_with_disks(view.situation.status, needed.disks)
+    backup_resources = resources(view.situation.cib, view.service.server)
+    node = node_with_disks(view.situation.status, backup_resources.disks)
     if node != view.situation.here:
         terminal.say(f"The active node is {node}, so {view.situation.here} makes no backup.")
         return 0
     if command and not shutil.which(command[0]):
         raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
                             remedy="install it on both nodes, or specify its full path")
-    plan = backup.plan(machine, view, needed, stop=options.stop)
+    plan = backup.plan(machine, view, backup_resources, stop=options.stop)
     plan = plan._replace(databases=[database for database in plan.databases
                                     if database.name not in options.no_dump])
     terminal.say("Users get no mail while the backup program runs." if options.stop else
                  "The backup reads the files while they are in use; --stop prevents that.")
     if options.dry_run:
-        _show(terminal, plan, command)
+        _show_plan(terminal, plan, command)
         return 0
     if options.stop and not options.yes and os.isatty(0) \
             and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY):
@@ -95,13 +99,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.stop:
         terminal.line(f"{node}: start the services")
         cluster.wait_until_idle(local(machine))
-        # A mail server that the administrator had stopped stays stopped.
+        # Wait for mail flow only if the mail server was running before. If the administrator had
+        # stopped it, it stays stopped.
         if view.active:
             task.show_final_status(machine, terminal)
     return code if code >= 0 else 128 - code
 
 
-def _show(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:
+def _show_plan(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:
     """Show the plan. The program's arguments are omitted, because one may be a secret."""
     for database in plan.databases:
         terminal.line(f"{plan.node}: dump {database.name} to {database.file}")

@@ -33,7 +33,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     try:
         corosync = text_files.decode(machine.files.read(COROSYNC))
     except OSError:
-        corosync = ""       # Corosync reports that itself
+        corosync = ""       # Corosync itself will report the unreadable file
     seconds = boot.remaining_delay(machine, corosync)
     if seconds:
         terminal.line(f"Corosync starts in {seconds:.0f} s: this node may just have been fenced.")

@@ -43,10 +43,10 @@ FORMAT = 1
 TROUBLE = 3
 """The exit code for an unknown result. For Nagios it also means UNKNOWN."""
 
-LARGEST_FACTS = 64 << 20
+MAX_FACTS_SIZE = 64 << 20
 """The size limit in bytes for the output of --facts, which has a few lines per system account."""
 
-NAGIOS = {CRITICAL: 2, WARNING: 1, NOTE: 0}
+NAGIOS_EXIT_CODES = {CRITICAL: 2, WARNING: 1, NOTE: 0}
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -74,16 +74,16 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.facts:
         terminal.line(safety.local_facts(machine).to_json())
         return 0
-    given = [_read(path) for path in options.given]
+    other_nodes_facts = [_read(path) for path in options.given]
     try:
-        report = safety.run_checks(machine, given, login=not options.nagios)
+        report = safety.run_checks(machine, other_nodes_facts, login=not options.nagios)
         if not options.nagios:
             faults.add_to(machine, report)
     except errors.MailhaError as error:
         if options.json:
             terminal.line(json.dumps({"format": FORMAT, "safe": None, "error": str(error)}))
         elif options.nagios:
-            terminal.line(f"MAILHA UNKNOWN - {_plain(str(error))}")
+            terminal.line(f"MAILHA UNKNOWN - {_escape_for_nagios(str(error))}")
             return TROUBLE
         raise
     report.findings = [finding for finding in [*move.check_migration(machine), *report.findings]
@@ -97,6 +97,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             "flow": report.probe_state,
             "findings": [asdict(finding) for finding in report.findings]}, indent=2))
     else:
+        # Setup's SSH key exists only from the first run of setup until setup is complete.
         if machine.files.exists(KEY):
             terminal.say("A setup was started on this machine and has not finished. Run 'mailha "
                          "setup' again to complete it.")
@@ -107,14 +108,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
 
 def _read(path: str) -> Facts:
     """Read the facts of another node from a file. Raises errors.Failed."""
-    return node.parse(text_files.decode(text_files.load(path, LARGEST_FACTS)))
+    return node.parse(text_files.decode(text_files.load(path, MAX_FACTS_SIZE)))
 
 
 def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> None:
     """Print each finding, and a summary line."""
     for finding in report.findings:
-        mark = finding.level if finding.level == NOTE else finding.level.upper()
-        terminal.items([(mark, f"{finding.found} [{finding.check}]")])
+        label = finding.level if finding.level == NOTE else finding.level.upper()
+        terminal.items([(label, f"{finding.found} [{finding.check}]")])
         terminal.say(finding.why, indent=10)
         terminal.line(f"          {f'on {finding.node}: ' if finding.node else ''}{finding.remedy}")
         terminal.say()
@@ -132,31 +133,33 @@ def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> 
         terminal.say(f"No danger to the mail was found on {nodes}{left_out}"
                      f"{report.probe and f': {report.probe}'}.")
     else:
-        terminal.say(f"{_count(report.findings)} on {nodes}. 'mailha why' shows what happened.")
+        terminal.say(
+            f"{_format_counts(report.findings)} on {nodes}. 'mailha why' shows what happened.")
 
 
 def _print_nagios(terminal: Terminal, report: SafetyReport) -> int:
     """Print the Nagios status line and one line per finding. Return the Nagios exit code."""
     level = min((LEVELS.index(finding.level) for finding in report.findings), default=2)
-    code = NAGIOS[LEVELS[level]]
+    code = NAGIOS_EXIT_CODES[LEVELS[level]]
     if code == 0 and report.unknown:
         code = TROUBLE
-    word = ("OK", "WARNING", "CRITICAL", "UNKNOWN")[code]
+    state = ("OK", "WARNING", "CRITICAL", "UNKNOWN")[code]
     problems = [finding for finding in report.findings if finding.level != NOTE]
-    first = problems[0].found if problems else report.unknown[0] if report.unknown \
+    headline = problems[0].found if problems else report.unknown[0] if report.unknown \
         else "nothing endangers the mail" if report.probe_state == OK or not report.has_mail \
         else "the cluster is healthy; mail flow has not been checked on this node"
     counts = " ".join(f"{level}={sum(finding.level == level for finding in report.findings)}"
                       for level in (CRITICAL, WARNING))
     more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-    terminal.line(f"MAILHA {word} - {_plain(first)}{more} | {counts}")
+    terminal.line(f"MAILHA {state} - {_escape_for_nagios(headline)}{more} | {counts}")
     for finding in problems:
         where = f"on {finding.node}: " if finding.node else ""
-        terminal.line(f"{finding.level}: {_plain(finding.found)}; {where}{_plain(finding.remedy)}")
+        terminal.line(f"{finding.level}: {_escape_for_nagios(finding.found)}; "
+                      f"{where}{_escape_for_nagios(finding.remedy)}")
     return code
 
 
-def _count(findings: list[Finding]) -> str:
+def _format_counts(findings: list[Finding]) -> str:
     """Return how many findings there are, as in "1 critical finding, 2 warnings"."""
     critical, warnings = (sum(finding.level == level for finding in findings)
                           for level in (CRITICAL, WARNING))
@@ -164,6 +167,6 @@ def _count(findings: list[Finding]) -> str:
                      ((critical, "critical finding"), (warnings, "warning")) if number)
 
 
-def _plain(text: str) -> str:
+def _escape_for_nagios(text: str) -> str:
     """Return the string as one line, and without "|", which starts performance data in Nagios."""
     return " ".join(text.replace("|", "/").split())

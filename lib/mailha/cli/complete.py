@@ -39,32 +39,34 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             terminal.line(word)
 
 
-def _candidates(machine: Machine, before: Sequence[str], prefix: str) -> list[str]:
-    """Return all words that may follow the words in `before`.
+def _candidates(machine: Machine, previous_words: Sequence[str], prefix: str) -> list[str]:
+    """Return all words that may follow `previous_words`.
 
-    prefix: the part of the word that has been typed so far.
+    prefix: the part of the current word that has been typed so far.
     """
-    if "--" in before:
+    if "--" in previous_words:
         return []
-    parser, _ = main.parser(before)
-    is_help = before[:1] == ["help"]
-    option, position = None, 0
-    for word in before[is_help:]:
-        if option is not None:
-            option = None
+    parser, _ = main.parser(previous_words)
+    is_help = previous_words[:1] == ["help"]
+    option_awaiting_value, position = None, 0
+    for word in previous_words[is_help:]:
+        if option_awaiting_value is not None:
+            option_awaiting_value = None
         elif word in parser.subparsers_by_name:
             parser = parser.subparsers_by_name[word]
         elif word.startswith("-"):
-            option = next((action for action in parser.arguments
-                           if word in action.option_strings and action.nargs != 0), None)
+            option_awaiting_value = next((action for action in parser.arguments
+                                          if word in action.option_strings and action.nargs != 0),
+                                         None)
         else:
             position += 1
     if is_help:
         return list(parser.subparsers_by_name)
-    if option is not None:
-        return _values(machine, option)
-    shown = [action for action in parser.arguments if action.help != argparse.SUPPRESS]
-    options = [name for action in shown for name in action.option_strings if name.startswith("--")]
+    if option_awaiting_value is not None:
+        return _values(machine, option_awaiting_value)
+    visible = [action for action in parser.arguments if action.help != argparse.SUPPRESS]
+    options = [name for action in visible
+               for name in action.option_strings if name.startswith("--")]
     positionals = [action for action in parser.arguments if not action.option_strings]
     if prefix.startswith("-") or not positionals:
         return options

@@ -23,8 +23,9 @@ took, and whether a message was lost. Users get no mail during the drill, so cho
 The command shows its plan and asks before it starts."""
 
 TROUBLE = 3
+"""The exit code for errors. Exit code 1 means that the drill ran and found a problem."""
 
-WITHOUT_TERMINAL = "use --account and --yes, and pass the password on standard input"
+NO_TERMINAL_REMEDY = "use --account and --yes, and pass the password on standard input"
 """The remedy if the command cannot ask its questions."""
 
 
@@ -49,6 +50,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="port of the IMAP server (default %(default)s)")
     parser.add_argument("--yes", action="store_true", help="start without asking; read the "
                         "password from standard input")
+    # Internal: the drill asks the formerly active node to deliver test messages, as a client.
     parser.add_argument("--visit", action="store_true", help=argparse.SUPPRESS)
 
 
@@ -69,19 +71,19 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                  "with large databases.")
     account = _ask_account(options, drill.group.address)
     addresses = _ask_addresses(machine, terminal, options, account)
-    if not options.yes and not questions.ask_yes_no("begin", WITHOUT_TERMINAL):
+    if not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was done", remedy="run it again at a suitable time")
-    result, refused = drill.run(account, addresses, require_smtp=bool(options.mail_to))
+    result, refusals = drill.run(account, addresses, require_smtp=bool(options.mail_to))
     for line in report.text(result):
         terminal.line(line)
     terminal.say(f"The same timeline as a chart: {write_page(machine, result)}. 'mailha why' shows "
                  "the cluster's view.")
     if result.lost:
         raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
-    if refused:
+    if refusals:
         node = drill.group.node
         raise NegativeAnswer(
-            f"{node} is back, but the mail service refuses it. {'; '.join(refused)}",
+            f"{node} is back, but the mail service refuses it. {'; '.join(refusals)}",
             remedy=f"check the firewall on {drill.target}, and whether its Postfix accepts mail "
                    f"from {node}")
 
@@ -89,10 +91,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
     """Return the test account, as given in the options or entered at the terminal."""
     name = options.account or questions.read(
-        "login name of the account that receives the test messages: ", WITHOUT_TERMINAL)
+        "login name of the account that receives the test messages: ", NO_TERMINAL_REMEDY)
     password = text_files.decode(os.fsencode(sys.stdin.readline()),
                                  "surrogateescape").rstrip("\n") \
-        if options.yes else questions.read_secret("password: ", WITHOUT_TERMINAL)
+        if options.yes else questions.read_secret("password: ", NO_TERMINAL_REMEDY)
     return DrillAccount(server, options.port, name, password, uuid.uuid4().hex)
 
 
@@ -108,7 +110,7 @@ def _ask_addresses(machine: Machine, terminal: Terminal, options: argparse.Names
     addresses = [options.mail_to] if options.mail_to \
         else probe_messages.addresses(machine, account.name)
     if not addresses and not options.yes:
-        addresses = [questions.read("email address of this account: ", WITHOUT_TERMINAL)]
+        addresses = [questions.read("email address of this account: ", NO_TERMINAL_REMEDY)]
     if not addresses:
         terminal.warn("this drill does not test SMTP: specify the email address of the account "
                       "with --mail-to")

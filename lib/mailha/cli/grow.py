@@ -46,6 +46,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Enlarge the disks. Raises errors.Failed or Invalid."""
+    # Both arguments are optional, so argparse would take a single SIZE for the DIRECTORY.
     words = [word for word in (options.directory, options.size) if word is not None]
     directories = [word for word in words if word.startswith("/")]
     requests = [grow.SizeRequest.parse(word) for word in words if word not in directories]

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha guards``: show, install and remove the guards of systemd units."""
+"""``mailha guards``: show, install and remove guards.
+
+A guard is a systemd drop-in that allows only the cluster to start a unit.
+"""
 
 from __future__ import annotations
 
@@ -88,8 +91,8 @@ def _explain(machine: Machine, terminal: Terminal, states: Sequence[GuardState])
                      f"active here: {', '.join(inactive)}. If 'crm_mon -1r' shows it as stopped on "
                      f"all nodes, run 'crm resource start {inactive[0]}' or 'pcs resource enable "
                      f"{inactive[0]}'.")
-    # A unit that a generator enables ("enabled-runtime": postfix@-, postgresql@15-main) cannot be
-    # disabled.
+    # Skip "enabled-runtime" units, such as postfix@- and postgresql@15-main: a systemd generator
+    # enables them, so 'systemctl disable' would have no effect.
     enabled = [state.unit for state in states if state.at_boot == "enabled"]
     if enabled:
         terminal.say()
@@ -143,12 +146,12 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     if options.resource:
         target.validate_name(options.resource)
     guard_files = guards.find_ours(machine)
-    chosen = [guard for guard in guard_files if options.all
-              or without_instance(guard.owner) == without_instance(options.resource)]
-    if chosen:
-        remove_and_report(machine, terminal, chosen, force=options.force)
+    to_remove = [guard for guard in guard_files if options.all
+                 or without_instance(guard.owner) == without_instance(options.resource)]
+    if to_remove:
+        remove_and_report(machine, terminal, to_remove, force=options.force)
         terminal.say("To guard them again without starting the resource:")
-        for owner in sorted({guard.owner for guard in chosen}):
+        for owner in sorted({guard.owner for guard in to_remove}):
             terminal.line(f"    mailha guards on {owner}")
     elif options.all:
         terminal.say("No unit on this node has a guard.")

@@ -46,15 +46,19 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     Raises errors.Failed if the resource is unknown on this node.
     """
     name = options.resource
+    # A resource keeps a file in /run for as long as it is active on this node.
     if machine.files.exists(records.path_of(name)) if name \
             else any(not entry.startswith(".") for entry in machine.files.names(records.DIRECTORY)):
         return 0
-    # The units of a resource have guards on each node that may run it.
-    guarded = {guards.owner(machine, entry[:-len(".d")])
-               for entry in machine.files.names(guards.DIRECTORY) if entry.endswith(".d")} - {""}
-    if name in guarded if name else guarded:
+    # The resource is not active here. If it owns a guard (the drop-in that allows only the cluster
+    # to start a unit), it could run here, so this is the standby.
+    known_resources = {guards.owner(machine, entry[:-len(".d")])
+                       for entry in machine.files.names(guards.DIRECTORY)
+                       if entry.endswith(".d")} - {""}
+    if name in known_resources if name else known_resources:
         return 1
-    # Backups and certbot must keep running after 'mailha setup --undo'.
+    # After 'mailha setup --undo', the machine that kept the site counts as active, so that the
+    # backup and certbot jobs that call this command keep running.
     if machine.files.exists(contents.SINGLE_FILE):
         return 0
     raise errors.Failed(f"no mailha resource {f'{name} ' if name else ''}is known on this node",

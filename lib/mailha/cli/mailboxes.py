@@ -24,7 +24,10 @@ The command also lists mailboxes that the upgrade to Cyrus 3.6 has dropped. They
 you restore them or use --forget."""
 
 TIMEOUT = 7 * 86400.0
-"""Timeout for the whole command, in seconds. reconstruct reads every message at idle priority."""
+"""Timeout for the whole command, in seconds.
+
+It is a week, because Cyrus's reconstruct reads every message, and runs at idle priority.
+"""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -35,6 +38,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--mend", dest="repair", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--forget", action="store_true",
                         help="stop reporting the mailboxes that an upgrade has dropped")
+    # Internal: keep running until the copies that the repair has saved have expired and are
+    # removed.
     parser.add_argument("--stay", action="store_true", help=argparse.SUPPRESS)
 
 
@@ -51,7 +56,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     target.validate_name(options.resource)
     service = mailboxes.require_running(machine, options.resource)
     if options.repair:
-        # If Cyrus's START section outlasts the start timeout, the resource starts without waiting.
+        # Cyrus may still be starting: the agent reports success if the START section of cyrus.conf
+        # takes longer than the start timeout.
         mailboxes.wait_until_started(machine, service)
     mailbox_list = MailboxList(machine, service, TIMEOUT)
     if options.forget:

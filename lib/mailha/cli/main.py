@@ -55,11 +55,14 @@ GROUPS = {
         "boot-delay": "keep Corosync from starting too soon after a boot",
         "removal": "prepare this node for the removal of the package",
         "complete": "list tab completions for bash"}}
-"""The purpose of each subcommand. Each is implemented by the module of the same name."""
+"""The subcommands and their purposes, under the headings of --help.
+
+Each subcommand is implemented by the module of the same name.
+"""
 
 COMMANDS = sorted(name for group in GROUPS.values() for name in group)
 
-DEFAULT = "status"
+DEFAULT_COMMAND = "status"
 
 SUCCESS, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
@@ -71,8 +74,8 @@ EPILOG = "Run 'mailha help COMMAND' for the usage of a command."
 
 
 # The two most common argparse errors, which we reword. The other messages are clear enough.
-_CHOICE = re.compile(r"argument .+?: invalid choice: (.+) \(choose from (.+)\)")
-_MISSING = re.compile(r"the following arguments are required: (.+)")
+_INVALID_CHOICE = re.compile(r"argument .+?: invalid choice: (.+) \(choose from (.+)\)")
+_MISSING_ARGUMENT = re.compile(r"the following arguments are required: (.+)")
 
 
 class _Parser(argparse.ArgumentParser):
@@ -82,7 +85,7 @@ class _Parser(argparse.ArgumentParser):
         options.setdefault("allow_abbrev", False)
         super().__init__(**options)  # type: ignore[arg-type]
         self._verbs: Any = None
-        self._given: Sequence[str] = ()
+        self._raw_arguments: Sequence[str] = ()
 
     @property
     def subparsers_by_name(self) -> Mapping[str, _Parser]:
@@ -101,11 +104,12 @@ class _Parser(argparse.ArgumentParser):
         return self._verbs
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Reject unknown arguments in this parser.
+        """Parse the arguments, and report unknown ones at once.
 
-        argparse leaves that to the top-level parser, whose help does not cover the subcommand.
+        argparse would leave that to the top-level parser, so the error would refer to 'mailha
+        --help' and not to the help of the subcommand.
         """
-        self._given = args
+        self._raw_arguments = args
         options, unknown = super().parse_known_args(args, namespace)
         if unknown:
             self.error(f"unknown option '{unknown[0]}'" if unknown[0].startswith("-")
@@ -115,17 +119,18 @@ class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Raise _UsageError."""
         problem = " ".join(message.split())
-        choice, missing = _CHOICE.fullmatch(problem), _MISSING.fullmatch(problem)
+        choice, missing = _INVALID_CHOICE.fullmatch(problem), _MISSING_ARGUMENT.fullmatch(problem)
         if choice:
             problem = f"{choice[1]} is not one of " + choice[2].replace("'", "")
         elif missing:
             # Report an unknown option first: it may be a misspelling of the missing argument.
-            unknown = [word for word in self._given if word.startswith("-") and word.strip("-")
+            unknown = [word for word in self._raw_arguments
+                       if word.startswith("-") and word.strip("-")
                        and word.partition("=")[0] not in self._option_string_actions]
             problem = f"unknown option '{unknown[0]}'" if unknown else f"{missing[1]} is missing"
         raise _UsageError(f"{problem}; see '{self.prog} --help'")
 
-    def named(self, words: Sequence[str]) -> _Parser:
+    def find_subparser(self, words: Sequence[str]) -> _Parser:
         """Return the parser of a subcommand, or of one of its verbs. Raises _UsageError."""
         current = self
         for word in words:
@@ -193,6 +198,7 @@ def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
     """Run the command line, and exit the process.
 
     argv: the arguments, without the program name.
+    program: see parser().
     """
     terminal.open_standard_files()
     code = perform(sys.argv[1:] if argv is None else argv, Machine(), terminal.standard(), program)
@@ -201,22 +207,22 @@ def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
             stream.flush()
         except (OSError, ValueError, AttributeError):
             pass        # the stream is closed or has no reader; the exit code still applies
-    # On a normal exit, the interpreter would print a long error message if stdout is closed.
+    # Skip the interpreter's normal exit, which prints a long error message if stdout is closed.
     os._exit(code)
 
 
 def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: str = "") -> int:
     """Run the command line, and return the exit code. Never raises."""
-    trouble, code = FAILED, None
+    error_code, code = FAILED, None
     screen.program = program or screen.program
     try:
-        argv = argv or [DEFAULT]
+        argv = argv or [DEFAULT_COMMAND]
         top, _ = parser(argv, program)
         options = top.parse_args(argv)
         if options.run is None:
-            screen.line(top.named(options.topic).format_help().rstrip())
+            screen.line(top.find_subparser(options.topic).format_help().rstrip())
         else:
-            trouble = options.trouble
+            error_code = options.trouble
             if options.needs_root(options) and os.geteuid() != 0:
                 raise errors.NotRoot(f"this command needs root, but your uid is {os.geteuid()}",
                                      remedy="use sudo")
@@ -231,7 +237,7 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         return WRONG_USAGE
     except errors.MailhaError as error:
         screen.error(str(error))
-        return FAILED if isinstance(error, NegativeAnswer) else trouble
+        return FAILED if isinstance(error, NegativeAnswer) else error_code
     except KeyboardInterrupt as error:
         screen.error("interrupted")
         for text in error.args:
@@ -242,8 +248,8 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         screen.error(f"internal error: {type(error).__name__} at "
                      f"{internal_error.location_of(error)}: {error}; please report this bug to the "
                      "authors of mailha")
-        return trouble
+        return error_code
     if screen.failure:
         screen.error(f"the command succeeded, but cannot write to stdout: {screen.failure}")
-        return trouble
+        return error_code
     return code or SUCCESS

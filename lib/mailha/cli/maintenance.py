@@ -78,8 +78,8 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
                 raise errors.Failed(f"{node} is not online yet",
                                     remedy="wait until it has booted; if it is up, run "
                                            f"'systemctl start corosync pacemaker' on {node}")
-        waiting = [node for node in nodes if node in status.standby]
-        return f"{errors.join_names(waiting)} will be in service again." if waiting \
+        out_of_service = [node for node in nodes if node in status.standby]
+        return f"{errors.join_names(out_of_service)} will be in service again." if out_of_service \
             else f"{options.node or 'Each node'} is already in service."
 
     task.perform(machine, terminal, options, ["maintenance", "off", *filter(None, [options.node])],

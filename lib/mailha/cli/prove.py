@@ -87,10 +87,11 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Run the simulation and print the findings.
 
-    Raises NegativeAnswer if there is a counter-example, Invalid for an unknown fault or name, or
-    errors.Failed if there is no result.
+    Raises NegativeAnswer if there is a counter-example (a simulated fault that the cluster does not
+    survive), Invalid for an unknown fault or name, or errors.Failed if there is no result.
     """
-    # Handle these signals like Ctrl-C, so that temporary copies with passwords are removed.
+    # Handle these signals like Ctrl-C, so that the cleanup still runs. It removes the temporary
+    # copies of the configuration, which may contain passwords.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     if options.trace:
@@ -172,7 +173,7 @@ def _output(terminal: Terminal, options: argparse.Namespace, result: Proof, vers
         terminal.line(json.dumps({
             "format": FORMAT, "mailha": mailha.__version__, "configuration": name,
             "exit": {"code": code, "reason": reason}, **result.document(version)}, indent=2))
-    elif version:
+    elif version:       # the version is set only if the simulation has produced a result
         _print_text(terminal, result, version)
 
 

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """``mailha removal``: prepare this node for the removal of the package.
 
-The packages run this command before they delete their files, and abort the removal if it fails. An
-upgrade does not run it. The guards are removed, too, because nothing could start the guarded units
-without the agents.
+The package scripts run this command before the files are deleted, and abort the removal if it
+fails. An upgrade does not run it.
+
+The command also removes the guards, the drop-ins that allow only the cluster to start a unit. Once
+the agents are gone, nothing could start the guarded units.
 """
 
 from __future__ import annotations

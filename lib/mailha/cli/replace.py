@@ -28,7 +28,7 @@ the mailha package, and either the shared disk or a free disk for DRBD. The new 
 receives the users, packages and configuration, is restarted once to test its fencing, and joins the
 cluster. The old machine's keys stop working."""
 
-TERMINAL = "run the command in a terminal"
+NO_TERMINAL_REMEDY = "run the command in a terminal"
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -58,6 +58,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 
 def _read_view(machine: Machine) -> View:
+    """Return the state of the cluster. Raises errors.Failed, with a hint on the new machine."""
     try:
         return roles.read_view(machine)
     except errors.Failed as error:
@@ -69,6 +70,7 @@ def _read_view(machine: Machine) -> View:
 
 
 def _steps(machine: Machine) -> list[Step]:
+    """Return the steps of the replacement that _ask_and_start() has saved."""
     planned, here = replace.read(machine), local(machine)
     if planned is None:
         raise errors.Failed(f"{replace.RECORD} is missing", remedy="run 'mailha replace' again")
@@ -82,19 +84,22 @@ def _new_machine(machine: Machine, planned: Replacement) -> SiteNode:
 
 def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
                    ) -> None:
+    """Run the checks, ask for confirmation, save the plan, and start mailha-task.service."""
     def confirm(warning: str, word: str) -> None:
         terminal.warn(warning)
-        if not options.dry_run and questions.read(f"type '{word}' to continue: ", TERMINAL) != word:
+        if not options.dry_run and questions.read(f"type '{word}' to continue: ",
+                                                  NO_TERMINAL_REMEDY) != word:
             raise errors.Failed(f"that is not '{word}', so nothing was changed")
 
     node, here = roles.node_named(view, options.node), local(machine)
     site = replace.require_possible(machine, view, node)
     if options.disk and not site.mirror:
         raise errors.Failed("this pair does not use DRBD", remedy="omit --disk")
-    planned, is_resumed = _load_record(machine, view, node)
+    planned, is_resumed = _resume_or_begin_replacement(machine, view, node)
     new = _new_machine(machine, planned)
     joining.log_in(machine, terminal, planned.address,
-                   lambda: not options.yes and questions.ask_yes_no("is it done", TERMINAL))
+                   lambda: not options.yes
+                   and questions.ask_yes_no("is it done", NO_TERMINAL_REMEDY))
     replace.require_fresh(view, site, [here, new], is_resumed=is_resumed)
     new_pair = replace.pair_with(site, here, new)
     pair = new_pair.pair
@@ -129,8 +134,13 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
                       "certificate, and could give it the vote")
 
 
-def _load_record(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
-    """Return the record for the machine at the node's address, and whether it is resumed."""
+def _resume_or_begin_replacement(machine: Machine, view: View, node: str) -> tuple[Replacement,
+                                                                                   bool]:
+    """Return the plan for the replacement, and True if an earlier run has begun it.
+
+    An unfinished replacement is resumed only if the machine at the node's address still has the
+    same SSH host keys. Otherwise the machine was reinstalled, and the work starts over.
+    """
     address = replace.links(view, node)[0]
     keys = access.scan(machine, address)
     if not keys:

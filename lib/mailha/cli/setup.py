@@ -50,7 +50,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
     arguments.add_task_options(parser)
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
-    # Internal options, for setup's units and its calls to the other node.
+    # Internal options, for setup's systemd units and for its calls to the other node. run() shows
+    # what each one does.
     for name in ("--answer", "--join-task", "--move", "--put-back", unit.SUCCEED):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
@@ -65,6 +66,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.debug:
         logging.basicConfig(format="debug: %(message)s")
         LOG.setLevel(logging.DEBUG)
+    # --answer serves a request from the other node. It has nothing to do with --answers.
     if options.answer:
         terminal.line(serve_request(machine, sys.stdin.read()))
     elif options.join_task:
@@ -76,7 +78,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     elif options.in_unit:
         unit.run_steps(machine, lambda: session.unit_steps(machine, undo=options.undo),
                        terminal.line)
-    elif options.succeed:
+    elif options.succeed:       # the other node hands its task over to this node
         unit.start(machine, ["setup"])
     elif options.join:
         fingerprints = authorize_key(machine, options.join)

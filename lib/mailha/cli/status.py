@@ -48,7 +48,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Root is required to query Corosync and to read the timer's records."""
+    """Root is required to query Corosync and to read the results of mailha-watch.timer."""
     return True
 
 

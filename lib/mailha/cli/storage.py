@@ -2,7 +2,7 @@
 """``mailha storage``: show the mount and disks of every Cyrus path, and whether they are suitable.
 
 It runs the checks of ocf:mailha:cyrus-storage without a cluster: on a new node, on a node where a
-start was refused, or in a script. It writes nothing, and never waits for a dead server.
+start was refused, or in a script. It writes nothing, and does not hang on a dead NFS server.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ and the options are named after its parameters. A cluster is needed only if you
 specify RESOURCE. On the standby no disk is mounted, so unfit paths are normal
 there. The command never waits for a dead server or disk."""
 
-MEANINGS = {
+RULE_DESCRIPTIONS = {
     BLOCK.name: "must be on a separately mounted block device",
     ANY_LASTING.name: "must be on a separately mounted block device or on NFS",
     EPHEMERAL.name: "may be in memory or on the system disk, but not on a file server",
@@ -43,7 +43,7 @@ MEANINGS = {
 
 EPILOG = "\n".join([
     "rules (the RULE column; --policy and --profile select the rule for each path):",
-    *(f"  {name:<11} {words}" for name, words in MEANINGS.items()),
+    *(f"  {name:<11} {words}" for name, words in RULE_DESCRIPTIONS.items()),
     "With --no-require-mount, the system disk is accepted like any other disk.",
     "",
     "verdicts:",
@@ -58,7 +58,7 @@ EPILOG = "\n".join([
     "  3  the check failed: no configuration, or a disk is not responding",
 ])
 
-TYPE = f"ocf:mailha:{AGENT.name}"
+RESOURCE_TYPE = f"ocf:mailha:{AGENT.name}"
 
 HEADING = ("PATH", "FOR", "RULE", "MOUNT", "TYPE", "ON", "VERDICT")
 
@@ -111,7 +111,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         imapd, verdicts = storage_report.check_storage(machine, requirements)
     except errors.MailhaError as error:
         if options.json:
-            _print_json(terminal, {**_head(requirements), "fit": False, "error": str(error)})
+            _print_json(terminal, {**_common_keys(requirements), "fit": False, "error": str(error)})
         raise
     if options.json:
         _print_json(terminal, _document(requirements, imapd, verdicts))
@@ -135,8 +135,8 @@ def _requirements(machine: Machine, options: argparse.Namespace) -> Requirements
     resource = _resource(machine, options.resource) if options.resource else None
     values: dict[str, Any] = {}
     for parameter in AGENT.parameters:
-        given = getattr(options, parameter.name)
-        text = " ".join(given) if isinstance(given, list) else given
+        option_value = getattr(options, parameter.name)
+        text = " ".join(option_value) if isinstance(option_value, list) else option_value
         try:
             if text is not None:
                 values[parameter.name] = parameter.type.parse(
@@ -160,9 +160,9 @@ def _resource(machine: Machine, name: str) -> Resource:
     configuration = cib.read(machine, target.CIB_TIMEOUT)
     resource = cib.find(configuration, name)
     if resource is None:
-        raise target.unknown_resource_error(configuration, name, [TYPE])
-    if resource.agent != TYPE:
-        raise errors.Failed(f"'{name}' is run by {resource.agent} and not by {TYPE}",
+        raise target.unknown_resource_error(configuration, name, [RESOURCE_TYPE])
+    if resource.agent != RESOURCE_TYPE:
+        raise errors.Failed(f"'{name}' is run by {resource.agent} and not by {RESOURCE_TYPE}",
                             remedy="specify the resource that checks the storage, or none")
     return resource
 
@@ -197,25 +197,26 @@ def _print_table(terminal: Terminal, warnings: list[str], verdicts: list[Verdict
     for verdict in verdicts:
         row = (verdict.path, ", ".join(verdict.target.names), verdict.target.rule.name,
                verdict.mount_point,
-               verdict.type, " > ".join(verdict.chain) or verdict.source, _result(verdict))
+               verdict.type, " > ".join(verdict.chain) or verdict.source, _format_verdict(verdict))
         rows.append(tuple(errors.printable(cell) or "-" for cell in row))
         notes.append("" if verdict.fit else errors.printable(_reason(verdict)))
     terminal.table(rows, notes)
     terminal.line("")
-    terminal.items([(name, words) for name, words in MEANINGS.items()
+    terminal.items([(name, words) for name, words in RULE_DESCRIPTIONS.items()
                     if any(verdict.target.rule.name == name for verdict in verdicts)])
     path_warnings = [warning for verdict in verdicts for warning in verdict.warnings]
     for warning in dict.fromkeys([*warnings, *path_warnings]):
         terminal.warn(warning)
 
 
-def _result(verdict: Verdict) -> str:
+def _format_verdict(verdict: Verdict) -> str:
     """Return the verdict for the table."""
     if verdict.error is not None:
         return "UNKNOWN"
     if not verdict.fit:
         return "UNFIT"
-    # A transient path is always missing before the first start, so that is not shown.
+    # Report "missing" only for persistent data. Cyrus creates its temporary directories when it
+    # starts, so it is normal that they do not exist yet.
     return "fit, missing" if verdict.exists is False and verdict.target.rule.name in LASTING \
         else "fit"
 
@@ -235,11 +236,11 @@ def _print_json(terminal: Terminal, document: dict[str, Any]) -> None:
 def _document(requirements: Requirements, imapd: Imapd, verdicts: list[Verdict]) -> dict[str, Any]:
     """Return the JSON document."""
     return {
-        **_head(requirements),
+        **_common_keys(requirements),
         "files": imapd.files,
         "fit": all(verdict.fit for verdict in verdicts),
         "warnings": requirements.warnings(imapd),
-        "rules": MEANINGS,
+        "rules": RULE_DESCRIPTIONS,
         "paths": [_entry(verdict) for verdict in verdicts]}
 
 
@@ -255,7 +256,7 @@ def _entry(verdict: Verdict) -> dict[str, Any]:
             "warnings": list(verdict.warnings)}
 
 
-def _head(requirements: Requirements) -> dict[str, Any]:
+def _common_keys(requirements: Requirements) -> dict[str, Any]:
     """Return the keys that every document begins with."""
     return {"format": FORMAT, "policy": requirements.policy,
             "imapd_conf": requirements.configuration}

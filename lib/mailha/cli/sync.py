@@ -2,9 +2,12 @@
 """``mailha sync``: the administrator's commands for config-sync.
 
 Each group of verbs has a module: sync_pair, sync_status, sync_diff, sync_control and sync_kept. Two
-verbs are for programs only. The systemd unit of a resource runs ``send``. ``receive`` is the forced
-command of a peer's key in root's authorized_keys; it also runs the commands that mailha.sync.ssh
-lists, such as those of `mailha check` and `mailha drill`.
+more verbs are internal:
+
+send     is run by mailha-sync@RESOURCE.service on the active node.
+receive  is the forced command for a peer's key in root's authorized_keys. Besides receiving files,
+         it serves the peer's other requests, such as those of `mailha check` and `mailha drill`;
+         mailha.sync.ssh lists them.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ The mail server configuration is replicated from the active node: the node on wh
 ocf:mailha:config-sync resource is running sends every change to its peers. These commands pair
 nodes, show which files are replicated, and restore overwritten files."""
 
-PROGRAMS = ("send", "receive")
+INTERNAL_VERBS = ("send", "receive")
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -46,15 +49,15 @@ def _receive(machine: Machine, terminal: Terminal, options: argparse.Namespace) 
 
 
 class _Choices(Dict[str, argparse.ArgumentParser]):
-    """The verbs. Those in PROGRAMS are accepted, but error messages do not list them."""
+    """The verbs. INTERNAL_VERBS are accepted, but error messages do not list them."""
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the verbs for administrators."""
-        return (name for name in super().__iter__() if name not in PROGRAMS)
+        return (name for name in super().__iter__() if name not in INTERNAL_VERBS)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Root is required to read the keys and the kept copies."""
+    """Root is required to read the SSH keys and the saved copies of overwritten files."""
     return True
 
 

@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync push``, ``pause``, ``resume`` and ``accept-generation``."""
+"""``mailha sync push``, ``pause``, ``resume`` and ``accept-generation``.
+
+The sender is the config-sync process on the active node. The generation is a counter that rises
+with each start of a sender. A node refuses files from an older generation than the newest it has
+seen.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +23,9 @@ from mailha.sync.pause import Pause
 from mailha.sync.settings import SyncPlaces
 
 ANSWER_TIMEOUT = 10.0
-DEFAULT_TIMEOUT = 600.0
+DEFAULT_PUSH_TIMEOUT = 600.0
 
-SHOWN = 20
+MAX_PATHS_SHOWN = 20
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -32,7 +37,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     push.add_argument("--force", action="store_true",
                       help="delete files on the peers even if the deletion limit is exceeded, or a "
                            "directory was emptied on this node")
-    push.add_argument("--timeout", type=float, default=DEFAULT_TIMEOUT, metavar="SECONDS",
+    push.add_argument("--timeout", type=float, default=DEFAULT_PUSH_TIMEOUT, metavar="SECONDS",
                       help="time limit (default %(default).0f)")
     push.set_defaults(act=_push)
     pause = verbs.add_parser(
@@ -75,7 +80,7 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
                                        for difference in peer["differing"]]
         state = peer["state"] if not problems else f"{len(problems)} paths differ"
         terminal.say(f"{peer['node']}: {state}")
-        for problem in problems[:SHOWN]:
+        for problem in problems[:MAX_PATHS_SHOWN]:
             terminal.say(f"{printable(problem['path'])}: {problem['reason']}", indent=4)
         if problems or peer["unsent"] or peer["reason"]:
             incomplete.append(peer)

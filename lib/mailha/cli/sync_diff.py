@@ -28,11 +28,12 @@ On the active node: compare the content of all replicated files with every peer,
 differences. With PATH, show how that path differs line by line, or why it is not replicated. With
 --profile, preview what the first start of a resource would send."""
 
-ACTIONS = {"created": "would be created", "replaced": "would be replaced; a copy is kept",
-           "deleted": "would be deleted; a copy is kept",
-           "left alone": "exists only on the peer, was never replicated, and stays",
-           "withheld": "contains the peer's name or address, and stays; copy the correct version "
-                       "by hand"}
+ACTION_DESCRIPTIONS = {
+    "created": "would be created",
+    "replaced": "would be replaced; a copy is kept",
+    "deleted": "would be deleted; a copy is kept",
+    "left alone": "exists only on the peer, was never replicated, and stays",
+    "withheld": "contains the peer's name or address, and stays; copy the correct version by hand"}
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -57,31 +58,32 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 
 def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Compare the nodes. Raises errors.Failed if they differ, so that scripts can detect that."""
-    preview = options.profile is not None
-    if not preview and (options.include or options.exclude):
+    is_preview = options.profile is not None
+    if not is_preview and (options.include or options.exclude):
         options.usage.error("--include and --exclude need --profile; use '--profile none' for "
                             "no product")
-    sync_settings = _preview_settings(machine, terminal, options) if preview else settings.read(
+    sync_settings = _preview_settings(machine, terminal, options) if is_preview else settings.read(
         machine, sync_resource.selected(machine, options).resource)
     path = os.path.abspath(options.path) if options.path else EVERYTHING
     comparison = SyncDiff(machine, sync_settings, path)
     nodes = [name for name in comparison.peer_names() if options.peer in (None, name)]
-    if not nodes and (options.peer or not preview):
+    if not nodes and (options.peer or not is_preview):
         raise errors.Failed(f"{sync_settings.resource} is not sent to {options.peer or 'any node'}",
                             remedy="'mailha sync pair NODE' pairs this node with another")
     if not nodes:
         terminal.warn("this node is not paired with any node, so nothing is compared; run "
                       "'mailha sync pair NODE'")
-    by_node = {node: comparison.differences(node) for node in nodes}
+    differences_by_node = {node: comparison.differences(node) for node in nodes}
     if options.path:
-        _show_path(terminal, comparison, by_node)
+        _show_path(terminal, comparison, differences_by_node)
     else:
-        _show_all(terminal, comparison.scan, by_node, preview=preview)
-    differing = [node for node, differences in by_node.items() if differences]
-    if differing:
-        raise errors.Failed(f"the configuration differs on {', '.join(differing)}", remedy=(
+        _show_all(terminal, comparison.scan, differences_by_node, preview=is_preview)
+    differing_nodes = [node for node, differences in differences_by_node.items() if differences]
+    if differing_nodes:
+        raise errors.Failed(f"the configuration differs on {', '.join(differing_nodes)}", remedy=(
             "the first start sends the files above; use 'exclude' for those that it must not send"
-            if preview else "run 'mailha sync push'; files that are withheld or exist only on the "
+            if is_preview
+            else "run 'mailha sync push'; files that are withheld or exist only on the "
             "peer must be fixed by hand"))
 
 
@@ -108,11 +110,13 @@ def _show_all(terminal: Terminal, scan: Scan, by_node: Mapping[str, list[dict[st
             terminal.say(f"{node}: {len(scan.entries)} paths are the same.")
             continue
         counts = Counter(map(diff.planned_action, differences))
-        summary = ", ".join(f"{counts[action]} {action}" for action in ACTIONS if counts[action])
+        summary = ", ".join(f"{counts[action]} {action}"
+                            for action in ACTION_DESCRIPTIONS if counts[action])
         terminal.say(f"{node}: a start on this node would make these changes: {summary}."
                      if preview else f"{node}: {len(differences)} paths differ:")
         for difference in differences:
-            why = ACTIONS[diff.planned_action(difference)] if preview else describe(difference)
+            why = ACTION_DESCRIPTIONS[diff.planned_action(difference)] if preview \
+                else describe(difference)
             terminal.say(f"{printable(difference['path'])}: {why}", indent=4)
     for heading, paths in ((WITHHELD_HEADING, scan.withheld),
                            ("not sent", scan.left_out), ("could not be read", scan.unstable)):

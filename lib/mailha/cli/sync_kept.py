@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync kept`` and ``restore``: list and restore overwritten or deleted files."""
+"""``mailha sync kept`` and ``restore``: list and restore overwritten or deleted files.
+
+Before config-sync overwrites or deletes a file, it saves a copy: the "kept copy". A copy is "open"
+if the administrator still has to review it, for example after a conflict.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 
 def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     places = sync_resource.selected(machine, options)
-    path = _absolute(options.path) if options.path else ""
+    path = _require_absolute(options.path) if options.path else ""
     if options.seen or options.all_seen:
         if options.on or (options.seen and not path):
             options.usage.error("--seen needs a PATH, and must run on the node that keeps the copy")
@@ -73,23 +77,23 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 def _restore(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     places = sync_resource.selected(machine, options)
-    path = _absolute(options.path)
+    path = _require_absolute(options.path)
     if options.to is None:
         restoring.refuse_on_standby(machine, places)
     copy = restoring.choose_copy(restoring.list_copies(machine, places, path, options.on),
                                  options.copy, path, options.on)
     when = format_time(copy.when)
-    with restoring.fetched(machine, places, copy.place, options.on) as top:
+    with restoring.fetched(machine, places, copy.place, options.on) as root:
         if options.to is not None:
-            restoring.write_copy(os.path.abspath(options.to), top + copy.place)
+            restoring.write_copy(os.path.abspath(options.to), root + copy.place)
             terminal.say(f"The copy of {printable(path)} from {when} was written to {options.to}.")
             return
-        previous = restoring.restore(machine, places, top + copy.place, path)
+        previous = restoring.restore(machine, places, root + copy.place, path)
     terminal.say(f"{printable(path)} is restored to its state before {when}."
                  + (f" The replaced file is kept as {printable(previous)}." if previous else ""))
 
 
-def _absolute(path: str) -> str:
+def _require_absolute(path: str) -> str:
     """Return the normalized path. Raises errors.Failed if it is relative."""
     if not path.startswith("/"):
         raise errors.Failed(f"{path!r} is not an absolute path", remedy="begin it with /")

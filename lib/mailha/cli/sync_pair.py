@@ -66,30 +66,30 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
 
 def _pair(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Pair the nodes over an SSH login. Raises errors.Failed."""
-    own, address = pairing.own_offer(machine), options.address or options.node
-    terminal.say(f"Logging in to {address} as root, once, to pair {own.node} with it.")
+    own_offer, address = pairing.own_offer(machine), options.address or options.node
+    terminal.say(f"Logging in to {address} as root, once, to pair {own_offer.node} with it.")
     offer, was_paired, failures = pairing.pair_by_login(
-        machine, own, options.node, address, options.port, own_address=options.own_address,
+        machine, own_offer, options.node, address, options.port, own_address=options.own_address,
         ssh_options=options.ssh_option)
     terminal.items([(f"{side.node}:", f"key {peers.fingerprint(side.key)}, mailha "
-                     f"{side.release or '(unknown release)'}") for side in (own, offer)])
+                     f"{side.release or '(unknown release)'}") for side in (own_offer, offer)])
     if failures:
         raise errors.Failed(
             "the keys are exchanged, but the connection test failed from " + "; from ".join(
                 f"{direction}: {failure.reason}" for direction, failure in failures.items()),
             remedy=next(iter(failures.values())).remedy)
-    terminal.say(f"{own.node} and {offer.node} are paired{' again' if was_paired else ''}; each "
-                 "can send to the other.")
+    terminal.say(f"{own_offer.node} and {offer.node} are paired{' again' if was_paired else ''}; "
+                 "each can send to the other.")
 
 
 def _accept(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Accept an offer that the administrator has copied by hand."""
+    """Accept the other node's offer: the line with its keys, which was copied by hand."""
     offer = pairing.accept_offer(machine, text_files.decode(text_files.load(options.accept)),
                                  options.node, options.address or options.node, options.port)
-    own = peers.node_name(machine)
-    terminal.say(f"{own} has accepted {offer.node} as its peer, with the key "
+    own_name = peers.node_name(machine)
+    terminal.say(f"{own_name} has accepted {offer.node} as its peer, with the key "
                  f"{peers.fingerprint(offer.key)}. Once {offer.node} has accepted the offer from "
-                 f"{own}, test the connection with 'mailha sync pair --list'.")
+                 f"{own_name}, test the connection with 'mailha sync pair --list'.")
 
 
 def _remove(machine: Machine, terminal: Terminal, node: str) -> None:

@@ -24,7 +24,7 @@ def option(parser: argparse.ArgumentParser) -> None:
 
 
 def selected(machine: Machine, options: argparse.Namespace) -> SyncPlaces:
-    """Return the paths of the selected resource. Raises errors.Failed."""
+    """Return the locations of the selected resource's own files. Raises errors.Failed."""
     names = resource_names(machine)
     if options.resource:
         places = SyncPlaces(options.resource)

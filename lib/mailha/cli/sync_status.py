@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync status``: show the sender, the state of its peers, and unresolved problems."""
+"""``mailha sync status``: show the sender, the state of its peers, and unresolved problems.
+
+The sender is the config-sync process on the active node. Its generation is a counter that rises
+with each start of a sender. A kept copy is the saved version of a file that was overwritten or
+deleted.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from mailha.sync.status import resource_names, resource_status
 FORMAT = 1
 """The version of the JSON document."""
 
-SHOWN = 10
+MAX_PATHS_SHOWN = 10
 """The maximum number of paths shown in each list, unless --all is given."""
 
 DESCRIPTION = """\
@@ -60,7 +65,7 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         terminal.say("No config-sync resource has run on this node or sent to it yet.")
     for status in resources:
         terminal.say()
-        _show(terminal, status, None if options.all else SHOWN)
+        _show(terminal, status, None if options.all else MAX_PATHS_SHOWN)
 
 
 def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None:
@@ -75,9 +80,9 @@ def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None
         _show_receiver(terminal, name, status["received"])
     else:
         _show_sender(terminal, name, sender, limit)
-    _list(terminal, "kept copies on this node that need review",
-          [(copy["path"], f"{DESCRIPTIONS[copy['why']]}, {format_time(copy['when'])}")
-           for copy in status["open"]], limit)
+    _print_paths(terminal, "kept copies on this node that need review",
+                 [(copy["path"], f"{DESCRIPTIONS[copy['why']]}, {format_time(copy['when'])}")
+                  for copy in status["open"]], limit)
     if status["open"]:
         terminal.say("'mailha sync kept' shows them; 'mailha sync kept --seen PATH' marks one as "
                      "reviewed.", indent=2)
@@ -117,31 +122,33 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], limit: i
             rows.append((peer["node"], peer["state"], str(peer["unsent"]),
                          f"{peer['oldest']:.0f} s" if peer["unsent"] else "-",
                          str(len(peer["differing"])), str(peer["conflicts"]),
-                         str(peer["set_aside"]), _ago(peer["verified"])))
+                         str(peer["set_aside"]), _format_age(peer["verified"])))
             notes.append("; ".join(filter(None, (peer["reason"], peer["remedy"]))))
         terminal.table(rows, notes)
     for peer in sender["peers"]:
-        _list(terminal, f"out of sync on {peer['node']}",
-              [(problem["path"], problem["reason"]) for problem in peer["problems"]] +
-              [(difference["path"], describe(difference)) for difference in peer["differing"]],
-              limit)
-        _list(terminal, f"commands that failed on {peer['node']} after a change",
-              sorted(peer.get("hooks", {}).items()), limit)
-        _list(terminal, f"used by the configuration, but not sent and missing on {peer['node']}",
-              [(path, "copy it, or add it to 'include'")
-               for path in peer.get("missing", ())], limit)
+        _print_paths(terminal, f"out of sync on {peer['node']}",
+                     [(problem["path"], problem["reason"]) for problem in peer["problems"]] +
+                     [(difference["path"], describe(difference))
+                      for difference in peer["differing"]],
+                     limit)
+        _print_paths(terminal, f"commands that failed on {peer['node']} after a change",
+                     sorted(peer.get("hooks", {}).items()), limit)
+        _print_paths(terminal,
+                     f"used by the configuration, but not sent and missing on {peer['node']}",
+                     [(path, "copy it, or add it to 'include'")
+                      for path in peer.get("missing", ())], limit)
         if peer.get("crowded"):
             terminal.warn(f"{peer['node']}: {peer['crowded']}")
         if peer["conflicts"] or peer["set_aside"]:
             terminal.say(f"{peer['node']} keeps copies that need review: run 'mailha sync kept' "
                          f"on {peer['node']}.", indent=2)
-    _list(terminal, WITHHELD_HEADING, sorted(sender["withheld"].items()), limit)
+    _print_paths(terminal, WITHHELD_HEADING, sorted(sender["withheld"].items()), limit)
 
 
 def describe(difference: Mapping[str, str]) -> str:
     """Describe how a path differs on a peer; see mailha.sync.comparing."""
     state = difference.get("known", "")
-    if state == "changed":          # the value in earlier releases
+    if state == "changed":          # earlier releases use this word for CONFLICT
         state = CONFLICT
     if state == WITHHELD:
         return difference.get("reason", difference["why"])
@@ -150,8 +157,8 @@ def describe(difference: Mapping[str, str]) -> str:
     return difference["why"] + (f", {DESCRIPTIONS[state]}" if state in OPEN else "")
 
 
-def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],
-          limit: int | None) -> None:
+def _print_paths(terminal: Terminal, heading: str, items: list[tuple[str, str]],
+                 limit: int | None) -> None:
     """Print a heading and a list of paths, each with its description."""
     if not items:
         return
@@ -162,6 +169,6 @@ def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],
         terminal.say(f"and {len(items) - limit} more; --all shows them", indent=4)
 
 
-def _ago(timestamp: float) -> str:
+def _format_age(timestamp: float) -> str:
     """Format how long ago the nodes were last verified to be in sync."""
     return "never" if not timestamp else f"{max(0.0, time.time() - timestamp):.0f} s ago"

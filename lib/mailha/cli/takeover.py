@@ -51,7 +51,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                                    f"{takeover.ACCEPT}")
 
     def confirm() -> None:
-        _explain(terminal, other)
+        """Have the administrator confirm that the other node is off, because fencing failed."""
+        _explain_manual_fencing(terminal, other)
         if questions.read(f"type '{other}' to confirm that it is off: ",
                           "run the command in a terminal").lower() != other.lower():
             raise errors.Failed(f"that is not '{other}', so nothing was started")
@@ -67,7 +68,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         task.launch(machine, terminal, ["takeover"])
 
 
-def _explain(terminal: Terminal, other: str) -> None:
+def _explain_manual_fencing(terminal: Terminal, other: str) -> None:
     terminal.say(f"{other} cannot be fenced. If it is still running, both nodes will write to the "
                  "mail disk and destroy it. One of these must be true:")
     terminal.items([

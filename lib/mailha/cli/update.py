@@ -62,7 +62,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
 
 
 def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Apply the steps inside the unit, using the package lists that the plan was based on."""
+    """Apply the steps inside mailha-task.service.
+
+    The package lists are not refreshed again, so that apt installs what the administrator has
+    confirmed.
+    """
     with contextlib.ExitStack() as stack:
         def steps() -> Iterator[Step]:
             view = roles.read_view(machine)

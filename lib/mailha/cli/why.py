@@ -45,11 +45,11 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help=f"one of the following: a copy of a node's {record.PENGINE_DIRECTORY}"
                              ", named after the node; a directory of such copies; a crm_report "
                              "archive; a single pe-input file (default: the local cluster)")
-    span = parser.add_mutually_exclusive_group()
-    span.add_argument("--since", metavar="TIME",
-                      help="show all incidents since TIME, not just the last one; examples: "
-                           "yesterday, '2026-12-24 02:00', 02:00, 3h (hours ago), 2d (days ago)")
-    span.add_argument("--all", action="store_true", help="show all recorded incidents")
+    period = parser.add_mutually_exclusive_group()
+    period.add_argument("--since", metavar="TIME",
+                        help="show all incidents since TIME, not just the last one; examples: "
+                             "yesterday, '2026-12-24 02:00', 02:00, 3h (hours ago), 2d (days ago)")
+    period.add_argument("--all", action="store_true", help="show all recorded incidents")
     parser.add_argument("--bmc", metavar="NODE",
                         help="also read the event log of the node's BMC, using the address and "
                              "user name from its fence device")
@@ -73,6 +73,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     progress = Progress()
     report = analysis.analyze(
         machine, options.directories, since, terminal.warn,
+        # The string is empty once all inputs are done, which erases the progress line.
         lambda done, total: progress(f"{done} of {total} inputs" * (done < total)))
     events: list[BmcEvent] | None = None
     if options.bmc:
@@ -103,7 +104,7 @@ def _day(when: float) -> str:
 
 
 def _print_incidents(terminal: Terminal, report: IncidentReport, since: float) -> None:
-    """Print the incidents by day, then the periods in which the witness was unreachable."""
+    """Print the incidents by day, then the periods in which the quorum device was unreachable."""
     incidents = report.incidents
     if not incidents:
         begin = max(since, report.series[0].when)

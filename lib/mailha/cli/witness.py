@@ -23,7 +23,7 @@ complete command line. The command installs and starts corosync-qnetd, which lis
 certificate signed; it gets no shell. This machine does not need Pacemaker. One witness can serve
 several pairs with different cluster names."""
 
-WHOLE_LINE = "copy the whole line that 'mailha setup' shows, with its quotes"
+COPY_LINE_REMEDY = "copy the whole line that 'mailha setup' shows, with its quotes"
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -33,6 +33,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--key", default="", help="the public SSH key that 'mailha setup' shows")
     parser.add_argument("--remove", action="store_true",
                         help="remove a pair that no longer uses this witness")
+    # Internal: the forced command for the pair's SSH key in root's authorized_keys.
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
 
 
@@ -65,8 +66,8 @@ def _key(options: argparse.Namespace) -> str:
     """Return the key. Raises errors.Failed unless the command line is complete."""
     if len(options.nodes) != 2 or not all(canonical(node.partition("=")[2])
                                           for node in options.nodes):
-        raise errors.Failed("two nodes are needed, each as NODE=ADDRESS", remedy=WHOLE_LINE)
+        raise errors.Failed("two nodes are needed, each as NODE=ADDRESS", remedy=COPY_LINE_REMEDY)
     try:
         return peers.checked_key(options.key)
     except errors.Failed:
-        raise errors.Failed("--key is not a public SSH key", remedy=WHOLE_LINE) from None
+        raise errors.Failed("--key is not a public SSH key", remedy=COPY_LINE_REMEDY) from None

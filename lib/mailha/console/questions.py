@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ask the administrator questions, and remember the answers for the next run."""
+"""Ask the administrator questions, and remember the answers for the next run.
+
+Each answer has a name, such as "bmc-user". It comes from the terminal, or from the answers file of
+`mailha setup --answers`. A "remembered" answer is one that an earlier run has saved.
+"""
 
 from __future__ import annotations
 
@@ -34,13 +38,10 @@ class FatalError(errors.Failed):
 
 
 class EndOfInput(FatalError):
-    """A question cannot be asked, because standard input is at end of file.
+    """A question cannot be asked, because standard input is at end of file."""
 
-    otherwise: the remedy to show.
-    """
-
-    def __init__(self, otherwise: str) -> None:
-        super().__init__("cannot read an answer: end of file on standard input", remedy=otherwise)
+    def __init__(self, remedy: str) -> None:
+        super().__init__("cannot read an answer: end of file on standard input", remedy=remedy)
 
 
 class Questions:
@@ -53,11 +54,11 @@ class Questions:
 
     def __init__(self, machine: Machine, given: dict[str, str] | None, agreed: Sequence[str] = ()
                  ) -> None:
-        self._agreed = agreed
+        self._agreed_by_option = agreed
         self._machine = machine
-        self._written = _with_new_names(given or {})
-        self._given = None if given is None else \
-            {name.lower(): answer for name, answer in self._written.items()}
+        self._file_answers_original_case = _with_new_names(given or {})
+        self._file_answers = None if given is None else \
+            {name.lower(): answer for name, answer in self._file_answers_original_case.items()}
         self._names_in_file = {_new_name(name).lower(): name.lower() for name in given or ()}
         self._remembered = {_new_name(name): answer
                             for name, answer in parse(_read_remembered(machine)).items()}
@@ -66,7 +67,7 @@ class Questions:
     @property
     def is_unattended(self) -> bool:
         """True if the answers come from a file, and not from the terminal."""
-        return self._given is not None
+        return self._file_answers is not None
 
     def ask(self, name: str, text: str, default: str = "", check: Check = lambda answer: "",
             reuse: bool = False, listed: Sequence[str] = ()) -> str:
@@ -79,10 +80,11 @@ class Questions:
         Raises errors.Failed if the answers file contains no valid answer.
         """
         default = self._remembered.get(name, default)
-        if reuse and name in self._remembered and self._given is None and not self._has_failed:
+        if reuse and name in self._remembered and self._file_answers is None \
+                and not self._has_failed:
             return default
-        if self._given is not None:
-            answer = self._given.get(name.lower()) or default
+        if self._file_answers is not None:
+            answer = self._file_answers.get(name.lower()) or default
             problem = _validate(check, answer) if answer else "the answer is missing"
             if problem:
                 raise errors.Failed(f"{name}: {problem}",
@@ -110,16 +112,20 @@ class Questions:
 
     def proposed(self, name: str) -> str:
         """Return the answer from the answers file, or else from an earlier run, or else ""."""
-        return (self._given or {}).get(name.lower()) or self.known(name)
+        return (self._file_answers or {}).get(name.lower()) or self.known(name)
 
     def given(self, prefix: str) -> dict[str, str]:
-        """Return the answers in the file whose names have this prefix. The keys omit the prefix."""
-        return {name[len(prefix):]: answer for name, answer in (self._given or {}).items()
+        """Return the answers in the file whose names have this prefix. The keys omit the prefix.
+
+        So given("") returns all answers in the file. Without a file, the result is empty.
+        """
+        return {name[len(prefix):]: answer for name, answer in (self._file_answers or {}).items()
                 if name.startswith(prefix)}
 
     def as_written(self, prefix: str) -> dict[str, str]:
         """Like given(), but keep the case of the names, because some of them are paths."""
-        return {name[len(prefix):]: answer for name, answer in self._written.items()
+        return {name[len(prefix):]: answer
+                for name, answer in self._file_answers_original_case.items()
                 if name.lower().startswith(prefix)}
 
     def name_in_file(self, name: str) -> str:
@@ -128,7 +134,7 @@ class Questions:
 
     def is_given(self, name: str) -> bool:
         """Return True if the answers file or an earlier run provides this answer."""
-        return name.lower() in (self._given or {}) or name in self._remembered
+        return name.lower() in (self._file_answers or {}) or name in self._remembered
 
     def forget(self, *names: str) -> None:
         """Delete remembered answers, so that they are no longer offered as defaults."""
@@ -136,12 +142,12 @@ class Questions:
             self._remembered.pop(name, None)
         self._save()
 
-    def retry(self, step: Callable[[], T], *forget: str) -> T:
+    def retry(self, step: Callable[[], T], *names_to_forget: str) -> T:
         """Repeat a step that asks questions until it succeeds, and return its result.
 
         With an answers file, the step runs only once.
 
-        forget: the answers to forget after a failure.
+        names_to_forget: the remembered answers to delete after a failure.
         """
         while True:
             try:
@@ -150,8 +156,8 @@ class Questions:
                 raise
             except errors.Failed as error:
                 self._has_failed = True
-                self.forget(*forget)
-                if self._given is not None:
+                self.forget(*names_to_forget)
+                if self._file_answers is not None:
                     raise
                 print(f"  {error}", flush=True)
 
@@ -159,13 +165,13 @@ class Questions:
         """Ask a yes/no question, and return True for yes. The answer is not remembered.
 
         name: the name in the answers file, or "" if the file cannot answer this question.
-        given: the default if the answers file does not contain the answer.
+        given: the answer to assume if there is an answers file, but it lacks this answer.
 
         Raises errors.Failed if the answer in the file is neither yes nor no.
         """
-        if self._given is None:
-            return name in self._agreed or ask_yes_no(text, NO_TERMINAL_REMEDY)
-        answer = self._given.get(name.lower(), given)
+        if self._file_answers is None:
+            return name in self._agreed_by_option or ask_yes_no(text, NO_TERMINAL_REMEDY)
+        answer = self._file_answers.get(name.lower(), given)
         problem = validate_yes_no(answer)
         if problem:
             raise errors.Failed(f"{name}: {problem}",
@@ -174,17 +180,17 @@ class Questions:
 
     def confirm_word(self, name: str, text: str, expected: str) -> bool:
         """Ask for a word as confirmation, and return True if it matches. It is not remembered."""
-        if self._given is not None:
-            return expected in self._given.get(name.lower(), "").split()
+        if self._file_answers is not None:
+            return expected in self._file_answers.get(name.lower(), "").split()
         return read(f"{text}: ", NO_TERMINAL_REMEDY) == expected
 
     def password(self, name: str, text: str) -> str:
         """Ask for a password. It is not remembered."""
-        if self._given is not None:
-            if not self._given.get(name.lower()):
+        if self._file_answers is not None:
+            if not self._file_answers.get(name.lower()):
                 raise errors.Failed(f"{name}: the answer is missing",
                                     remedy=f"write '{name}: ...' in the answers file")
-            return self._given[name.lower()]
+            return self._file_answers[name.lower()]
         answer = ""
         while not answer:
             answer = read_secret(f"? {text}: ", NO_TERMINAL_REMEDY)
@@ -192,7 +198,7 @@ class Questions:
 
     def password_hint(self, name: str) -> str:
         """Return a hint if a password in the answers file seems to contain quotes or a comment."""
-        written = (self._given or {}).get(name, "")
+        written = (self._file_answers or {}).get(name, "")
         return "" if text_files.parse_value(written) == written else \
             f"quotes and '#' in {name} are part of the password; remove them if that is not " \
             "intended"
@@ -206,10 +212,10 @@ class Questions:
         valid = [*names]
         if nodes:
             valid = [name.replace("NODE", node.lower()) for name in valid for node in nodes]
-        for given in self._given or ():
-            if not any(_matches(given, name) for name in valid):
-                similar = difflib.get_close_matches(given, valid, 1, 0) or [""]
-                raise errors.Failed(f"unknown question '{given}'",
+        for name_in_file in self._file_answers or ():
+            if not any(_matches(name_in_file, name) for name in valid):
+                similar = difflib.get_close_matches(name_in_file, valid, 1, 0) or [""]
+                raise errors.Failed(f"unknown question '{name_in_file}'",
                                     remedy="correct the name in the answers file; the most similar "
                                            f"one is '{similar[0]}'")
 
@@ -219,10 +225,10 @@ class Questions:
         name: a question name, as for require_known().
         validate: called with a name and its answer; returns the problem.
         """
-        for given, answer in (self._given or {}).items():
-            problem = validate(given, answer) if _matches(given, name) else ""
+        for given_name, answer in (self._file_answers or {}).items():
+            problem = validate(given_name, answer) if _matches(given_name, name) else ""
             if problem:
-                raise errors.Failed(f"{self.name_in_file(given)}: {problem}",
+                raise errors.Failed(f"{self.name_in_file(given_name)}: {problem}",
                                     remedy="correct the answers file")
 
     def exchange(self, name: str, other_name: str) -> None:
@@ -275,10 +281,11 @@ def _with_new_names(answers: dict[str, str]) -> dict[str, str]:
     return {_new_name(name): answer for name, answer in answers.items()}
 
 
-def _matches(given: str, name: str) -> bool:
+def _matches(name_in_file: str, name: str) -> bool:
     """Return True if a lowercase name matches a question, whose name may end in NAME or NODE."""
     stem = name.removesuffix("NAME").removesuffix("NODE")
-    return given == name if stem == name else given.startswith(stem) and given != stem
+    return name_in_file == name if stem == name else name_in_file.startswith(stem) \
+        and name_in_file != stem
 
 
 def validate_yes_no(answer: str) -> str:
@@ -301,30 +308,30 @@ def _read_remembered(machine: Machine) -> str:
         return ""
 
 
-def read(prompt: str, otherwise: str) -> str:
+def read(prompt: str, remedy: str) -> str:
     """Print a prompt, and return the typed line without surrounding spaces.
 
-    otherwise: the remedy for the EndOfInput error that is raised at end of file.
+    remedy: the remedy for the EndOfInput error that is raised at end of file.
     """
     print("\n".join(wrap(f"? {prompt}", indent="  ", width=WIDTH - 1)), end=" ", flush=True)
     line = sys.stdin.readline()
     if not line:
-        raise EndOfInput(otherwise)
+        raise EndOfInput(remedy)
     return line.strip()
 
 
-def ask_yes_no(prompt: str, otherwise: str) -> bool:
+def ask_yes_no(prompt: str, remedy: str) -> bool:
     """Ask until the answer is yes or no, and return True for yes."""
     while True:
-        answer = read(f"{prompt} [y/n]: ", otherwise).lower()
+        answer = read(f"{prompt} [y/n]: ", remedy).lower()
         if answer in YES + NO:
             return answer in YES
         print("  answer y or n", flush=True)
 
 
-def read_secret(prompt: str, otherwise: str) -> str:
+def read_secret(prompt: str, remedy: str) -> str:
     """Like read(), but do not echo the input."""
     try:
         return getpass.getpass(prompt)
     except EOFError:
-        raise EndOfInput(otherwise) from None
+        raise EndOfInput(remedy) from None

@@ -53,6 +53,7 @@ class Terminal:
 
     stdout, stderr: the streams, or None if the process does not have them.
     program: the prefix for the lines on stderr.
+    failure: the error text of the first failed write to stdout, or "".
     """
 
     def __init__(self, stdout: TextIO | None, stderr: TextIO | None) -> None:
@@ -118,8 +119,8 @@ def standard() -> Terminal:
 def open_standard_files() -> None:
     """Make sure that the file descriptors 0, 1 and 2 are open.
 
-    Otherwise the next file to be opened, such as a guard, would get one of these numbers and
-    receive the output.
+    Otherwise the next file to be opened, such as a systemd drop-in, would get one of these numbers,
+    and the output would be written into it.
     """
     while True:
         descriptor = os.open(os.devnull, os.O_RDWR)
@@ -129,11 +130,11 @@ def open_standard_files() -> None:
 
 
 class NegativeAnswer(errors.Failed):
-    """The answer is "no". Raised by subcommands that answer a question.
+    """The answer is "no". Raised by subcommands that answer a question, which then exit with 1.
 
     A script that asks whether the storage is suitable must be able to distinguish "no" from an
-    error, such as an unreadable file. These subcommands therefore exit with their TROUBLE code
-    after any other error.
+    error, such as an unreadable file. After any other error, these subcommands therefore exit with
+    the code in the TROUBLE constant of their module.
     """
 
 
@@ -148,7 +149,7 @@ def _write(stream: TextIO | None, text: str) -> str:
             stream.write(text.encode("ascii", "backslashreplace").decode("ascii"))
         stream.flush()
     except OSError as error:
-        # Otherwise every flush would try to write the rest of the buffer again.
+        # Discard the unwritten output, or every later flush would try to write it again.
         _discard(stream)
         if error.errno not in (errno.EPIPE, errno.EBADF):
             return error.strerror or "unknown error"

@@ -18,11 +18,11 @@ grow        enlarge the mail disks
 watchdog    turn watchdog fencing on or off
 witness     prepare the third machine of a pair with watchdog fencing
 backup      dump the databases and run the administrator's backup program
-guards      list, install and remove the guards of systemd units
+guards      list, install and remove the drop-ins that allow only the cluster to start a unit
 removal     prepare a node for the removal of the package
-watch       one run of the timer: probe, alerts, metrics
-task        show a plan, ask for confirmation, run it, and show the status
-unit        run the steps of a task as a systemd unit
+watch       one run of mailha-watch.timer: probe the mail flow, send alerts, write metrics
+task        what the commands share: show a plan, ask for confirmation, run it, show the status
+unit        run the steps of such a command in the background, as mailha-task.service
 joining     the first SSH login to another machine
 
 The questions that setup asks are in mailha.setup.

@@ -2,11 +2,12 @@
 """The administrator's approval for a newer release of the mail server to open the data.
 
 The agent refuses to start a release that is newer than the one that last ran on the data, because
-it would upgrade the database irreversibly. An approval allows the currently installed version to
-start once, on this node.
+the new release would upgrade the database irreversibly. An approval allows the currently installed
+version to start once, on this node.
 
-The version that last ran is known only on the node where the data are mounted. If that version
-shows that an approval is not needed, or would not help, no approval is recorded.
+The version that last ran is recorded on the data disk, so only the node that has mounted the disk
+can read it. On that node, no approval is saved if it is not needed or would not help. On the other
+node, the approval is always saved.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def approve(machine: Machine, resource: ManagedResource, *, restored: bool) -> A
     """
     _require_upgrading_service(resource)
     installed = resource.product.version_of(machine, resource, PACKAGES_TIMEOUT)
-    last_run, history = _last_run(machine, resource)
+    last_run, history = _read_last_run(machine, resource)
     if last_run is not None and installed.older(last_run.version):
         if not restored:
             raise errors.Failed(
@@ -84,7 +85,7 @@ def _require_upgrading_service(resource: ManagedResource) -> None:
         remedy=f"specify {' or '.join(candidates)}" if candidates else "")
 
 
-def _last_run(machine: Machine, resource: ManagedResource) -> tuple[Record | None, str]:
+def _read_last_run(machine: Machine, resource: ManagedResource) -> tuple[Record | None, str]:
     """Return the record of the version that last ran on the data, and a sentence about it.
 
     This writes nothing, and waits only briefly for a disk that does not respond.

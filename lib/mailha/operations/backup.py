@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A backup: dump the databases, stop the services if requested, and run the backup program.
 
-Unlike the other tasks, a backup runs in the caller's process. The backup program therefore inherits
-the caller's environment and terminal, and no secret passes through systemd. Three things make that
-safe:
+Most commands do their work in mailha-task.service, but a backup runs in the caller's process. The
+backup program therefore inherits the caller's environment and terminal, and no secret passes
+through systemd. With --stop, the services are stopped by a ban: a location constraint that expires
+unless this process keeps renewing it.
 
-- Each child runs in a systemd scope. A transient service waits for this process to exit. When the
-  service stops, for any reason, it stops the scopes, lifts the ban, and removes the dumps.
+Three things make it safe to run in the caller's process:
+
+- Each child runs in a systemd scope, and a transient cleanup service waits for this process to
+  exit. When that service stops, for any reason, it stops the scopes, lifts the ban, and removes
+  the dumps.
 - This process and its children keep every mount point open, so no disk can be unmounted while the
   program is running. Otherwise the program would back up empty directories.
 - This process polls Pacemaker, and aborts the backup as soon as Pacemaker wants to unmount a disk.
@@ -35,18 +39,24 @@ from mailha.steps.cluster import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
 
 LEASE = 120.0
-"""Promise: if the node dies during a backup with --stop, the other node starts the services within
-this many seconds."""
+"""How long the ban lasts unless it is renewed, in seconds.
 
-RENEW, POLL = 30.0, 2.0
+Guarantee: if the node dies during a backup with --stop, the other node starts the services within
+this time.
+"""
+
+RENEW = 30.0
+"""The interval at which the ban is renewed, in seconds."""
+
+POLL_INTERVAL = 2.0
 
 KILL_AFTER = 3
 """Delay between SIGTERM and SIGKILL for the backup program, in seconds.
 
-site-mounts waits 5 s for this process to exit.
+It must be less than the 5 s for which the site-mounts agent waits before it kills this process.
 """
 
-RESERVE = 2 << 30
+MIN_FREE_BYTES = 2 << 30
 """The space that a dump must leave free, in bytes, capped at a tenth of the file system."""
 
 SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
@@ -83,11 +93,13 @@ def plan(machine: Machine, view: View, resources: backup.BackupResources, *,
     if unmanaged := [name for name in stopped if name in status.unmanaged]:
         raise errors.Failed(f"'{unmanaged[0]}' is unmanaged, so Pacemaker would not stop it",
                             remedy="end the maintenance, or omit --stop")
-    following = constraints.closure(stopped, [*constraints.orders(situation.cib),
-                                              *constraints.colocations(situation.cib)])
-    # A switchover stops the jobs first, and that stop waits for a backup that cron has started.
+    dependents = constraints.closure(stopped, [*constraints.orders(situation.cib),
+                                               *constraints.colocations(situation.cib)])
+    # Watch the resource for the cron jobs as well as the disks. A switchover stops it first, and
+    # that stop waits for running jobs. A backup that cron has started must therefore abort at that
+    # point, or it would hold up the switchover.
     watched = [name for name in (*resources.jobs, *(disk.identifier for disk in resources.disks))
-               if name not in following and situation.here in status.places.get(name, ())]
+               if name not in dependents and situation.here in status.places.get(name, ())]
     points = backup.mount_points(machine, resources.disks, site)
     return BackupPlan(
         situation.here, sorted(points), backup.paths(machine, resources.members, site, points),
@@ -103,8 +115,8 @@ class Backup:
         self._say = say
         self._descriptors: list[int] = []
         self._children: list[subprocess.Popen[bytes]] = []
-        self._renewed: float | None = None
-        self._are_stopped = False
+        self._ban_renewed_at: float | None = None
+        self._services_have_stopped = False
         self._is_interrupted = False
 
     def run(self, command: Sequence[str]) -> int:
@@ -116,20 +128,20 @@ class Backup:
             if self._plan.stopped:
                 self._stop_services()
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
-            return self._run([*command, *self._plan.paths])
+            return self._run_in_scope([*command, *self._plan.paths])
 
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:
-        """Defer signals to the next check, so that they never interrupt the cleanup."""
+        """Only note a signal, so that it cannot interrupt the cleanup. The next poll acts on it."""
         def record(number: int, frame: FrameType | None) -> None:
             self._is_interrupted = True
 
-        before = {number: signal.signal(number, record) for number in SIGNALS
-                  if signal.getsignal(number) != signal.SIG_IGN}        # respect nohup
+        old_handlers = {number: signal.signal(number, record) for number in SIGNALS
+                        if signal.getsignal(number) != signal.SIG_IGN}        # respect nohup
         try:
             yield
         finally:
-            for number, handler in before.items():
+            for number, handler in old_handlers.items():
                 signal.signal(number, handler)
 
     @contextlib.contextmanager
@@ -188,17 +200,19 @@ class Backup:
         """Dump one database. A file size limit keeps the dump from filling the disk."""
         self._say(f"{self._plan.node}: dump {database.name}")
         [disk] = space.measure(self._machine, [DIRECTORY], QUERY_TIMEOUT)
-        blocks = max(0, disk.free - min(RESERVE, (disk.used + disk.free) // 10)) // 512
+        max_blocks = max(0, disk.free - min(MIN_FREE_BYTES, (disk.used + disk.free) // 10)) // 512
         file = self._machine.root + database.file
         environment = {**ENVIRONMENT, "HOME": os.path.expanduser("~root"), "file": file,
                        "instance": database.name.partition("@")[2]}
         with open(os.memfd_create("output"), "w+b") as output:
-            code = self._run(["sh", "-euc", f"ulimit -c 0; ulimit -f {blocks}\n{database.script}"],
-                             env=environment, cwd="/", umask=0o077, stdin=subprocess.DEVNULL,
-                             stdout=output, stderr=output)
+            code = self._run_in_scope(["sh", "-euc",
+                                       f"ulimit -c 0; ulimit -f {max_blocks}\n{database.script}"],
+                                      env=environment, cwd="/", umask=0o077,
+                                      stdin=subprocess.DEVNULL,
+                                      stdout=output, stderr=output)
             output.seek(0)
             lines = output.read().decode("utf-8", "replace").strip().splitlines()
-        if not blocks or os.path.exists(file) and os.path.getsize(file) >= blocks * 512:
+        if not max_blocks or os.path.exists(file) and os.path.getsize(file) >= max_blocks * 512:
             raise errors.Failed(
                 f"the dump of {database.name} would fill the disk that holds {DIRECTORY}, which "
                 f"has {space.size(disk.free)} free, so no backup was made",
@@ -213,46 +227,47 @@ class Backup:
         """Ban the services from all nodes, and wait until they have stopped."""
         clock, stopped = self._machine.clock, self._plan.stopped
         self._say(f"{self._plan.node}: stop {', '.join(stopped)}")
-        self._renewed = clock.monotonic()
-        # A node that died may have left the constraint behind.
+        self._ban_renewed_at = clock.monotonic()
+        # Use --modify, because a node that died during a backup may have left the constraint
+        # behind.
         pacemaker.run_tool(self._machine, [
             CIBADMIN, "--modify", "--allow-create", "--scope", "constraints", "--xml-text",
             backup.ban(stopped, clock.wall() + LEASE)], QUERY_TIMEOUT)
         deadline = clock.monotonic() + SERVING_TIMEOUT
-        while running := self._running(self._check()):
+        while running := self._services_still_running(self._check_and_renew_ban()):
             if clock.monotonic() > deadline:
                 raise errors.Failed(f"'{running[0]}' did not stop within {SERVING_TIMEOUT:.0f} s, "
                                     "so no backup was made", remedy="'mailha why' shows the cause")
-            clock.sleep(POLL / 4)
-        self._are_stopped = True
+            clock.sleep(POLL_INTERVAL / 4)
+        self._services_have_stopped = True
 
-    def _running(self, status: Status) -> list[str]:
+    def _services_still_running(self, status: Status) -> list[str]:
         return [name for name in self._plan.stopped
                 if status.places.get(name) or name in status.changing]
 
-    def _run(self, argv: Sequence[str], **options: Any) -> int:
+    def _run_in_scope(self, argv: Sequence[str], **options: Any) -> int:
         """Run a program in a scope, and keep checking the cluster while it runs.
 
         options: keyword arguments for Popen.
         """
-        self._check()
+        self._check_and_renew_ban()
         # Newer releases of systemd would expand "$NAME" in the arguments.
-        literal = ["--expand-environment=no"] if b"--expand-environment" in \
+        no_expansion = ["--expand-environment=no"] if b"--expand-environment" in \
             self._machine.children.run(["systemd-run", "--help"], timeout=QUERY_TIMEOUT).stdout \
             else []
         child = subprocess.Popen(
             ["systemd-run", "--scope", "--quiet", "--collect", "--description=mailha backup",
-             f"--unit={UNIT}-{os.getpid()}-{len(self._children)}", *literal,
+             f"--unit={UNIT}-{os.getpid()}-{len(self._children)}", *no_expansion,
              f"--property=TimeoutStopSec={KILL_AFTER}", "--", *argv],
             pass_fds=self._descriptors, **options)
         self._children.append(child)
         while child.returncode is None:
             with contextlib.suppress(subprocess.TimeoutExpired):
-                child.wait(POLL)
-            self._check()
+                child.wait(POLL_INTERVAL)
+            self._check_and_renew_ban()
         return child.returncode
 
-    def _check(self) -> Status:
+    def _check_and_renew_ban(self) -> Status:
         """Raise if the backup must be aborted. Otherwise renew the ban and return the status."""
         status, node = pacemaker.status(self._machine, QUERY_TIMEOUT), self._plan.node
         for name in self._plan.watched:
@@ -264,13 +279,14 @@ class Backup:
         if not self._is_cleanup_service_running():
             raise errors.Failed(f"the backup was aborted, because {UNIT}.service was stopped")
         now = self._machine.clock.monotonic()
-        if self._renewed is None:
+        if self._ban_renewed_at is None:
             return status
-        if now - self._renewed >= LEASE or self._are_stopped and self._running(status):
+        if now - self._ban_renewed_at >= LEASE or self._services_have_stopped \
+                and self._services_still_running(status):
             raise errors.Failed("the backup was aborted, because the services did not stay stopped",
                                 remedy="'mailha why' shows the cause")
-        if now - self._renewed >= RENEW:
+        if now - self._ban_renewed_at >= RENEW:
             pacemaker.run_tool(self._machine, [CIBADMIN, "--modify", "--xml-text", backup.ban_end(
                 self._machine.clock.wall() + LEASE)], QUERY_TIMEOUT)
-            self._renewed = now
+            self._ban_renewed_at = now
         return status

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Change the floating addresses, fencing, watchdog or node timeout of a running pair.
 
-plan() verifies the new values, and changes nothing that the cluster uses. The task's unit then
-applies the steps. The change is recorded until the last step, so that a later run can resume it.
+plan() verifies the new values, and changes nothing that the cluster uses. mailha-task.service then
+applies the steps. The change is saved in the file RECORD until the last step, so that a later run
+can resume it.
 """
 
 from __future__ import annotations
@@ -35,15 +36,15 @@ class PairChange:
 
     bmcs: the new address of each node's BMC.
     user: the user name on both BMCs.
-    passwords: the password scripts that get a new password. The new password is stored next to
-        the script on both nodes.
+    passwords: the password scripts (which print a password for a fence agent) that get a new
+        password. Until it is in use, the new script is stored as SCRIPT.next on both nodes.
     node_timeout: the new node timeout, in seconds.
 
     plan() fills in these fields:
-    old: the addresses to replace in files.
+    old: the former floating addresses, which must be replaced in configuration files.
     parameters: the new parameters of each fencing resource.
 
-    is_last: True if setup no longer needs the other node after this change.
+    is_last: True if setup has nothing to do after this change, so its SSH key can be removed.
     """
 
     address: str = ""
@@ -79,11 +80,12 @@ def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
     confirm: called with the node and the address if a BMC might belong to a third machine. It
         raises errors.Failed unless the administrator confirms the address.
     """
+    # Only check that corosync.conf can take the new timeout. The result is not written yet.
     for node in pair.nodes if change.node_timeout else ():
         node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
-    for program, password in passwords.items():
+    for script, password in passwords.items():
         for node in pair.nodes:
-            devices.write_password(node, program + NEXT, password)
+            devices.write_password(node, script + NEXT, password)
     change = replace(change, passwords=sorted({*change.passwords, *passwords}))
     return replace(change, old=_old_addresses(pair, change),
                    parameters=_fencing_parameters(pair, change, confirm))
@@ -112,45 +114,49 @@ def _fencing_parameters(pair: Pair, change: PairChange, confirm: Callable[[str, 
                         ) -> dict[str, dict[str, str]]:
     """Query each node's power state with the new values, and return the new device parameters."""
     current = bmcs(pair.site)
-    values = {name: {parameter: value for parameter, value in (
+    new_values = {name: {parameter: value for parameter, value in (
         ("ip", change.bmcs.get(name, "")), ("username", change.user))
-        if value not in ("", device.parameters.get(parameter))} for name, device in current.items()}
-    candidates = {
+            if value not in ("", device.parameters.get(parameter))}
+                  for name, device in current.items()}
+    new_devices = {
         name: fencing_changes.with_password(
-            replace(device, parameters={**device.parameters, **values[name]}), change.passwords)
+            replace(device, parameters={**device.parameters, **new_values[name]}), change.passwords)
         for name, device in current.items()}
-    for name, device in candidates.items():
-        if values[name] or BMC_PASSWORD in change.passwords:
-            values[name].update(fencing_changes.read_power(
-                fencing_changes.nodes_of(pair, device)[1], device, has_moved="ip" in values[name]))
-    for name, device in candidates.items():
-        other_device = next((candidates[node] for node in candidates if node != name), None)
-        certificate = values[name].get(CERTIFICATE)
-        is_same = certificate == device.parameters.get(CERTIFICATE, "") \
+    for name, device in new_devices.items():
+        if new_values[name] or BMC_PASSWORD in change.passwords:
+            new_values[name].update(fencing_changes.read_power(
+                fencing_changes.nodes_of(pair, device)[1], device,
+                has_moved="ip" in new_values[name]))
+    for name, device in new_devices.items():
+        other_device = next((new_devices[node] for node in new_devices if node != name), None)
+        # A BMC at a new address that presents its old TLS certificate is the same BMC, unless both
+        # BMCs use that certificate. It then needs no confirmation.
+        certificate = new_values[name].get(CERTIFICATE)
+        has_same_certificate = certificate == device.parameters.get(CERTIFICATE, "") \
             and other_device is not None and certificate != other_device.parameters.get(CERTIFICATE)
-        if "ip" in values[name] and not fencing_changes.is_proven(pair, device, other_device) \
-                and not is_same:
-            confirm(name, values[name]["ip"])
+        if "ip" in new_values[name] and not fencing_changes.is_proven(pair, device, other_device) \
+                and not has_same_certificate:
+            confirm(name, new_values[name]["ip"])
     for node_devices in pair.site.fencing.values() if PASSWORD in change.passwords else ():
         for device in node_devices:
             devices.require_on(fencing_changes.nodes_of(pair, device)[1],
                                fencing_changes.with_password(device, change.passwords))
     return {fencing_changes.resource_of(pair.active, current[name]): changed
-            for name, changed in values.items() if changed}
+            for name, changed in new_values.items() if changed}
 
 
 def discard(machine: Machine, pair: Pair) -> None:
     """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
     unfinished = read(machine) or PairChange()
     for node in pair.nodes:
-        node.run("rm -f " + " ".join(program + NEXT for program in (BMC_PASSWORD, PASSWORD)
-                                     if program not in unfinished.passwords))
+        node.run("rm -f " + " ".join(script + NEXT for script in (BMC_PASSWORD, PASSWORD)
+                                     if script not in unfinished.passwords))
 
 
 def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
     """Return the steps of a change that plan() has verified."""
-    result: list[Step] = [fencing_changes.SetPassword(node, program)
-                          for program in change.passwords for node in pair.nodes]
+    result: list[Step] = [fencing_changes.SetPassword(node, script)
+                          for script in change.passwords for node in pair.nodes]
     if change.parameters:
         result.append(cluster.ChangeResources(pair.active, "change " + "; ".join(
             f"{name}: " + " ".join(f"{key}={value}" for key, value in values.items())
@@ -180,7 +186,8 @@ def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
     if change.address6:
         result.append(addresses.SetAddress(pair, site.address6, ip6)
                       if site.address6 and ip6 != site.ip6 else addresses.AddAddress6(pair, ip6))
-    # Sync first: config-sync would treat an earlier change on the standby as a conflict.
+    # Let config-sync copy the active node's files before the standby's are changed. In the other
+    # order, it would treat the change on the standby as a conflict.
     result += [active, *([configuration.PushConfiguration(pair)] if site.sync else []), standby]
     if change.address:
         result.append(addresses.SetAddress(pair, site.address, ip))
@@ -188,9 +195,9 @@ def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
             addresses.ReloadMta(standby, is_active=False)]
 
 
-def simulate(planned: list[Step]) -> None:
+def simulate(planned_steps: list[Step]) -> None:
     """Simulate the resource changes, so that a bad one fails early. Raises errors.Failed."""
-    for step in planned:
+    for step in planned_steps:
         if isinstance(step, (addresses.SetAddress, EnableWatchdogFencing)) and not step.done():
             step.simulate()
 
@@ -203,7 +210,7 @@ class HandOverChange(Step):
         self._machine = machine
         self._other = next(node for node in pair.nodes if node is not reset.node)
         self._reset = reset
-        self._rest = PairChange(is_last=True, watchdog=change.watchdog)
+        self._remaining_change = PairChange(is_last=True, watchdog=change.watchdog)
         self.title = f"hand the remaining steps over to {self._other.name}"
 
     def done(self) -> bool:
@@ -213,7 +220,7 @@ class HandOverChange(Step):
     def apply(self) -> None:
         """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
         for node in (self._other, self.node):
-            node.write(RECORD, json.dumps(asdict(self._rest)), 0o600)
+            node.write(RECORD, json.dumps(asdict(self._remaining_change)), 0o600)
         unit.hand_over(self._machine, self._other, ["setup"], f"{self.node.name} is reset")
 
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Turn a finished pair back into one machine: the checks, the plan and the steps.
 
-The cluster disappears halfway through, so everything that the steps need is first recorded on both
-nodes.
+This is `mailha setup --undo`. The cluster disappears halfway through, so everything that the steps
+need to know about it is first saved in the file RECORD on both nodes.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
 
 def require_possible(running: Cib) -> None:
     """Raise errors.Failed if the cluster has a resource that the single machine could not run."""
-    model.of_configuration(running, contents.Contents())
+    model.of_configuration(running, contents.Contents())    # raises if this is not a mail pair
     for resource in all_resources(running):
         if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
                 or resource.agent in (ADDRESS, PING, mirrors.AGENT)
@@ -65,40 +65,43 @@ def plan(pair: Pair) -> SingleMachine:
     if 'managed="false"' in active.run("crm_mon -1r --output-as=xml"):
         raise errors.Failed("some resources are unmanaged, so Pacemaker would not stop them; "
                             "nothing was changed", remedy="'mailha check' shows how to fix that")
-    used = [resource for resource in all_resources(running) if not resource.is_stopped]
-    names = [resource.identifier for resource in used if resource.identifier in in_cluster(running)]
-    for name in names:
+    enabled_resources = [resource for resource in all_resources(running) if not resource.is_stopped]
+    product_resources = [resource.identifier for resource in enabled_resources
+                         if resource.identifier in in_cluster(running)]
+    for name in product_resources:
         if model.locate(active, name) != site.active:
             raise errors.Failed(f"'{name}' is not running on {active.name}; nothing was changed",
                                 remedy="'mailha status' shows why")
-    resources = [resource.value("drbd_resource") for resource in all_resources(running)
-                 if resource.agent == mirrors.AGENT]
-    backing = _backing(pair, used, resources)
-    started = [*active.call(_recorded_units, resources=names),
+    drbd_resources = [resource.value("drbd_resource") for resource in all_resources(running)
+                      if resource.agent == mirrors.AGENT]
+    backing = _find_backing_disks(pair, enabled_resources, drbd_resources)
+    started = [*active.call(_recorded_units, resources=product_resources),
                *(unit.name for unit in site.contents.units),
                *(resource.type if "." in resource.type else f"{resource.type}.service"
-                 for resource in used if resource.standard == "systemd")]
+                 for resource in enabled_resources if resource.standard == "systemd")]
     started += [PLAIN] if INSTANCE in started else []
     guarded = active.run(f"cd {guards.DIRECTORY}; ls */{guards.NAME} 2>/dev/null || :").split()
     return SingleMachine(
-        active.name, site.title, _script(pair, used, backing), site.ip, site.nodes,
+        active.name, site.title, _script(pair, enabled_resources, backing), site.ip, site.nodes,
         list(dict.fromkeys(started)),
         sorted(name for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
                if name.endswith(".service")),
         [volume.place for volume in site.volumes],
-        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)), resources,
+        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)), drbd_resources,
         has_watchdog=is_on(running, "have-watchdog") or any(map(watchdog.settings, pair.nodes)))
 
 
-def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> dict[str, str]:
+def _find_backing_disks(pair: Pair, enabled_resources: Sequence[Resource],
+                        drbd_resources: Sequence[str]) -> dict[str, str]:
     """Return the active node's backing disk for each mounted DRBD device. Raises errors.Failed.
 
     DRBD stores its metadata after the file system, so the backing disk can be mounted directly.
     """
-    devices = [resource.value("device") for resource in used if resource.agent == FILESYSTEM]
-    volumes = {device: volume for device in devices if resources
+    devices = [resource.value("device")
+               for resource in enabled_resources if resource.agent == FILESYSTEM]
+    volumes = {device: volume for device in devices if drbd_resources
                if (volume := disks.drbd_volume(pair.active, device))}
-    for name in resources:
+    for name in drbd_resources:
         if name not in (volume.resource for volume in volumes.values()):
             raise errors.Failed(f"the cluster does not mount a device of the DRBD resource "
                                 f"'{name}' directly; nothing was changed", remedy=MANUAL_REMEDY)
@@ -107,7 +110,7 @@ def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> 
                 raise errors.Failed(
                     f"{single.resource_file(name)} does not exist on {node.name}; nothing was "
                     "changed", remedy=f"move the DRBD resource '{name}' into that file")
-    single.require_good_copy(pair.active, resources)
+    single.require_good_copy(pair.active, drbd_resources)
     return {device: volume.disk for device, volume in volumes.items()}
 
 
@@ -123,22 +126,23 @@ def _mounted_below(machine: Machine, directory: str) -> list[str]:
     return [mount.mount_point for mount in mounts.mounts(machine).below(directory)]
 
 
-def _script(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]) -> str:
+def _script(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[str, str]) -> str:
     """Return the script that mounts what the cluster has mounted, and adds its addresses."""
     start: list[str] = []
     stop: list[str] = []
-    for words, undo in (*_mounts(pair, used, backing), *_addresses(pair, used)):
-        start.append(f"    {shlex.join(words)}\n")
-        stop.insert(0, f"    {shlex.join(undo)} || :\n")
+    for start_command, stop_command in (*_mount_commands(pair, enabled_resources, backing),
+                                        *_address_commands(pair, enabled_resources)):
+        start.append(f"    {shlex.join(start_command)}\n")
+        stop.insert(0, f"    {shlex.join(stop_command)} || :\n")
     return f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n" \
         f"stop)\n{''.join(stop)}    ;;\nesac\n"
 
 
-def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
-            ) -> Iterator[tuple[list[str], list[str]]]:
+def _mount_commands(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[str, str]
+                    ) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the mount and unmount commands for each mount, disks first."""
     binds = []
-    for resource in used:
+    for resource in enabled_resources:
         if resource.agent == FILESYSTEM:
             device, place, options = map(resource.value, ("device", "directory", "options"))
             if "bind" in options.split(","):
@@ -149,18 +153,19 @@ def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
                     ["umount", "--recursive", place]
     binds += [("directory", source, place) for place, source in pair.site.contents.mounts.items()]
     binds += [("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
-              for resource in used if POSTFIX.runs(resource)]
-    for function, source, place in binds:
-        kept = {*(path[len(source) + 1:]
-                  for path in pair.active.call(_mounted_below, directory=source)),
-                *(path[len(place) + 1:] for path in pair.site.contents.machine
-                  if path.startswith(f"{place}/"))}
-        yield [function, source, place, *sorted(kept)], ["umount", "--recursive", place]
+              for resource in enabled_resources if POSTFIX.runs(resource)]
+    for shell_function, source, place in binds:
+        submounts = {*(path[len(source) + 1:]
+                       for path in pair.active.call(_mounted_below, directory=source)),
+                     *(path[len(place) + 1:] for path in pair.site.contents.machine
+                       if path.startswith(f"{place}/"))}
+        yield [shell_function, source, place, *sorted(submounts)], ["umount", "--recursive", place]
 
 
-def _addresses(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str], list[str]]]:
+def _address_commands(pair: Pair, enabled_resources: Sequence[Resource]
+                      ) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the commands that add and remove each floating address, as it is configured now."""
-    for resource in used:
+    for resource in enabled_resources:
         if resource.agent == ADDRESS:
             ip = resource.value("ip")
             row = pair.active.run(f"ip -oneline address show to {shlex.quote(ip)}").split()
@@ -174,7 +179,10 @@ def _addresses(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str]
 
 
 def guard_steps(pair: Pair) -> list[Step]:
-    """Return the steps that install any missing guards on the standby. They need the cluster."""
+    """Return the steps that keep the site's units from starting on the standby.
+
+    They install any missing guards (systemd drop-ins), and must run while the cluster still exists.
+    """
     products = list(in_cluster(model.configuration(pair.active)))
     return [*([units.GuardStandby(pair)] if pair.site.contents.group else []),
             cluster.GuardProducts(pair.standby, products)]
@@ -188,7 +196,8 @@ def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
     active, standby = sorted(nodes, key=lambda node: node.name != planned.node)
     leaving: list[Step] = [single.LeaveCluster(node, planned) for node in (standby, active)]
     if planned.has_watchdog:
-        # Without the standby's vote, the active node would reset if the witness were unreachable.
+        # Keep Corosync running on the standby until the active node has left. Without the standby's
+        # vote, the active node would reset itself if the witness were unreachable.
         leaving = [watchdog.StopPacemaker(standby), *reversed(leaving)]
     return [*([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
             single.StopTimer(standby), single.StopTimer(active), *leaving,
@@ -211,7 +220,7 @@ class FinishUndo(Step):
         self._nodes = nodes
 
     def done(self) -> bool:
-        """Return False: this last step removes the record, so it is never resumed once done."""
+        """Return False: this step removes RECORD, so no later run can find it done."""
         return False
 
     def apply(self) -> None:

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Add the active node's new services and data to a running pair.
 
-A pair from an earlier release is converted in the same way: the site's resources are added, and
-everything that does not have a resource yet counts as new. There is no copy to rehearse on, so the
-result is tested with a switchover.
+The same code converts a pair from an earlier release, in which only the services with a cluster
+resource move with the mail. The resources for the whole site are added, and everything that had no
+resource counts as new. Unlike the first setup, a conversion has no copy of the data on which to
+rehearse a failover, so the result is tested with a real switchover.
 """
 
 from __future__ import annotations
@@ -33,8 +34,8 @@ from mailha.steps.step import Step
 class Extension(NamedTuple):
     """The planned state of a pair.
 
-    pair: the pair with the new contents.
-    before: the previous contents.
+    pair: the pair with its new Contents, the list of everything that moves with the mail.
+    before: the previous Contents.
     converts: True if the pair does not have the site's resources yet.
     survey: the survey of the active node.
     """
@@ -56,29 +57,30 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
          ) -> Extension:
     """Return the pair, extended to include everything on its active node. Changes nothing.
 
-    stays, both, moves: the administrator's new answers; see inventory.take().
+    stays, both, moves: the administrator's new answers; see setup.inventory_screen.MoveOverrides.
     """
     site, running = pair.site, model.configuration(pair.active)
     if not site.sync:
         raise errors.Failed("this cluster has no ocf:mailha:config-sync resource",
                             remedy="add one first: /usr/share/doc/mailha/docs/config-sync.md")
     before = site.contents if site.contents.group else _initial_contents(pair, running)
-    answered = before._replace(machine=sorted({*before.machine, *stays}),
-                               both=sorted({*before.both, *both}))
-    decisions = {**survey.existing_decisions(answered, running, pair.active.name), "moves": moves}
+    with_answers = before._replace(machine=sorted({*before.machine, *stays}),
+                                   both=sorted({*before.both, *both}))
+    decisions = {**survey.existing_decisions(with_answers, running, pair.active.name),
+                 "moves": moves}
     site_survey = survey.of_node(pair.active, **decisions)
     if site.database is None and MARIADB.agent.name in site_survey.products:
         site_survey = survey.of_node(pair.active, **decisions, strict=True)
-    _claim(site_survey, running, before)
+    _mark_cluster_units(site_survey, running, before)
     place = site.volumes[-1].place
     parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
     sources = {directory: place + directory for directory in site_survey.inventory.directories}
-    listed = survey.contents(site_survey, answered, sources, parts)
-    listed = _keep_known(pair, before, listed, site_survey)
+    new_contents = survey.contents(site_survey, with_answers, sources, parts)
+    new_contents = _keep_existing_units(pair, before, new_contents, site_survey)
     if site.database is None and MARIADB.agent.name in site_survey.products:
         [database] = survey.resources(pair.active, MARIADB.agent.name, [], site_survey)
         site = replace(site, database=database)
-    return Extension(pair._replace(site=replace(site, contents=listed)), before,
+    return Extension(pair._replace(site=replace(site, contents=new_contents)), before,
                      not moves_whole_site(running, pair.site), site_survey)
 
 
@@ -91,8 +93,8 @@ def _initial_contents(pair: Pair, running: Cib) -> Contents:
     return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 
-def _claim(site_survey: SiteSurvey, running: Cib, before: Contents) -> None:
-    """Mark the units that the cluster already runs as claimed by their resources."""
+def _mark_cluster_units(site_survey: SiteSurvey, running: Cib, before: Contents) -> None:
+    """Mark the units that already have a cluster resource, so that they do not count as new."""
     products = set(in_cluster(running).values())
     for name in list(site_survey.claimed):
         if any(product.runs_unit(name) for product in products):
@@ -103,9 +105,9 @@ def _claim(site_survey: SiteSurvey, running: Cib, before: Contents) -> None:
             site_survey.claimed[name] = ""
 
 
-def _keep_known(pair: Pair, before: Contents, listed: Contents,
-                site_survey: SiteSurvey) -> Contents:
-    """Return the contents with each old unit unchanged, even if it is not running now.
+def _keep_existing_units(pair: Pair, before: Contents, new_contents: Contents,
+                         site_survey: SiteSurvey) -> Contents:
+    """Return the new contents, plus the units from `before`, even if they are not running now.
 
     A unit is dropped only if it was removed or masked, or if it now belongs to the machine.
     """
@@ -116,48 +118,54 @@ def _keep_known(pair: Pair, before: Contents, listed: Contents,
                  if state == "loaded" and unit.name not in staying}
     gone = {unit.name for unit in before.units} - old_units.keys()
     new_units = {unit.name: unit
-                 for unit in listed.units if unit.daemon or unit.name not in old_units}
+                 for unit in new_contents.units if unit.daemon or unit.name not in old_units}
     merged = {**old_units,
               **{name: unit._replace(part=old_units[name].part) if name in old_units else unit
                  for name, unit in new_units.items()}}
     guarded = {name: resource for name, resource in before.guarded.items()
                if name not in gone | staying}
-    return listed._replace(units=list(merged.values()), guarded={**listed.guarded, **guarded})
+    return new_contents._replace(units=list(merged.values()),
+                                 guarded={**new_contents.guarded, **guarded})
 
 
 def steps(extension: Extension) -> list[Step]:
     """Return the steps that extend the pair."""
     pair, site_survey = extension.pair, extension.survey
-    site, active, listed = pair.site, pair.active, pair.site.contents
-    old = cluster.is_old_pacemaker(active)
-    rows = [row for row in programs.rows_for_site(listed) if row is not programs.POSTFIX
-            and (extension.converts or row not in programs.rows_for_site(extension.before))]
-    is_new = site.database is not None and not cluster.has_element(active, site.database.name)
-    current_site = replace(site, database=None) if is_new else site
+    site, active, new_contents = pair.site, pair.active, pair.site.contents
+    is_old_pacemaker = cluster.is_old_pacemaker(active)
+    new_programs = [row
+                    for row in programs.rows_for_site(new_contents) if row is not programs.POSTFIX
+                    and (extension.converts or row not in programs.rows_for_site(extension.before))]
+    is_database_new = site.database is not None and not cluster.has_element(active,
+                                                                            site.database.name)
+    current_site = replace(site, database=None) if is_database_new else site
 
-    def database() -> Patch:
-        patch = Patch(old=old)
+    def database_patch() -> Patch:
+        patch = Patch(old=is_old_pacemaker)
         render.add_database(patch, site)
         return patch
 
     result = [*setup.standby_steps(pair, site_survey.inventory),
               *map(corosync.DelayBoot, pair.nodes),
-              adoption.ConfigurePrograms(pair, rows)]
+              adoption.ConfigurePrograms(pair, new_programs)]
     if extension.converts:
         result += [adoption.CreateSiteList(pair),
                    cluster.ApplyPatch(active, "add the site's resources",
-                                      lambda: render.conversion(current_site, old=old)),
+                                      lambda: render.conversion(current_site,
+                                                                old=is_old_pacemaker)),
                    cluster.ApplyPatch(active, "make the mail services depend on their directories",
-                                      lambda: render.mount_constraints(current_site, old=old))]
+                                      lambda: render.mount_constraints(current_site,
+                                                                       old=is_old_pacemaker))]
     for batch in _adoptions(extension):
         result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
     if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
     result.append(adoption.CompleteSiteList(pair))
-    if is_new:
-        result += [cluster.ApplyPatch(active, "add the MariaDB resource", database),
+    if is_database_new:
+        result += [cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
                    cluster.GuardProducts(pair.standby, [MARIADB.resource])]
-    return [*result, *(configuration.RelayLocalMail(node, pair, rows) for node in pair.nodes),
+    return [*result,
+            *(configuration.RelayLocalMail(node, pair, new_programs) for node in pair.nodes),
             *(configuration.SetRelayOrigin(node, active) for node in pair.nodes),
             adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
             *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
@@ -166,11 +174,11 @@ def steps(extension: Extension) -> list[Step]:
 def _adoptions(extension: Extension) -> list[Adoption]:
     """Return the new directories, grouped by the units that use them."""
     pair = extension.pair
-    users = pair.active.call(adoption.units_using,
-                             directories=extension.survey.inventory.directories,
-                             names=[unit.name for unit in pair.site.contents.units],
-                             timeout=survey.INVENTORY_TIMEOUT)
+    units_by_directory = pair.active.call(adoption.units_using,
+                                          directories=extension.survey.inventory.directories,
+                                          names=[unit.name for unit in pair.site.contents.units],
+                                          timeout=survey.INVENTORY_TIMEOUT)
     batches: dict[tuple[str, ...], list[str]] = {}
-    for directory, names in users.items():
+    for directory, names in units_by_directory.items():
         batches.setdefault(tuple(names), []).append(directory)
     return [Adoption(pair, directories, names) for names, directories in batches.items()]

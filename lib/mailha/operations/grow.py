@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Enlarge the mail disks: the possible sizes, the checks and the steps.
 
-Nothing is recorded. The file system grows last, so a run after an interruption sees the same file
-system size, computes the same target size, and plans steps only for the layers that are still too
-small.
+An interrupted run saves no state, and needs none. The file system grows last, so the next run sees
+the same file system size and computes the same target size. It then plans steps only for the layers
+(logical volume, DRBD, file system) that are still too small.
 """
 
 from __future__ import annotations
@@ -89,17 +89,17 @@ class GrowPlan(NamedTuple):
 
 def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | None) -> list[Volume]:
     """Return the mail disks that the command line selects. Raises errors.Failed."""
-    places = errors.join_names([volume.place for volume in volumes])
+    mount_points = errors.join_names([volume.place for volume in volumes])
     if directory:
         holders = [(len(path), number) for number, volume in enumerate(volumes)
                    for path in (volume.place, *volume.directories)
                    if f"{os.path.normpath(directory)}/".startswith(f"{path.rstrip('/')}/")]
         if not holders:
             raise errors.Failed(f"{errors.printable(directory)} is not on a mail disk",
-                                remedy=f"the site has {places}")
+                                remedy=f"the site has {mount_points}")
         return [volumes[max(holders)[1]]]
     if request and len(volumes) > 1:
-        raise errors.Failed(f"the site has several disks: {places}",
+        raise errors.Failed(f"the site has several disks: {mount_points}",
                             remedy="specify the directory of one disk before the size")
     return list(volumes)
 
@@ -135,24 +135,28 @@ def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
 def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest | None) -> Growth:
     """Return the steps for one mail disk. Raises NoRoom or errors.Failed."""
     place, path = volume.place, disks.path_of(volume.device)
-    nodes, mounted = _find_mount(nodes, place)
-    mirrored = _drbd_volumes(nodes, path)
-    resync_error = _check_mirror(nodes[0], mirrored[nodes[0]].resource) if mirrored else None
-    backings = [_below_drbd(node, mirrored[node]) if mirrored else _shared(node, path)
+    nodes, file_system = _find_mount(nodes, place)
+    drbd_volumes = _drbd_volumes(nodes, path)
+    resync_error = _check_mirror(nodes[0],
+                                 drbd_volumes[nodes[0]].resource) if drbd_volumes else None
+    backings = [_drbd_backing(node, drbd_volumes[node]) if drbd_volumes
+                else _shared_backing(node, path)
                 for node in nodes]
-    goal = _goal(backings, place, mounted.size, request, is_shared=not mirrored)
-    if fills(mounted.size, goal):
+    target_size = _target_size(backings, place, file_system.size, request,
+                               is_shared=not drbd_volumes)
+    if fills(file_system.size, target_size):
         return Growth([], [], False)
-    steps = [step for backing in backings for step in _steps(backing, goal)]
-    mirror_grows = bool(mirrored) and not fills(disks.device(nodes[0], path).size, goal)
-    # After an interruption, the file system need not wait for the resync of the new part.
+    steps = [step for backing in backings for step in _steps(backing, target_size)]
+    mirror_grows = bool(drbd_volumes) and not fills(disks.device(nodes[0], path).size, target_size)
+    # A resync blocks only the growth of the layers below the file system. If those have already
+    # grown, an interrupted run has started the resync, and the file system can grow during it.
     if resync_error and (steps or mirror_grows):
         raise resync_error
-    if mirrored and not resync_error:
-        steps.append(growing.ResizeMirror(mirrored, goal))
-    return Growth([*steps, growing.GrowFileSystem(nodes, path, place, mounted, goal)],
+    if drbd_volumes and not resync_error:
+        steps.append(growing.ResizeMirror(drbd_volumes, target_size))
+    return Growth([*steps, growing.GrowFileSystem(nodes, path, place, file_system, target_size)],
                   [f"{backing.group.name} on {backing.node.name}" for backing in backings
-                   if backing.group and backing.device.size < goal], mirror_grows)
+                   if backing.group and backing.device.size < target_size], mirror_grows)
 
 
 def _find_mount(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], FileSystem]:
@@ -194,12 +198,12 @@ def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
     return refusal
 
 
-def _below_drbd(node: SiteNode, volume: DrbdVolume) -> Backing:
+def _drbd_backing(node: SiteNode, volume: DrbdVolume) -> Backing:
     device = disks.device(node, volume.disk, rescan=True)
     return Backing(node, device, disks.volume_group(node, device))
 
 
-def _shared(node: SiteNode, path: str) -> Backing:
+def _shared_backing(node: SiteNode, path: str) -> Backing:
     """Return a shared disk. Raises errors.Failed for a logical volume."""
     device = disks.device(node, path, rescan=True)
     if device.kind == "lvm":
@@ -211,8 +215,9 @@ def _shared(node: SiteNode, path: str) -> Backing:
     return Backing(node, device)
 
 
-def _goal(backings: Sequence[Backing], place: str, current: int, request: SizeRequest | None, *,
-          is_shared: bool) -> int:
+def _target_size(backings: Sequence[Backing], place: str, current_size: int,
+                 request: SizeRequest | None, *,
+                 is_shared: bool) -> int:
     """Return the new size of the backing storage, in bytes.
 
     current: the current size of the file system.
@@ -223,35 +228,38 @@ def _goal(backings: Sequence[Backing], place: str, current: int, request: SizeRe
     extents = [backing.group.extent for backing in backings if backing.group]
     if request is None:
         # If one node sees a shared disk as smaller, it has not noticed the new size yet.
-        too_small = [backing for backing in backings if fills(current, backing.limit)
+        too_small = [backing for backing in backings if fills(current_size, backing.limit)
                      or is_shared and backing.limit < max(limits)]
         if is_shared and len(too_small) == len(backings):
-            raise NoRoom(f"{place} is {size(current)}, and has no room to grow",
+            raise NoRoom(f"{place} is {size(current_size)}, and has no room to grow",
                          remedy=f"enlarge the shared disk {_describe(too_small[0].device)} in the "
                                 "SAN or hypervisor")
         if too_small:
-            raise _no_room(f"{place} is {size(current)}, and has no room to grow", too_small)
+            raise _no_room_error(f"{place} is {size(current_size)}, and has no room to grow",
+                                 too_small)
         return min(limits)
     if not extents:
         raise errors.Failed(f"{place} is not on a logical volume that mailha can extend, so it "
                             "always fills its disk", remedy="run 'mailha grow' without a size")
-    goal = request.amount + (current if request.is_added else 0)
-    if goal < current:
-        raise errors.Failed(f"{place} is already {size(current)}, and mailha never shrinks a disk",
-                            remedy="specify a larger size, or +SIZE to add space")
-    if request.is_added and fills(current, goal):
+    target_size = request.amount + (current_size if request.is_added else 0)
+    if target_size < current_size:
+        raise errors.Failed(
+            f"{place} is already {size(current_size)}, and mailha never shrinks a disk",
+            remedy="specify a larger size, or +SIZE to add space")
+    if request.is_added and fills(current_size, target_size):
         raise errors.Failed(f"an increase of {size(request.amount)} is too small for {place}",
                             remedy="specify a larger size")
-    goal += -goal % max(extents)
-    too_small = [backing for backing in backings if backing.limit < goal]
+    target_size += -target_size % max(extents)      # round up to whole LVM extents
+    too_small = [backing for backing in backings if backing.limit < target_size]
     if too_small:
-        raise _no_room(f"{place} is {size(current)} and can grow to {size(min(limits))}, not to "
-                       f"{size(goal)}", too_small)
-    # DRBD always uses all the space that both backing disks have.
-    return max(goal, min(backing.device.size for backing in backings))
+        raise _no_room_error(f"{place} is {size(current_size)} and can grow to "
+                             f"{size(min(limits))}, not to {size(target_size)}", too_small)
+    # DRBD always uses all the space that both backing disks have. If they are already larger than
+    # the request, the result is larger, too.
+    return max(target_size, min(backing.device.size for backing in backings))
 
 
-def _no_room(reason: str, too_small: Sequence[Backing]) -> NoRoom:
+def _no_room_error(reason: str, too_small: Sequence[Backing]) -> NoRoom:
     """Return the error that says what to enlarge on each node that lacks space."""
     remedies = []
     for node, device, group in too_small:
@@ -270,17 +278,17 @@ def _describe(device: BlockDevice) -> str:
     return f"{device.name} ({size(device.limit)}{hint})"
 
 
-def _steps(backing: Backing, goal: int) -> list[Step]:
+def _steps(backing: Backing, target_size: int) -> list[Step]:
     """Return the steps that grow one node's disk to the target size."""
     node, device, group = backing
-    if device.size >= goal:
+    if device.size >= target_size:
         return []
     if group is None:
         return [growing.ResizeMap(node, device)]
     steps: list[Step] = []
-    for disk in group.disks if device.size + group.free < goal else ():
+    for disk in group.disks if device.size + group.free < target_size else ():
         if disk.device.size < disk.device.limit:
             steps.append(growing.ResizeMap(node, disk.device))
         if disk.unused:
             steps.append(growing.ResizePhysicalVolume(node, disk.device, group.name))
-    return [*steps, growing.ExtendVolume(node, device, goal)]
+    return [*steps, growing.ExtendVolume(node, device, target_size)]

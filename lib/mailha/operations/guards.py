@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """List, install and remove guards: the drop-ins that keep units from starting outside the cluster.
 
-A resource installs its guards automatically when it first starts. If they are installed in advance,
-a unit cannot run even once, even if its package enables or starts it. Guards are removed when the
-cluster no longer manages a unit, and when the mailha package is removed.
+A resource installs its guards automatically when it first starts. Installing them in advance
+ensures that a unit never runs outside the cluster, not even when its package is installed and
+starts it. Guards are removed when the cluster no longer manages a unit, and when the mailha package
+is removed.
 
-A file that is named like a guard but does not specify a resource was not written by mailha. It is
-listed, but never changed.
+Each guard names the resource that owns it. A file with the name of a guard but without an owner was
+not written by mailha. It is listed, but never changed.
 """
 
 from __future__ import annotations
@@ -185,37 +186,37 @@ def running_outside_cluster(machine: Machine, resource: ManagedResource, units: 
     return [unit.name for unit in units if unit.active not in ("inactive", "failed")]
 
 
-def _services(resource: ManagedResource, given: str | None) -> tuple[str, ...]:
-    """Return the given services, or else those in the resource's 'services' parameter.
+def _services(resource: ManagedResource, services_option: str | None) -> tuple[str, ...]:
+    """Return the services from --services, or else from the resource's 'services' parameter.
 
     An empty tuple means all services that are installed on this node.
     """
-    valid = resource.product.services
+    known_services = resource.product.services
     managers = resource.possible("manager") if resource.product.has("manager") else [SYSTEMD]
     if SYSTEMD not in managers:
         raise errors.Failed(f"'{resource.name}' runs its services without systemd (manager="
                             f"{managers[0]}), so it has no units to guard")
-    configured: list[tuple[str, ...]] = resource.possible("services") if resource.cib else []
-    if given is None:
-        if not configured and () == resource.product.parse("services", ""):
+    configured_lists: list[tuple[str, ...]] = resource.possible("services") if resource.cib else []
+    if services_option is None:
+        if not configured_lists and () == resource.product.parse("services", ""):
             return ()
-        if not configured:
+        if not configured_lists:
             raise errors.Failed(
                 f"the services of '{resource.name}' are unknown without the cluster's "
                 "configuration",
                 remedy="specify them with --services, as in "
-                       f"--services {' '.join(list(valid)[:3])}")
-        if len(configured) > 1:
+                       f"--services {' '.join(list(known_services)[:3])}")
+        if len(configured_lists) > 1:
             raise errors.Failed(f"the services of '{resource.name}' depend on a rule",
                                 remedy="specify those that it runs on this node with --services")
-        return configured[0]
+        return configured_lists[0]
     try:
-        names: tuple[str, ...] = Words(allowed=tuple(valid)).parse(given)
+        names: tuple[str, ...] = Words(allowed=tuple(known_services)).parse(services_option)
     except Invalid as error:
         raise errors.Failed(f"--services: {error}",
                             remedy="use the same names as in the 'services' parameter") from None
-    unknown = [name for name in names if configured and () not in configured
-               and not any(name in services for services in configured)]
+    unknown = [name for name in names if configured_lists and () not in configured_lists
+               and not any(name in services for services in configured_lists)]
     if unknown:
         raise errors.Failed(
             f"'{resource.name}' does not run {', '.join(unknown)}: with a guard, that unit could "
@@ -231,11 +232,11 @@ def _refuse_other_owner(machine: Machine, resource: ManagedResource, unit: str) 
     if owner == FOREIGN:
         raise errors.Failed(f"{guards.path_of(unit)} exists and is not a mailha guard",
                             remedy="find out where it comes from, and rename it")
-    configured = resource.cib is not None and cib.find(resource.cib, owner) is not None
-    if configured or records.is_active(machine, owner):
+    is_configured = resource.cib is not None and cib.find(resource.cib, owner) is not None
+    if is_configured or records.is_active(machine, owner):
         raise errors.Failed(
             f"{unit} is guarded for the resource '{owner}', which "
-            + ("still exists in the cluster" if configured else "is active on this node"),
+            + ("still exists in the cluster" if is_configured else "is active on this node"),
             remedy="list each service in only one resource: compare the 'services' parameters of "
                    f"'{owner}' and '{resource.name}'; then run 'mailha guards off {owner}'")
 
@@ -247,7 +248,8 @@ def _write(machine: Machine, resource: ManagedResource, units: dict[str, Unit]) 
     loaded = [service for name, service in services.items() if units[name].load == "loaded"]
     changed = [guards.install(machine, service, resource.name) for service in absent]
     if any(changed):
-        # The package that installs such a unit later might not reload systemd.
+        # Reload now, because the package that later installs such a unit might start it without a
+        # reload.
         machine.systemd.reload(timeout=SYSTEMD_TIMEOUT)
     guards.prepare(machine, loaded, resource.name, timeout=SYSTEMD_TIMEOUT)
 
@@ -313,7 +315,10 @@ def _reload(machine: Machine) -> bool:
 
 
 def describe_removed(machine: Machine, guard: GuardFile) -> str:
-    """Describe a unit after its guard has been removed. Another file may set the same condition."""
+    """Describe a unit after its guard has been removed.
+
+    The unit may still be unable to start, if another file sets the same condition as the guard did.
+    """
     try:
         unit = machine.systemd.units([guard.unit], timeout=SYSTEMD_TIMEOUT)[guard.unit]
     except errors.MailhaError as error:

@@ -1,10 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Migrate the site into the cluster: one transaction, in a systemd unit on the original node.
+"""Migrate the site into the cluster, as one transaction.
 
-Because it runs in a unit, a lost connection does not end the migration, and systemd runs the
-rollback no matter how the unit ends, even after a power cut. Until the commit, the original data
-are authoritative, and the single server is started again whenever the unit exits. After the commit,
-systemd keeps restarting the unit until the cluster is running the site.
+The data of the single server (the "original node") are copied to the mail disk. Then comes the
+rehearsal: with clients locked out, each node runs the site from the copy, and the results are
+compared. The commit finally makes the copy the valid data.
+
+The migration runs as mailha-move.service on the original node, so a lost connection does not end
+it. Until the commit, the original data are authoritative: however the unit ends, even by a power
+cut, systemd runs the rollback, which starts the single server again. After the commit, systemd
+keeps restarting the unit until the cluster is running the site.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ LOG = f"{DIRECTORY}/move.log"
 CAUSE = f"{DIRECTORY}/cause"
 """The file that records why the last migration failed."""
 
-EARLIER_PLAN = f"{DIRECTORY}/move"
+OLD_RELEASE_PLAN = f"{DIRECTORY}/move"
 """The plan of a migration that an earlier release has started."""
 
 UNIT_TEXT = f"""\
@@ -68,7 +72,7 @@ WantedBy=multi-user.target
 STANDBY_TIMEOUT = 120.0
 """How long the rollback waits for an unresponsive standby, in seconds."""
 
-POLL = 0.5
+POLL_INTERVAL = 0.5
 
 
 @dataclass
@@ -77,7 +81,7 @@ class MigrationPlan:
 
     own: the address of the original node.
     other: the address of the standby.
-    mark: identifies this setup.
+    mark: the id of this setup, which the commit writes to the mail disk.
     network: the network mounts on the original node.
     """
 
@@ -105,32 +109,33 @@ class MigrationPlan:
 def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     """Return the steps of the migration."""
     active, standby, site = pair.active, pair.standby, pair.site
-    copy, findings = data.CopyState(), rehearsal.RehearsalResults()
-    rows = programs.rows_for_site(site.contents)
+    copy, rehearsal_results = data.CopyState(), rehearsal.RehearsalResults()
+    site_programs = programs.rows_for_site(site.contents)
     products = sorted(set(site.contents.guarded.values())
                       - {site.contents.resource(part) for part in PARTS})
     return [
         data.FirstCopy(pair, copy),
         *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
-        rehearsal.Baseline(pair, findings, plan.own, plan.network),
+        rehearsal.Baseline(pair, rehearsal_results, plan.own, plan.network),
         # The first copy of the configuration is slow, so it runs while clients are still served.
         configuration.CopyConfiguration(standby, pair),
-        *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in rows else []),
+        *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in site_programs else []),
         configuration.Configure(active, pair),
         units.StopSingleServer(active, pair),
         data.LastCopy(pair, copy, rehearsal.queues(site)),
         units.DistributeContents(active, pair),
         configuration.CopyConfiguration(standby, pair),
         units.StartOnBoth(standby, pair),
-        *(rehearsal.Rehearse(node, pair, findings, copy) for node in pair.nodes),
+        *(rehearsal.Rehearse(node, pair, rehearsal_results, copy) for node in pair.nodes),
         data.DiscardRehearsal(pair, copy),
         data.Commit(pair, plan.mark),
-        # The steps up to the start of the site need only this node.
+        # From here until the site has started, no step needs the standby, so its failure cannot
+        # keep the mail down.
         data.SetAside(pair),
         cluster.LoadSite(pair),
         cluster.WaitForSite(pair),
         configuration.KeepReplaced(active),
-        *(configuration.RelayLocalMail(node, pair, rows) for node in pair.nodes),
+        *(configuration.RelayLocalMail(node, pair, site_programs) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
         configuration.PushConfiguration(pair),
         *watch_timer.timers(pair)]
@@ -151,7 +156,7 @@ def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
 
 def is_in_progress(node: SiteNode) -> bool:
     """Return True if the site of a node is being migrated. Raises errors.Failed."""
-    if node.exists(EARLIER_PLAN):
+    if node.exists(OLD_RELEASE_PLAN):
         raise errors.Failed(
             f"an earlier release of mailha has started to migrate the mail on {node.name}",
             remedy="install that release again, and run 'mailha setup' to finish the migration")
@@ -198,7 +203,7 @@ class _Log:
     def __init__(self, original: SiteNode, show: Reporter) -> None:
         self._original = original
         self._show = show
-        self._shown = 0
+        self._lines_shown = 0
 
     def follow(self) -> str:
         """Show new lines until the unit has ended or is waiting to restart. Return its state."""
@@ -208,13 +213,13 @@ class _Log:
                 f"state=$(systemctl show --property=SubState --value {UNIT})\n"
                 f"case $state in dead|failed|auto-restart*) [ -e {PLAN} ] || state=ended ;; esac\n"
                 f'echo "$state"; cat {LOG} 2>/dev/null || :').splitlines()
-            for line in lines[self._shown:]:
+            for line in lines[self._lines_shown:]:
                 self._show(line)
-            self._shown = len(lines)
+            self._lines_shown = len(lines)
             if state == "ended" or has_run and state.startswith(("auto-restart", "failed")):
                 return state
             has_run = has_run or not state.startswith(("auto-restart", "dead"))
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL)
 
 
 def check_migration(machine: Machine) -> list[Finding]:
@@ -239,20 +244,24 @@ def run(machine: Machine, say: Reporter) -> bool:
             if machine.files.exists(BEGUN):
                 raise errors.Failed(f"{pair.active.name} restarted during the migration")
             pair.active.write(BEGUN, "")
-            # An earlier rollback might not have reached the standby.
+            # End any rehearsal that is left on the standby, which an earlier rollback might not
+            # have reached.
             rehearsal.end(pair.standby, pair.site)
         runner.run(steps(pair, plan), say)
     except errors.MailhaError as error:
         pair.active.write(CAUSE, f"{error}\n", 0o600)
         if isinstance(error, rehearsal.LockoutBreached):
-            _keep_copy(pair)
+            _protect_copy(pair)
         return False
-    _remove(pair.active)
+    _remove_unit(pair.active)
     return True
 
 
-def _keep_copy(pair: Pair) -> None:
-    """Mark the copy as belonging to another setup, so that the next one asks before erasing it."""
+def _protect_copy(pair: Pair) -> None:
+    """Protect the copy, because it holds a message that a client delivered during the rehearsal.
+
+    The copy gets a different setup id, so that the next run asks before it erases the disk.
+    """
     for node in pair.nodes:
         if node.exists(contents.REHEARSAL):
             node.write(f"{pair.site.volumes[0].place}/{data.MOVED}", "rehearsal\n")
@@ -269,7 +278,8 @@ def roll_back(machine: Machine, say: Reporter) -> None:
     say(f"{active.name}: go back to the single server")
     rehearsal.end(active, site)
     if machine.files.exists(STOPPED):
-        # Services that are still running may have read the changed configuration.
+        # Stop the services that are still running, because they may have read the configuration
+        # that is now being restored.
         units.stop(active, site.contents.guarded)
         configuration.restore(active)
         units.unguard(active, site.contents.guarded)
@@ -289,10 +299,10 @@ def roll_back(machine: Machine, say: Reporter) -> None:
             say(f"  warning: {standby.name} is not responding; if it is still running the "
                 "rehearsal, restart it")
     finally:
-        _remove(active)
+        _remove_unit(active)
 
 
-def _remove(node: SiteNode) -> None:
+def _remove_unit(node: SiteNode) -> None:
     """Remove the unit and its state files. The log stays."""
     node.run(f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
              f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}")

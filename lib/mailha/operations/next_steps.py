@@ -27,21 +27,22 @@ def realm(machine: Machine) -> str:
 def advice(pair: Pair) -> list[tuple[str, str]]:
     """Return the next steps, each with a heading."""
     site, server = pair.site, survey.product(pair.site.contents.server)
-    sender = (
+    outgoing_note = (
         " Outgoing mail also uses this address, so its PTR record and your SPF record must match."
         if site.mta and site.mta.agent != SERVICES_AGENT
         or programs.EXIM in programs.rows_for_site(site.contents) else "")
-    users = server.new_user if server else "as before, on the active node."
-    users = users.format(address=site.ip,
-                         realm=shlex.quote(pair.active.call(realm)) if "{realm}" in users else "")
+    user_advice = server.new_user if server else "as before, on the active node."
+    user_advice = user_advice.format(address=site.ip,
+                                     realm=shlex.quote(pair.active.call(realm))
+                                     if "{realm}" in user_advice else "")
     manual = f"mailha-{server.agent.name}" if server else "mailha"
     return [
         ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "
                     "node can take over."),
         ("Test it:", f"'mailha drill' on {pair.standby.name}."),
         ("DNS:", f"point the names of the mail server, including its MX name, to {site.ip}."
-                 + sender),
-        ("Users:", users),
+                 + outgoing_note),
+        ("Users:", user_advice),
         ("Changes:", f"make them on the active node, which is currently {pair.active.name}. After "
                      "you have installed a new service, run 'mailha setup' again."),
         ("Every day:", f"'man {manual}' describes updates, maintenance, and how to undo setup."),

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The checks that setup runs while the single server is still up and nothing has changed.
 
-The rehearsal would also find most of these problems, but only after clients have been locked out.
+The rehearsal (the trial run of the site on each node) would also find most of these problems, but
+only after clients have been locked out.
 """
 
 from __future__ import annotations
@@ -43,7 +44,8 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
 def require_unbound(pair: Pair, inventory: Inventory) -> None:
     """Raise errors.Failed if a listener or a setting uses a fixed address of the active node.
 
-    The standby does not have that address, and clients connect to the floating address.
+    Such a service would not work after a failover, because the standby does not have that address.
+    Clients could not reach it either, because they connect to the floating address.
     """
     active_addresses, standby_addresses = (
         [str(card.interface.ip) for card in corosync.cards(node)
@@ -71,7 +73,7 @@ def require_unbound(pair: Pair, inventory: Inventory) -> None:
 def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str]) -> None:
     """Raise errors.Failed if a network mount is missing on the standby.
 
-    stays: the paths to skip.
+    stays: the paths that belong to the machine, and so need not be mounted on the standby.
     """
     for path in inventory.network:
         sources = [node.query(f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "

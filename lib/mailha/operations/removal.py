@@ -24,8 +24,8 @@ RECORDS = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
 CIB_TIMEOUT = 5.0
 """Timeout for reading the CIB, in seconds.
 
-A removal waits this long even if no cluster is running, because that cannot be told apart from a
-cluster that is still starting.
+It is short, because every removal on a node without a cluster waits this long: a stopped cluster
+cannot be told apart from one that is still starting.
 """
 
 SYSTEMCTL_TIMEOUT = 30.0
@@ -54,7 +54,7 @@ def obstacles(machine: Machine) -> Iterator[errors.Failed]:
 
 
 def disable_timer(machine: Machine) -> bool:
-    """Disable the watch timer. Return False if it was not enabled. Raises errors.Failed."""
+    """Disable mailha-watch.timer. Return False if it was not enabled. Raises errors.Failed."""
     if not machine.files.exists(watch_settings.LINK):
         return False
     machine.children.run(["systemctl", "disable", "--quiet", "--now", watch_settings.TIMER],

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Replace a node with a freshly installed machine: the checks and the steps.
 
-The node is out of service from the first step until the new machine is fully set up. The
-replacement is recorded until then, so that a later run can resume it.
+The node is out of service from the first step until the new machine is fully set up. Until then,
+the plan is saved in the file RECORD, so that a later run can resume it.
 """
 
 from __future__ import annotations
@@ -39,8 +39,11 @@ RECORD = f"{DIRECTORY}/replace.json"
 
 MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
 
-JOBS = ("/etc/cron*", "/etc/anacrontab", "/var/spool/cron*")
-"""Cron files. If the pair's jobs do not move with the mail, copying these would run them twice."""
+CRON_FILES = ("/etc/cron*", "/etc/anacrontab", "/var/spool/cron*")
+"""The cron files, which are not copied in a pair that does not move its whole site.
+
+In such a pair cron runs on both nodes, so a copied job would run twice.
+"""
 
 Confirm = Callable[[str, str], None]
 """Called with a warning and a word. Raises errors.Failed unless the administrator types the
@@ -54,10 +57,10 @@ class Replacement:
     node: the node's name in the cluster.
     address: the address of the new machine's SSH server.
     host_keys: the host keys of that server.
-    secrets: see replacement.RevokeSecrets.
+    secrets: the hashes of the old Corosync key and DRBD secret, to tell whether they were changed.
     bmc, plug, disks: the values of the command-line options.
     fencing: the new parameters of the node's fencing device.
-    conflicts: see units.GuardStandby.
+    conflicts: the new machine's own units that listen on one of the site's ports.
     softdog: True if the new machine uses softdog.
     """
 
@@ -103,12 +106,13 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
                             remedy=f"power off the new {node}, and run 'mailha takeover' first; "
                                    "'mailha status' shows the details")
     site = model.read(local(machine))
-    configured = watchdog.read_config(local(machine))
+    watchdog_config = watchdog.read_config(local(machine))
     reason = "has no config-sync" if not site.sync else \
         "has a watchdog that setup has not configured" \
-        if is_on(situation.cib, "have-watchdog") and configured.kind == watchdog.NONE else \
+        if is_on(situation.cib, "have-watchdog") and watchdog_config.kind == watchdog.NONE else \
         "has a quorum device that setup has not configured" \
-        if quorum.parse_partial(situation.corosync).device_votes and not configured.witness else \
+        if quorum.parse_partial(situation.corosync).device_votes \
+        and not watchdog_config.witness else \
         f"has no fencing device that fences only {node}" \
         if node not in site.fencing and (site.fencing or not site.watchdog) else \
         f"has a DRBD resource other than {drbd.FILE}" \
@@ -121,6 +125,7 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
 
 def is_off(machine: Machine, view: View, node: str) -> bool:
     """Return True if the old machine was fenced, shut down, or confirmed to be off."""
+    # A node that is online is already the new machine, in a resumed replacement.
     return node in view.situation.status.online or node not in view.situation.status.lost \
         and pacemaker.node_states(machine, QUERY_TIMEOUT).get(node.lower()) == pacemaker.OFF
 
@@ -138,11 +143,12 @@ def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
     extension = extend.plan(pair)
     if not extension.converts:
         return NewPair(pair, extension.survey.inventory, True)
-    # Only services with a resource move. These contents select what to copy, and are not saved.
-    listed = extension.pair.site.contents
-    listed = listed._replace(units=(), mounts={}, guarded=here.call(_guarded_units),
-                             excluded=[*listed.excluded, *JOBS])
-    return NewPair(pair._replace(site=replace(site, contents=listed)), extension.survey.inventory,
+    # In this pair from an earlier release, only the services with a cluster resource move. The
+    # Contents below only select what to copy to the new machine, and are not saved.
+    contents = extension.pair.site.contents
+    contents = contents._replace(units=(), mounts={}, guarded=here.call(_guarded_units),
+                                 excluded=[*contents.excluded, *CRON_FILES])
+    return NewPair(pair._replace(site=replace(site, contents=contents)), extension.survey.inventory,
                    False)
 
 
@@ -181,7 +187,8 @@ def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resum
 
 def require_shared_disks(view: View, pair: Pair) -> None:
     """Raise errors.Failed unless the new machine sees each shared disk. Changes nothing."""
-    # A volume that the cluster activates has no device on the standby.
+    # Skip the check if the cluster activates LVM volumes, because those have no device on the
+    # standby.
     if any("lvm" in resource.type.lower() for resource in all_resources(view.situation.cib)):
         return
     for device in (volume.device for volume in pair.site.volumes):
@@ -195,13 +202,13 @@ def require_shared_disks(view: View, pair: Pair) -> None:
                                        f"/etc/multipath.conf or iSCSI do on {pair.active.name}")
 
 
-def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str]:
+def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -> list[str]:
     """Return the new machine's disks for DRBD: the given ones, or else those of the old machine.
 
     Changes nothing. Raises errors.Failed.
     """
     new, sizes = pair.standby, replacement.backing_sizes(pair)
-    chosen = list(named) or [
+    chosen = list(requested_disks) or [
         device.split("/")[2] if os.path.basename(device) == disk.VOLUME else device
         for device in pair.site.backing[pair.site.standby]]
     if len(set(chosen)) != len(sizes):
@@ -233,8 +240,8 @@ def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str
 def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dict[str, str]:
     """Return the new parameters of the node's fencing device. Raises errors.Failed.
 
-    This only queries the power state. A fencing test with a wrong address could power off the
-    active node.
+    This only queries the power state. It rules out a wrong address first, because the later fencing
+    test could otherwise power off the active node.
     """
     site, name = pair.site, pair.site.standby
     if not site.fencing:
@@ -253,7 +260,7 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
             raise errors.Failed(f"{device.place} powers off {site.active}, not {name}",
                                 remedy="correct --bmc or --plug")
         try:
-            learned = fencing_changes.read_power(pair.active, device, has_moved=True)
+            learned_parameters = fencing_changes.read_power(pair.active, device, has_moved=True)
         except errors.Failed as error:
             raise errors.Failed(
                 f"the fencing device {device.place} does not report {name} as on: {error.reason}",
@@ -261,7 +268,7 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
                        "specify a new address with --bmc, and a new outlet or virtual machine with "
                        "--plug"
             ) from None
-        values.update(learned)
+        values.update(learned_parameters)
         is_proven = not device.plug and fencing_changes.is_proven(
             pair, device, next(iter(active_devices), None))
         if device.place != old.place and not is_proven:
@@ -272,13 +279,13 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
 
 def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
     """Return True if the new machine gets softdog. Raises errors.Failed if sbd cannot run there."""
-    configured, new = watchdog.read_config(pair.active), pair.standby
-    if configured.kind == watchdog.NONE:
+    watchdog_config, new = watchdog.read_config(pair.active), pair.standby
+    if watchdog_config.kind == watchdog.NONE:
         return False
     watchdog.require_not_paused(pair.site, [new])
     require_usable(new)
-    if configured.disk:
-        watchdog.require_same_disk(pair, configured.disk)
+    if watchdog_config.disk:
+        watchdog.require_same_disk(pair, watchdog_config.disk)
     if needs_softdog(new) and not new.exists(MODULES):
         confirm(f"{new.name} has no hardware watchdog. softdog is a kernel timer, and cannot reset "
                 "a machine whose kernel hangs", "softdog")
@@ -298,18 +305,18 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
     """Return the steps of the replacement."""
     pair, name = new_pair.pair, planned.node
     site, here, new = pair
-    running, rows = model.configuration(here), programs.rows_for_site(site.contents)
-    started = [resource.type
-               for resource in all_resources(running) if resource.standard == "systemd"]
+    running, site_programs = model.configuration(here), programs.rows_for_site(site.contents)
+    systemd_units = [resource.type
+                     for resource in all_resources(running) if resource.standard == "systemd"]
     result: list[Step] = [
         SetService(machine, name, in_service=False),
         replacement.RevokeSecrets(pair, planned.secrets),
         *setup.standby_steps(pair, new_pair.inventory, planned.conflicts),
-        replacement.CopyMailhaFiles(pair), replacement.CopySite(pair, started)]
-    if programs.POSTFIX in rows:
+        replacement.CopyMailhaFiles(pair), replacement.CopySite(pair, systemd_units)]
+    if programs.POSTFIX in site_programs:
         result.append(postfix.CopyQueueMounts(pair))
-    if configuration.RelayLocalMail(here, pair, rows).done():
-        result.append(configuration.RelayLocalMail(new, pair, rows))
+    if configuration.RelayLocalMail(here, pair, site_programs).done():
+        result.append(configuration.RelayLocalMail(new, pair, site_programs))
     if planned.fencing:
         result.append(cluster.ChangeResources(
             here, f"change the fencing device of {name}",
@@ -318,11 +325,11 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
         result += [fencing.VerifyFencing(machine, new, {node.name: node for node in pair.nodes},
                                          _with_parameters(site.fencing[name], planned.fencing)),
                    fencing_changes.RetryDevices(here)]
-    testing, enabling = watchdog.replacement_steps(pair, planned.softdog)
-    result += testing
+    watchdog_tests, watchdog_activation = watchdog.replacement_steps(pair, planned.softdog)
+    result += watchdog_tests
     if site.mirror:
         result.append(replacement.CreateEmptyCopy(pair, planned.disks))
-    result += [replacement.JoinCorosync(pair), *enabling, corosync.StartCluster(new),
+    result += [replacement.JoinCorosync(pair), *watchdog_activation, corosync.StartCluster(new),
                corosync.DelayBoot(new), replacement.WaitForNode(machine, name),
                cluster.GuardProducts(new, list(in_cluster(running))),
                configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),

@@ -73,19 +73,21 @@ def switchover(machine: Machine, view: View, target: str, ignored: Collection[st
 def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[str]) -> list[Step]:
     """Return the steps that take a node out of service.
 
-    If the node is active, a switchover is done first. Once in standby mode, the node could not take
-    the mail service back if it failed to start on the other node.
+    If the node is active, a switchover is done first, and only then is it put into standby mode.
+    That way, the mail service can move back if it fails to start on the other node.
     """
-    leaving = switchover(machine, view, other_node(view, node), ignored) \
+    switchover_steps = switchover(machine, view, other_node(view, node), ignored) \
         if view.active == node else []
-    return [*leaving, SetService(machine, node, in_service=False)]
+    return [*switchover_steps, SetService(machine, node, in_service=False)]
 
 
 def require_ready(machine: Machine, view: View, target: str, ignored: Collection[str]) -> None:
     """Raise errors.Failed unless the target node is ready to run the mail service.
 
-    If the target is already active, only DRBD and config-sync are checked, because the standby must
-    not go out of service with an outdated copy.
+    ignored: the names of the findings that do not block.
+
+    If the target is already active, the caller is about to take the other node out of service. Then
+    only DRBD and config-sync are checked, so that this node does not leave with an outdated copy.
     """
     status = view.situation.status
     if target not in status.online or target in status.standby:
@@ -109,7 +111,10 @@ def require_ready(machine: Machine, view: View, target: str, ignored: Collection
 
 
 def _blocks_switchover(topics: Topics, finding: Finding) -> bool:
-    """Return True if a finding blocks a switchover, which needs neither fencing nor a witness."""
+    """Return True if a finding blocks a switchover.
+
+    A switchover needs neither fencing nor a witness, so most findings about those do not block it.
+    """
     if topics.topic(finding) in (FENCING, WITNESS) \
             or finding.check in ("two-node", "node-offline", "node-standby"):
         return finding.check == "fencing" and finding.level == CRITICAL

@@ -23,10 +23,11 @@ from mailha.steps.users import CreateUsers
 def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()) -> list[Step]:
     """Return the steps that install the site's software on the standby.
 
-    The guards come first, because a package enables its units. The users come next, so that no
-    package takes a uid or gid that the site uses for a different user.
+    First come the guards, the drop-ins that allow only the cluster to start a unit, because a
+    package would start its units when it is installed. The users come next, so that no package
+    takes a uid or gid that the site uses for a different user.
 
-    conflicts: see units.GuardStandby.
+    conflicts: the standby's own units that listen on one of the site's ports.
     """
     return [units.GuardStandby(pair, conflicts), CreateUsers(pair.standby, pair.active),
             InstallPackages(pair.standby, pair.active, inventory.packages, inventory.reassigned)]
@@ -50,17 +51,19 @@ def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
             for node in reversed(nodes) if site.fencing]
 
 
-def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callable[[], str]
+def disk_steps(pair: Pair, nodes: Sequence[SiteNode], setup_id: str,
+               drbd_definition: Callable[[], str]
                ) -> list[Step]:
-    """Return the last steps before the migration.
+    """Return the last steps before the migration: pair the nodes, set up DRBD, format the disks.
 
-    mirror: a function that returns the DRBD resource definition.
+    setup_id: distinguishes the mail that this setup puts on a disk from that of an earlier one.
+    drbd_definition: a function that returns the DRBD resource definition.
     """
     site, server = pair.site, survey.product(pair.site.contents.server)
-    mirroring = [*(volumes.CreateMirror(node, pair, mirror) for node in nodes),
+    mirroring = [*(volumes.CreateMirror(node, pair, drbd_definition) for node in nodes),
                  volumes.StartMirror(pair)]
     formatting = [volumes.FormatDisk(
-        pair, volume, mark, journal_data=not server or server.journals_data(volume.directories))
+        pair, volume, setup_id, journal_data=not server or server.journals_data(volume.directories))
         for volume in site.volumes]
     return [*map(corosync.DelayBoot, nodes), configuration.PairNodes(*nodes),
             *(mirroring if site.mirror else []), *formatting]

@@ -27,6 +27,7 @@ RESPONSE_TIMEOUT = 3.0
 BOOT_TIMEOUT = 300.0
 
 PORTS = (22, 25, 143)
+"""The TCP ports on which to look for a sign of life from the other node."""
 
 
 def wait_for_boot(machine: Machine, say: Reporter) -> None:
@@ -47,19 +48,20 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
         raise errors.Failed(f"{other} is online, so no takeover is needed",
                             remedy="use 'mailha switchover' to change the active node; 'mailha "
                                    "status' shows which node is active")
-    sign = _sign_of_life(machine, view, other)
+    sign = _find_sign_of_life(machine, view, other)
     if sign:
         raise errors.Failed(f"{other} may still be running: {sign}",
                             remedy=f"start the cluster on {other} (systemctl start corosync "
                                    "pacemaker), or power it off")
-    # Watchdog fencing only waits for a timeout. That proves nothing on a node without quorum.
+    # Watchdog fencing merely waits until the other node must have reset itself. But if this node
+    # has no quorum, the other one may have the witness's vote and still be running, so refuse.
     if situation.votes.device_votes and not situation.status.quorate:
         raise errors.Failed(f"{situation.here} can reach neither {other} nor the witness, so it "
                             "has no quorum; nothing was changed",
                             remedy=witness.single_node_remedy(situation.corosync, other))
 
 
-def _sign_of_life(machine: Machine, view: View, other: str) -> str:
+def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
     if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) \
             in (pacemaker.ONLINE, pacemaker.STOPPED):
         return "it is a Corosync member"
@@ -102,15 +104,18 @@ def _drbd_resources(view: View) -> list[str]:
 def data_loss_risk(machine: Machine, view: View, other: str) -> str:
     """Return why this node's DRBD copy may be missing mail, or "" if it is provably the newest.
 
-    DRBD reports both a stale copy and the newest one as Consistent.
+    The disk state alone cannot tell: without its peer, DRBD reports both a stale copy and the
+    newest one as Consistent. So this also reads the constraint that names the node with the newest
+    data.
 
     Raises errors.Failed for a copy that cannot be used at all.
     """
-    running = drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
+    running_mirrors = drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
     risks = []
     for name in _drbd_resources(view):
-        # DRBD 8.4 prints "OWN/PEER" for each volume, from the metadata if the resource is down.
-        states = set(running[name].own) if name in running else {
+        # If the resource is down, ask drbdadm, which then reads the metadata. DRBD 8.4 prints
+        # "OWN/PEER" for each volume.
+        states = set(running_mirrors[name].own) if name in running_mirrors else {
             line.partition("/")[0] for line in machine.children.run(
                 ["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout.decode().split()}
         unusable = states - {drbd.UP_TO_DATE, "Consistent", "Outdated"}
@@ -119,11 +124,12 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
                 f"this node's copy of the DRBD resource '{name}' is "
                 f"{min(unusable, default='missing')}, so its file system is incomplete",
                 remedy=f"repair {other}, or restore a backup")
-        newest = mirrors.newest(view.situation.cib, name)
-        if "Outdated" in states or newest not in ("", view.situation.here):
+        node_with_newest_data = mirrors.newest(view.situation.cib, name)
+        if "Outdated" in states or node_with_newest_data not in ("", view.situation.here):
             risks.append(f"this node's copy of the DRBD resource '{name}' is older than the copy "
                          f"on {other}")
-        elif not newest and not (name in running and running[name].is_up_to_date):
+        elif not node_with_newest_data and not (name in running_mirrors
+                                                and running_mirrors[name].is_up_to_date):
             risks.append(f"this node's copy of the DRBD resource '{name}' may be older than the "
                          f"copy on {other}")
     return next(iter(risks), "")

@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The common flow of a task: show the plan, confirm it, run it in a unit, show the status."""
+"""The common flow of a task: a command that changes the pair, such as `mailha switchover`.
+
+The command shows its plan and asks for confirmation. It then starts "the unit",
+mailha-task.service, which runs the same command again with --in-unit and applies the steps.
+Meanwhile the first process shows the unit's output, and at the end the status of the pair.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,10 @@ HANDED_OVER = 3
 """The exit code if the task continues on the other node."""
 
 Steps = Callable[[], Sequence[Step]]
-"""Returns the steps of a task for the current state of the pair. The unit calls it again."""
+"""Returns the steps of a task for the current state of the pair.
+
+It is called once to show the plan, and again inside the unit.
+"""
 
 
 def follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
@@ -69,7 +77,7 @@ def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
 
 def confirm_plan(terminal: Terminal, options: argparse.Namespace, introduction: str,
                  plan: Sequence[Step]) -> bool:
-    """Show the plan, and call confirm()."""
+    """Show the plan, and ask for confirmation. The result is that of confirm()."""
     terminal.say(introduction)
     runner.show(plan, terminal.line)
     return confirm(terminal, options)

@@ -27,7 +27,7 @@ def undo(hosts: Sequence[SiteNode]) -> None:
 
     A disk keeps its new file system, and any copy of the mail on it. The standby keeps the users,
     packages and configuration that it has received. If it has received the configuration, it also
-    keeps its guards.
+    keeps the drop-ins that guard the site's units, or it would run the site's jobs a second time.
     """
     for host in hosts:
         if move.is_in_progress(host):

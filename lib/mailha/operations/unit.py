@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run a task as a transient systemd unit, so that it survives the loss of its terminal.
+"""Run a task, such as a switchover, as mailha-task.service, so that it outlives its terminal.
 
 A switchover kills every shell whose working directory is on the mail disk, and ends every SSH
-connection to the floating address. The command therefore only starts the unit and shows its output.
+connection to the floating address. The administrator's command therefore only starts this transient
+unit and shows its output.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ IN_UNIT = "--in-unit"
 """The option that tells the command that it is running inside the unit."""
 
 SUCCEED = "--succeed"
-"""The option that makes a node take over a task. Every later release must keep it."""
+"""The option that makes a node the successor for a task that the other node hands over.
+
+During an update the nodes run different releases, so every later release must keep it.
+"""
 
 TIMEOUT, POLL = 30.0, 0.5
 
@@ -91,8 +95,9 @@ def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Report
     """
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
-        # If two tasks start at once, at least one sees the other. An undo may run without a
-        # cluster, so a failure is ignored.
+        # Announce this task in a node attribute before looking for others, so that if both nodes
+        # start a task at once, at least one sees the other. A failure is ignored, because an undo
+        # may run without a cluster.
         with contextlib.suppress(errors.Failed):
             pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
         require_none_elsewhere(machine)
@@ -118,19 +123,19 @@ def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event
 
 
 def wait_for_predecessor(other: SiteNode) -> None:
-    """Wait until the unit that handed over the task has removed its key and ended."""
+    """Wait until the other node's unit, which handed over the task, has cleaned up and ended."""
     wait_until(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
 
 
 def follow(machine: Machine, show: Reporter) -> None:
     """Show the unit's output until it has ended. Raises errors.Failed if the task has failed."""
-    shown = 0
+    lines_shown = 0
     while True:
         is_running = bool(running(machine))
         lines = machine.files.read(LOG, 64 << 20).decode("utf-8", "replace").split("\n")[:-1]
-        for line in lines[shown:]:
+        for line in lines[lines_shown:]:
             show(line)
-        shown = len(lines)
+        lines_shown = len(lines)
         if not is_running:
             break
         machine.clock.sleep(POLL)

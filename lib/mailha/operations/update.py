@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Update the packages of both nodes: the checks, and the order of the steps.
 
-The standby is fully updated first, so that old software never opens newer data. The site's packages
-are updated on the active node while it is active, because their scripts need the data. The plan
-depends only on the current state of the nodes, so a second run continues where the first one ended.
+The standby is fully updated first, so that a failover never lets old software open newer data. The
+packages of the mail site are then updated "in place": on the active node while it is active,
+because their installation scripts need the data on the mail disk.
+
+The plan depends only on the current state of the nodes, so a second run continues where the first
+one ended.
 """
 
 from __future__ import annotations
@@ -52,17 +55,18 @@ _serves_mail = matcher(["postfix", "exim4", "dovecot", "cyrus-imapd", "kopano*",
                         "mysql*", "postgresql*", "openldap"])
 """Matches source packages whose services may be down for the whole apt run.
 
-On the active node they are installed in a short, separate run.
+To keep the outage short, the active node installs them in a separate apt run.
 """
 
-_needs_boot = matcher(["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode", "libc6"])
+_needs_reboot_after = matcher(["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode",
+                               "libc6"])
 
-_is_unaffected = matcher(["ocf:mailha:*", "ocf:pacemaker:*", "ocf:linbit:*", "stonith:*", *(
+_tolerates_restart = matcher(["ocf:mailha:*", "ocf:pacemaker:*", "ocf:linbit:*", "stonith:*", *(
     f"ocf:heartbeat:{name}" for name in ("Filesystem", "IP*", "LVM*", "SendArp", "Route", "MailTo",
                                          "ethmonitor", "iscsi", "Raid1", "mdraid", "crypt"))])
 """Matches the agents whose monitors do not fail when a package restarts its service."""
 
-_DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
+_CONVERTING_DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
 """Packages that convert their data when one of the first two version numbers changes."""
 
 
@@ -70,6 +74,7 @@ class Member(NamedTuple):
     """A node of the pair.
 
     name: its name in the cluster.
+    offer: its installed packages, and the updates that apt offers.
     is_paused: True if an update has paused config-sync on it.
     """
 
@@ -82,9 +87,9 @@ class Member(NamedTuple):
 class UpdatePlan(NamedTuple):
     """What one update does.
 
-    in_place: the packages that are updated first on the active node.
-    rest: the packages that are updated there afterwards.
-    needs_move: True if a switchover is needed before the rest is installed.
+    in_place: the packages (name and version) that the active node gets first, while it is active.
+    rest: the packages that it gets afterwards.
+    needs_move: True if a switchover is needed before `rest` is installed.
     differing: the packages whose configuration is replicated and whose versions currently differ
         between the nodes.
     new_release: the approved new release of the mail server, if any.
@@ -120,7 +125,7 @@ class UpdatePlan(NamedTuple):
 def needs_reboot(offer: UpgradeOffer, versions: Collection[str] | None = None) -> bool:
     """Return True if a node is known to need a reboot after all or some of its updates."""
     return offer.requires_reboot or any(
-        _needs_boot(name) or _disturbs_mail(offer.source(name))
+        _needs_reboot_after(name) or _disturbs_mail(offer.source(name))
         for name in (offer.pending if versions is None else versions))
 
 
@@ -165,15 +170,15 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         for node in [local(machine) if name == situation.here else other])
     for member in (standby, active):
         _refuse_conversions(member)
-    server, new_release = _new_release(view, active, standby)
+    server_source, new_release = _new_release(view, active, standby)
     offer = active.offer
     synced = _synced_packages(offer, contents.read(machine).machine
                               if machine.files.exists(contents.FILE) else ())
-    shared = sorted(synced & {*standby.offer.installed, *standby.offer.pending})
-    _require_same_versions(active, standby, shared)
+    synced_on_both = sorted(synced & {*standby.offer.installed, *standby.offer.pending})
+    _require_same_versions(active, standby, synced_on_both)
 
     def must_wait(name: str) -> bool:
-        return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server
+        return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server_source
 
     in_place = upgrades.with_dependencies(active.node, {
         name: version for name, version in offer.pending.items()
@@ -183,22 +188,23 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
                             f"{active.name} cannot install while it is active",
                             remedy=MANUAL_REMEDY)
     if in_place:
-        _refuse_other_agents(view)
+        _refuse_restart_sensitive_agents(view)
     return UpdatePlan(
         view, active, standby, in_place,
         {name: version for name, version in offer.pending.items() if name not in in_place},
         needs_reboot(offer) or bool(new_release),
-        [name for name in shared if name in standby.offer.installed
+        [name for name in synced_on_both if name in standby.offer.installed
          and standby.offer.installed[name].version != offer.installed[name].version],
         new_release, sync)
 
 
 def _synced_packages(offer: UpgradeOffer, staying: Collection[str]) -> set[str]:
-    """Return the packages whose configuration config-sync copies, plus their sibling packages.
+    """Return the packages whose configuration config-sync copies, including the base system.
 
-    Siblings are built from the same source package. The result includes the base system. If these
-    packages were updated on the active node only after a switchover, config-sync would by then have
-    permanently replaced the standby's new files with the old ones.
+    Other packages that are built from the same sources are included, too.
+
+    These packages must be updated on the active node before any switchover. Otherwise config-sync
+    would first copy their old files over the standby's new ones, which would then be lost.
     """
     sources = {package.source for name, package in offer.installed.items()
                if kind_of(name, package.source) != MACHINE} \
@@ -221,15 +227,16 @@ def _refuse_conversions(member: Member) -> None:
             remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}")
     servers = list(filter(matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
                           [*offer.installed, *offer.pending]))
-    majors = [f"PostgreSQL {name.partition('-')[2]}" for name in servers
-              if name not in offer.installed and servers[0] in offer.installed]
-    majors += [f"{title} {offer.pending[name]}" for name, title in _DATABASES.items()
-               if name in offer.pending and name in offer.installed
-               and Version(offer.pending[name]).newer_release(
-                   Version(offer.installed[name].version))]
-    if majors:
+    major_upgrades = [f"PostgreSQL {name.partition('-')[2]}" for name in servers
+                      if name not in offer.installed and servers[0] in offer.installed]
+    major_upgrades += [f"{title} {offer.pending[name]}"
+                       for name, title in _CONVERTING_DATABASES.items()
+                       if name in offer.pending and name in offer.installed
+                       and Version(offer.pending[name]).newer_release(
+                           Version(offer.installed[name].version))]
+    if major_upgrades:
         raise errors.Failed(
-            f"{member.name} would get {majors[0]}, a major version that converts the data",
+            f"{member.name} would get {major_upgrades[0]}, a major version that converts the data",
             remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/site.md; 'apt-mark hold' "
                    "on both nodes excludes a package")
 
@@ -252,14 +259,14 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     if product is None or product.package not in active.offer.installed:
         return "", ""
     installed = active.offer.installed[product.package]
-    new = Version(standby.offer.final(product.package) or installed.version)
-    if not new.newer_release(Version(installed.version)):
+    new_version = Version(standby.offer.final(product.package) or installed.version)
+    if not new_version.newer_release(Version(installed.version)):
         return "", ""
-    title = f"{product.name} {new.software}"
+    title = f"{product.name} {new_version.software}"
     approval = re.search(r"(?m)^version (\S+)", standby.node.query(
         f"cat {shlex.quote(release.path_of(resource))}"))
     if product.package in standby.offer.pending or not approval \
-            or Version(approval[1]).release != new.release:
+            or Version(approval[1]).release != new_version.release:
         raise errors.Failed(
             f"{title} is a new release, which may convert the mail irreversibly",
             remedy=f"make a backup; on {standby.name} run 'apt install {product.package}', adapt "
@@ -268,8 +275,8 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     return installed.source, title
 
 
-def _require_same_versions(active: Member, standby: Member, shared: Sequence[str]) -> None:
-    for name in shared:
+def _require_same_versions(active: Member, standby: Member, synced_on_both: Sequence[str]) -> None:
+    for name in synced_on_both:
         on_active, on_standby = active.offer.final(name), standby.offer.final(name)
         if on_active != on_standby and (name in active.offer.pending
                                         or name in standby.offer.pending):
@@ -278,16 +285,19 @@ def _require_same_versions(active: Member, standby: Member, shared: Sequence[str
                 remedy=f"compare 'apt-cache policy {name}' and 'apt-mark showhold' on both nodes")
 
 
-def _refuse_other_agents(view: View) -> None:
+def _refuse_restart_sensitive_agents(view: View) -> None:
     for resource in all_resources(view.situation.cib):
-        if not _is_unaffected(resource.agent) and not resource.is_stopped:
+        if not _tolerates_restart(resource.agent) and not resource.is_stopped:
             raise errors.Failed(
                 f"Pacemaker would treat a restart of '{resource.identifier}' ({resource.agent}) "
                 "by its package as a failure", remedy=MANUAL_REMEDY)
 
 
 def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[str]) -> None:
-    """Raise errors.Failed unless the standby could take over, ignoring an unfinished update."""
+    """Raise errors.Failed unless the standby could take over.
+
+    Problems that an unfinished update has left behind are ignored, so that it can be resumed.
+    """
     if needs_reboot(planned.standby.offer) or planned.needs_move:
         witness.require_spare_vote(machine, "the update")
         updating.require_spare_vote(planned.active.node)
@@ -318,7 +328,7 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
         if versions and in_place:
             yield RequireMail(machine)
 
-    def out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
+    def update_out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
         if needs_reboot(member.offer):      # these packages may restart Corosync
             witness.require_spare_vote(machine, f"the update of {member.name}")
         yield TakeOut(machine, service, member.name)
@@ -332,35 +342,37 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
         yield WaitForStandby(machine, member.name, ignored)
 
     has_sync = bool(planned.sync) and CONFIG_SYNC not in ignored
-    push = [FinishSync(machine, active.name, view.situation.here)] * has_sync
-    pauses = bool(planned.sync and (standby.offer.pending or planned.in_place))
+    push_steps = [FinishSync(machine, active.name, view.situation.here)] * has_sync
+    must_pause_sync = bool(planned.sync and (standby.offer.pending or planned.in_place))
     if pending_switchover(view.situation.cib, service):
-        yield SwitchOverTo(machine, service, active.name)       # it only removes the constraint
+        # An earlier switchover was interrupted. The target here is the node that is already active,
+        # so this step only removes the leftover constraint.
+        yield SwitchOverTo(machine, service, active.name)
     if not planned.is_resumed and not planned.differing:
-        yield from push
+        yield from push_steps
     yield from (Download(member.node, member.offer.pending) for member in (standby, active)
                 if member.offer.pending)
-    if pauses:
+    if must_pause_sync:
         yield PauseSync(active.node, planned.sync, paused=True)
     if standby.offer.pending or standby.offer.requires_reboot \
             or updating.is_taken_out(view.situation.cib, standby.name):
-        yield from out_of_service(standby, standby.offer.pending)
-    for serves in (False, True):
+        yield from update_out_of_service(standby, standby.offer.pending)
+    for is_mail_service in (False, True):
         yield from install(active, {
             name: version for name, version in planned.in_place.items()
-            if bool(_serves_mail(active.offer.source(name))) == serves}, in_place=True)
+            if bool(_serves_mail(active.offer.source(name))) == is_mail_service}, in_place=True)
     yield from (PauseSync(member.node, planned.sync, paused=False) for member in (active, standby)
-                if member.is_paused or pauses and member is active)
+                if member.is_paused or must_pause_sync and member is active)
     rest = planned.rest
     if not planned.needs_move and not asks_for_reboot(active):
         yield from install(active, rest, in_place=True)
         rest = {}
     if planned.needs_move or asks_for_reboot(active):
         yield WaitForStandby(machine, standby.name, ignored)
-        yield from push * (not planned.new_release)
+        yield from push_steps * (not planned.new_release)
         yield SwitchOverTo(machine, service, standby.name)
         yield RequireMail(machine)
-        yield from out_of_service(active, rest)
+        yield from update_out_of_service(active, rest)
     if planned.sync:
         yield WaitForSync(machine, planned.sync)
 
@@ -389,7 +401,8 @@ class WaitForStandby(ClusterStep):
                 return
             except errors.Failed as error:
                 if machine.clock.monotonic() > deadline:
-                    # The prefix comes from roles.require_ready(), and is not true at this point.
+                    # Drop the prefix from roles.require_ready(): the update has changed something
+                    # by now.
                     raise errors.Failed(f"{self._name} cannot take over: "
                                         + error.reason.removeprefix("nothing was changed: "),
                                         remedy=error.remedy) from None
@@ -398,7 +411,8 @@ class WaitForStandby(ClusterStep):
     def _require_ready(self) -> None:
         view = roles.read_view(self._machine)
         roles.require_ready(self._machine, view, self._name, self._ignored)
-        # After the resync, the constraint may remain until the guard's next monitor operation.
+        # Also wait for the constraint that keeps DRBD from promoting the standby. After the resync,
+        # it may remain until the next monitor operation of the fencing-guard resource.
         for resource in all_resources(view.situation.cib):
             name = resource.value("drbd_resource")
             if resource.agent == mirrors.AGENT and mirrors.newest(view.situation.cib, name):

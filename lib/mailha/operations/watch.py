@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One run of the timer: check mail flow on the active node, send alerts, write the metrics.
+"""One run of mailha-watch.timer: probe mail flow, send alerts, and write the metrics.
 
-The active node sends the alerts. If there is none, the first online node sends them. A node that
-sees no cluster sends its own alerts, so a split cluster may send an alert twice.
+The timer runs on both nodes, but only the active node probes and sends the alerts. If no node is
+active, the online node whose name sorts first sends them. A node that sees no cluster sends its own
+alerts, so a split cluster may send an alert twice.
 """
 
 from __future__ import annotations
@@ -28,11 +29,8 @@ from mailha.status.gather import View
 from mailha.status.report import StatusReport
 from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE, Topics
 
-FAULT_TO_START = 300.0
-"""The maximum time from a fault on the other node to a start on this one, in seconds.
-
-A start within this time counts as a failover.
-"""
+FAILOVER_WINDOW = 300.0
+"""A start on this node is a failover if the other node failed at most this many seconds before."""
 
 MAX_QUEUED_ALERTS = 20
 """The maximum number of unsent alerts to keep. The oldest ones are dropped."""
@@ -56,7 +54,7 @@ def run(machine: Machine, log: Log) -> None:
         view = gather.read_view(machine)
     report, topics = gather.report(machine, view, settings)
     if settings.has_alerts:
-        _alert(machine, settings, view, report, topics, log)
+        _decide_and_send_alerts(machine, settings, view, report, topics, log)
     else:
         machine.files.remove(records.FILE)
     if settings.prometheus_file:
@@ -66,29 +64,31 @@ def run(machine: Machine, log: Log) -> None:
 def _record_failover(machine: Machine, view: View) -> None:
     """Record a failover if this node became active after a fault on the other node."""
     status, here = view.situation.status, view.situation.here
-    since, last = view.service.since(status), history.last_failover(machine)
-    if since is None or last and last.time >= since:
+    active_since, last_failover = view.service.since(status), history.last_failover(machine)
+    if active_since is None or last_failover and last_failover.time >= active_since:
         return
     faults = [*view.fencings(),
               *((failure.time, failure.node) for failure in view.service.failures(status))]
     for moment, node in faults:
-        if node != here and -5 <= since - moment <= FAULT_TO_START:
+        if node != here and -5 <= active_since - moment <= FAILOVER_WINDOW:
             with contextlib.suppress(errors.Failed):        # the node's own disk may be full
-                documents.write(machine, history.FAILOVER, history.Failover(since, node, here))
+                documents.write(machine, history.FAILOVER,
+                                history.Failover(active_since, node, here))
             return
 
 
-def _is_sender(view: View | Finding) -> bool:
+def _sends_alerts(view: View | Finding) -> bool:
     if isinstance(view, Finding):
         return True
     here, online = view.situation.here, view.situation.status.online
     return here == (view.active or min(online))
 
 
-def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, report: StatusReport,
-           topics: Topics, log: Log) -> None:
+def _decide_and_send_alerts(machine: Machine, settings: WatchSettings, view: View | Finding,
+                            report: StatusReport,
+                            topics: Topics, log: Log) -> None:
     record = records.load(machine)
-    if _is_sender(view):
+    if _sends_alerts(view):
         observation = _observe(machine, view, report, topics, record.ledger)
         decision = states.decide(record.ledger, record.runs, observation, machine.clock.monotonic(),
                                  report.time)
@@ -117,13 +117,14 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport, topic
         summary += f", and {report.takeover.text}"
     if isinstance(view, Finding):
         return states.RunObservation(problems, False, summary)
-    compared = comparison.read(machine)
+    node_comparison = comparison.read(machine)
     is_complete = view.is_serving and report.flow.time is not None \
         and not any(test.has_failed and not test.is_confirmed for test in report.flow.tests) \
-        and compared is not None and compared.is_current(report.time, view.layout)
+        and node_comparison is not None and node_comparison.is_current(report.time, view.layout)
     status = view.situation.status
     if report.unknown or set(status.nodes) != set(status.online):
-        # A problem on a node is not resolved just because that node is not responding.
+        # A problem does not count as resolved just because its node is not responding, so carry
+        # over the problems that were already reported.
         current = {problem.topic for problem in problems}
         problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
                      for topic, reported in ledger.reported.items()

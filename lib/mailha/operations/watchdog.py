@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Turn watchdog fencing on or off: the checks, and the order of the steps.
 
+When the nodes lose contact, a tie-breaker decides which one resets itself: either a witness (a
+third machine that runs corosync-qnetd) or an sbd disk.
+
 The order keeps every intermediate state safe:
 - Pacemaker relies on the watchdogs only after both have been tested, and while sbd holds them open.
 - sbd runs without a disk only while the pair has a witness.
@@ -35,7 +38,7 @@ KINDS = (NONE, WITNESS, DISK)
 class WatchdogConfig:
     """The watchdog settings of a pair.
 
-    kind: one of KINDS.
+    kind: the tie-breaker, or NONE for no watchdog.
     witness: the address of the witness.
     authority: the witness's CA certificate.
     disk: the sbd disk.
@@ -71,12 +74,12 @@ def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
 def require_compatible_sbd(nodes: Sequence[SiteNode], kind: str) -> None:
     """Raise errors.Failed if sbd was not configured by setup, or uses a different tie-breaker."""
     for node in nodes:
-        configured = read_config(node).kind
+        configured_kind = read_config(node).kind
         if not watchdog.settings(node) and watchdog.is_running(node):
             raise errors.Failed(f"{node.name} runs an sbd that setup has not configured",
                                 remedy="disable it, and reboot that node while it is the standby")
-        if NONE not in (configured, kind) and configured != kind:
-            raise errors.Failed(f"{node.name} already has a watchdog with a {configured}",
+        if NONE not in (configured_kind, kind) and configured_kind != kind:
+            raise errors.Failed(f"{node.name} already has a watchdog with a {configured_kind}",
                                 remedy=f"turn that off first ('watchdog: {NONE}')")
 
 
@@ -153,8 +156,9 @@ def _install(node: SiteNode, planned: WatchdogConfig) -> list[Step]:
             *[watchdog.LoadSoftdog(node)] * (node.name in planned.softdog)]
 
 
-def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig, *,
-            switchover: Callable[[], list[Step]] | None) -> list[Step]:
+def _change_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode],
+                  planned: WatchdogConfig, *,
+                  switchover: Callable[[], list[Step]] | None) -> list[Step]:
     """Return the steps that change the watchdog on both nodes, in the order given by `nodes`.
 
     switchover: returns the steps of a switchover to the first node; None in a new pair.
@@ -168,27 +172,29 @@ def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Wa
             raise errors.Failed(f"{other.name} is no longer the active node, so {node.name} was "
                                 "not stopped", remedy="run 'mailha setup' again")
 
-    def require_spare(node: SiteNode) -> None:
+    def require_safe_reset(node: SiteNode) -> None:
         require_standby(node)
         require_spare_vote(machine, f"the reset of {node.name}")
 
     def watchdog_test(node: SiteNode) -> Step:
         is_original = not switchover and node.name == site.active
-        return watchdog.VerifyWatchdog(node, require_spare, site.contents if is_original else None)
+        return watchdog.VerifyWatchdog(node, require_safe_reset, site.contents if is_original
+                                       else None)
 
     def with_waits(*steps: Step) -> list[Step]:
         """Return the steps, with a wait for the cluster after each one that is not done."""
         return [part for step in steps
                 for part in [step, *[watchdog.WaitForBoth(nodes)] * (not step.done())]]
 
-    def in_turn(last: Step, *later: Step) -> list[Step]:
+    def with_switchover(first_node_step: Step, *second_node_steps: Step) -> list[Step]:
         """Return the last step of the first node, a switchover, and the second node's steps."""
-        if not switchover or all(step.done() for step in later):
-            return with_waits(last, *later)
-        return [last, watchdog.WaitForBoth(nodes, site.mirror), *switchover(), *with_waits(*later)]
+        if not switchover or all(step.done() for step in second_node_steps):
+            return with_waits(first_node_step, *second_node_steps)
+        return [first_node_step, watchdog.WaitForBoth(nodes, site.mirror), *switchover(),
+                *with_waits(*second_node_steps)]
 
     if planned.kind == NONE:
-        return [*in_turn(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
+        return [*with_switchover(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
                 witness.RemoveVote(nodes), *map(watchdog.RemoveSbdSettings, nodes)]
     has_witness = planned.kind == WITNESS
     return [
@@ -199,8 +205,8 @@ def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Wa
           for node in nodes),
         *map(corosync.DelayBoot, nodes), *with_waits(watchdog_test(first)),
         *[witness.AddVote(nodes, planned.witness, site.volumes[0].place)] * has_witness,
-        *in_turn(watchdog.StartSbd(first, require_standby), watchdog_test(second),
-                 watchdog.StartSbd(second, require_standby))]
+        *with_switchover(watchdog.StartSbd(first, require_standby), watchdog_test(second),
+                         watchdog.StartSbd(second, require_standby))]
 
 
 def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig
@@ -213,17 +219,17 @@ def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], plan
     """
     if planned.kind == NONE and not any(map(watchdog.settings, nodes)):
         return []
-    return _switch(machine, site, nodes[::-1], planned, switchover=None)
+    return _change_steps(machine, site, nodes[::-1], planned, switchover=None)
 
 
 def steps(machine: Machine, pair: Pair, planned: WatchdogConfig) -> list[Step]:
     """Return the steps for a running pair. They need at most one switchover, even if resumed."""
     site, nodes = pair.site, (pair.standby, pair.active)
-    on_nodes = _switch(machine, site, nodes, planned, switchover=lambda: roles.switchover(
+    node_steps = _change_steps(machine, site, nodes, planned, switchover=lambda: roles.switchover(
         machine, roles.read_view(machine), site.standby, ()))
     if planned.kind == NONE:
-        return [watchdog.DisableWatchdogFencing(pair.active), *on_nodes]
-    return [*on_nodes, watchdog.EnableWatchdogFencing(pair.nodes, with_watchdog(site, planned))]
+        return [watchdog.DisableWatchdogFencing(pair.active), *node_steps]
+    return [*node_steps, watchdog.EnableWatchdogFencing(pair.nodes, with_watchdog(site, planned))]
 
 
 def replacement_steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]]:

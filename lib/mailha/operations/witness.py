@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The third machine of a pair: it runs corosync-qnetd, and signs the certificate of each pair.
+"""The witness: a third machine that runs corosync-qnetd, and signs the certificate of each pair.
 
-Nothing here needs Pacemaker. corosync-qnetd identifies a cluster only by its name, and would give a
-single vote to two pairs with the same name. The nodes of each cluster are therefore recorded.
+Nothing here needs Pacemaker. corosync-qnetd identifies a cluster only by its name, so two pairs
+with the same name would have to share one vote. The witness therefore records the nodes of each
+cluster, and refuses a second pair with the same name.
 """
 
 from __future__ import annotations
@@ -25,21 +26,21 @@ from mailha.sync import peers
 UNIT = "corosync-qnetd"
 DATABASE = "/etc/corosync/qnetd/nssdb"
 
-CLUSTERS = "/var/lib/mailha/witness"
+CLUSTERS_DIRECTORY = "/var/lib/mailha/witness"
 """A directory with one file for each cluster, which lists its nodes."""
 
-LIFETIME = 24 * 3600
+KEY_LIFETIME = 24 * 3600
 """How long the SSH key from setup remains valid, in seconds."""
 
 MAX_REQUEST_SIZE = 1 << 14
 """The maximum size of a certificate request in bytes."""
 
 
-def _certificate(cluster: str) -> str:
+def _certificate_path(cluster: str) -> str:
     return f"{DATABASE}/cluster-{cluster}.crt"
 
 
-def _comment(cluster: str) -> str:
+def _key_comment(cluster: str) -> str:
     return f" mailha-witness-{cluster}"
 
 
@@ -61,9 +62,9 @@ def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> No
             raise errors.Failed(f"this machine is {name}, a node of the pair, and its vote would "
                                 "fail together with that node",
                                 remedy="run the command on a third machine")
-    record = f"{CLUSTERS}/{cluster}"
+    record = f"{CLUSTERS_DIRECTORY}/{cluster}"
     recorded = machine.files.read(record).decode().split() if machine.files.exists(record) else []
-    if recorded != sorted(nodes) and (recorded or machine.files.exists(_certificate(cluster))):
+    if recorded != sorted(nodes) and (recorded or machine.files.exists(_certificate_path(cluster))):
         raise errors.Failed(
             f"this witness serves another cluster with the name '{cluster}'"
             f"{' (' + ' '.join(recorded) + ')' if recorded else ''}, and would treat both as one",
@@ -88,13 +89,14 @@ def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, progra
 
     program: the path of `mailha`.
     """
-    machine.files.make_directory(CLUSTERS.rpartition("/")[0])
-    machine.files.make_directory(CLUSTERS)
-    machine.files.write_atomic(f"{CLUSTERS}/{cluster}", f"{' '.join(sorted(nodes))}\n".encode())
-    expiry = key_expiry(machine.clock.wall() + LIFETIME)
+    machine.files.make_directory(CLUSTERS_DIRECTORY.rpartition("/")[0])
+    machine.files.make_directory(CLUSTERS_DIRECTORY)
+    machine.files.write_atomic(f"{CLUSTERS_DIRECTORY}/{cluster}",
+                               f"{' '.join(sorted(nodes))}\n".encode())
+    expiry = key_expiry(machine.clock.wall() + KEY_LIFETIME)
     command = shlex.join([program, "witness", "--serve", cluster]).replace('"', '\\"')
-    peers.authorize(machine, lambda line: line.endswith(_comment(cluster)),
-                    [f'restrict,{expiry},command="{command}" {key}{_comment(cluster)}'])
+    peers.authorize(machine, lambda line: line.endswith(_key_comment(cluster)),
+                    [f'restrict,{expiry},command="{command}" {key}{_key_comment(cluster)}'])
 
 
 def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
@@ -112,16 +114,20 @@ def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
         raise errors.Failed(f"this is not a certificate request for the cluster '{cluster}'")
     return local(machine).run(f"""request=$(mktemp); trap 'rm -f $request' EXIT
 base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
-base64 {_certificate(cluster)}""", stdin=base64.b64encode(binary).decode())
+base64 {_certificate_path(cluster)}""", stdin=base64.b64encode(binary).decode())
 
 
 def subject(request: bytes) -> str:
-    """Return the common name in a request (PKCS #10, DER), "" if the subject has other parts."""
+    """Return the common name in a certificate request (PKCS #10, DER).
+
+    Return "" unless the subject consists of that name alone.
+    """
     # Two sequences, the version, then: sequence, set, sequence, the OID 2.5.4.3, a string.
     match = re.match(rb"(?s)\x30\x82..\x30\x82..\x02\x01\x00\x30(.)\x31(.)\x30(.)"
                      rb"\x06\x03\x55\x04\x03[\x0c\x13](.)", request)
     if not match:
         return ""
+    # The lengths of the three enclosing elements show whether they hold anything besides the name.
     *outer, length = map(ord, match.groups())
     return request[match.end():][:length].decode("ascii", "replace") \
         if outer == [length + 11, length + 9, length + 7] else ""
@@ -129,13 +135,13 @@ def subject(request: bytes) -> str:
 
 def remove(machine: Machine, cluster: str) -> None:
     """Remove a cluster from this witness. Raises errors.Failed while it is connected."""
-    paths = [f"{CLUSTERS}/{cluster}", _certificate(cluster)]
+    paths = [f"{CLUSTERS_DIRECTORY}/{cluster}", _certificate_path(cluster)]
     if not any(map(machine.files.exists, paths)):
         raise errors.Failed(f"this witness has no cluster '{cluster}'",
-                            remedy=f"'ls {CLUSTERS}' shows the names")
+                            remedy=f"'ls {CLUSTERS_DIRECTORY}' shows the names")
     if f'Cluster "{cluster}":' in local(machine).query("corosync-qnetd-tool -l"):
         raise errors.Failed(f"the cluster '{cluster}' is connected to this witness",
                             remedy="turn its watchdog off first: mailha setup --change")
-    peers.authorize(machine, lambda line: line.endswith(_comment(cluster)), [])
+    peers.authorize(machine, lambda line: line.endswith(_key_comment(cluster)), [])
     for path in paths:
         machine.files.remove(path)

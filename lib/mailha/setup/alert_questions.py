@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The questions of ``mailha setup`` about alerts and the test mailbox.
 
-Passwords and the webhook URL are never stored with the remembered answers. Setup writes them to the
-settings file on both nodes before it restarts a node. A later run does not ask for settings that
-are already in that file.
+There are two kinds of alerts. mailha-watch.timer sends its alerts through an external relay or a
+webhook. Without either, setup configures a Pacemaker alert, which sends email through the local
+mail server. Once the first kind works, the Pacemaker alert is removed.
+
+Setup remembers most answers for its next run, but never passwords or the webhook URL. It writes
+those to the timer's settings file on both nodes before it restarts a node, so that they are not
+lost. A later run does not ask for settings that are already in that file.
 """
 
 from __future__ import annotations
@@ -29,11 +33,14 @@ RECIPIENT = "alert-to"
 NONE = "none"
 """The answer that omits or removes a setting."""
 
-WITHOUT_RELAY = ("Without 'alert-relay' or 'alert-webhook', you get no alert when mail stops "
+NO_RELAY_NOTE = ("Without 'alert-relay' or 'alert-webhook', you get no alert when mail stops "
                  "flowing, and alerts are sent through the mail server that they report on.")
 
-ALERT, TEST = "alert", "test"
-"""The name prefixes of the two groups of settings. A group is always written as a whole."""
+ALERT_PREFIX, TEST_PREFIX = "alert", "test"
+"""The name prefixes of the alert settings and of the test mailbox settings.
+
+If one setting changes, all settings with its prefix are written.
+"""
 
 
 class WatchQuestions:
@@ -49,7 +56,7 @@ class WatchQuestions:
         self._questions = questions
         self._pair = pair
         self._current = watch_timer.read(pair.nodes)
-        self._email = _address(questions.proposed(RECIPIENT))
+        self._email = _email_in(questions.proposed(RECIPIENT))
         self.answers: dict[str, str] = {}
         self.recipient = ""
 
@@ -60,6 +67,7 @@ class WatchQuestions:
         else:
             self._ask_alerts()
             self._ask_mailbox()
+        # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
         for node in self._pair.nodes if self.answers else ():
             watch_timer.read([node], strict=True)
         if self._email and not alerts.recipient_error(self._pair.active, self._email):
@@ -78,7 +86,8 @@ class WatchQuestions:
             problem = self._validate_email()
         if "alert_relay" in self.answers:
             problem = problem or self._validate_alerts(settings)
-        if _group(settings, TEST) != _group(self._current, TEST):
+        if _settings_with_prefix(settings, TEST_PREFIX) != _settings_with_prefix(self._current,
+                                                                                 TEST_PREFIX):
             problem = problem or self._validate_mailbox(settings)
         if problem:
             raise errors.Failed(problem, remedy="correct the answers file")
@@ -93,7 +102,8 @@ class WatchQuestions:
             problem = self._validate_alerts(settings) if settings.has_alerts \
                 else self._email and self._validate_email()
             if not problem:
-                self.answers.update(_group(settings, ALERT) if settings.has_alerts else {})
+                self.answers.update(_settings_with_prefix(settings, ALERT_PREFIX)
+                                    if settings.has_alerts else {})
                 return
             self._terminal.line(f"  {problem}")
 
@@ -103,8 +113,8 @@ class WatchQuestions:
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
             f"'{NONE}'", self._pair.site.recipient or self._email or NONE,
             lambda text: _first_problem(WatchSettings(alert_webhook=text)) if _is_url(text)
-            else _address(text) and alerts.address_error(text))
-        self._email = _address(answer)
+            else _email_in(text) and alerts.address_error(text))
+        self._email = _email_in(answer)
         self._questions.remember(RECIPIENT, self._email or NONE)
         if not self._email:
             return WatchSettings(alert_webhook=answer if _is_url(answer) else "")
@@ -112,23 +122,25 @@ class WatchQuestions:
         relayhost = alerts.relayhost(self._pair.active)
 
         def validate(relay: str) -> str:
-            return _value(relay) and self._validate_alerts(replace(settings, alert_relay=relay))
+            return _empty_if_none(relay) \
+                and self._validate_alerts(replace(settings, alert_relay=relay))
 
-        settings.alert_relay = _value(self._questions.ask(
+        settings.alert_relay = _empty_if_none(self._questions.ask(
             "alert-relay", "mail server outside the cluster that relays the alerts, as HOST or "
             f"HOST:PORT; or '{NONE}'", relayhost if relayhost and not validate(relayhost) else NONE,
             validate))
         if not settings.alert_relay:
             return WatchSettings()
-        user = _value(self._questions.ask("alert-user", f"user name at the relay; or '{NONE}'",
-                                          NONE))
+        user = _empty_if_none(self._questions.ask("alert-user",
+                                                  f"user name at the relay; or '{NONE}'",
+                                                  NONE))
         if user:
             settings.alert_user = user
             settings.alert_password = self._questions.password(
                 "alert-password", f"password of {user} at the relay")
-        settings.alert_from = _value(self._questions.ask(
+        settings.alert_from = _empty_if_none(self._questions.ask(
             "alert-from", f"sender address of the alerts, if the relay requires one; or '{NONE}'",
-            NONE, lambda text: _first_problem(replace(settings, alert_from=_value(text)))))
+            NONE, lambda text: _first_problem(replace(settings, alert_from=_empty_if_none(text)))))
         return settings
 
     def _ask_mailbox(self) -> None:
@@ -138,16 +150,16 @@ class WatchQuestions:
             return
         self._terminal.say("With a test mailbox, mailha sends a message through all filters every "
                            "minute, logs in, and deletes the message. Use a dedicated account.")
-        while address := _value(self._questions.ask(
+        while address := _empty_if_none(self._questions.ask(
                 "test-mailbox", f"address of the test mailbox; or '{NONE}'", NONE,
-                lambda text: _value(text) and _validate_test_address(text))):
+                lambda text: _empty_if_none(text) and _validate_test_address(text))):
             user = self._questions.ask_once("IMAP user name of the test mailbox", address)
             settings = WatchSettings(
                 test_mailbox=address, test_user="" if user == address else user,
                 test_password=self._questions.password("test-password", f"IMAP password of {user}"))
             problem = self._validate_mailbox(settings)
             if not problem:
-                self.answers.update(_group(settings, TEST))
+                self.answers.update(_settings_with_prefix(settings, TEST_PREFIX))
                 return
             self._terminal.line(f"  {problem}")
             self._questions.forget("test-mailbox")
@@ -180,7 +192,7 @@ def warn(terminal: Terminal, questions: Questions, node: SiteNode, settings: Wat
 
     settings: the settings with the answers applied.
     """
-    email = _address(questions.proposed(RECIPIENT))
+    email = _email_in(questions.proposed(RECIPIENT))
     name = questions.name_in_file(RECIPIENT)
     if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
         terminal.warn(f"the answer '{name}' is ignored once the webhook works, because email needs "
@@ -203,45 +215,49 @@ def _settings_in_file(questions: Questions, current: WatchSettings, recipient: s
     Raises errors.Failed.
     """
     written = questions.given("")
-    values = {name.replace("-", "_"): answer if name.endswith("password") else _value(answer)
+    values = {name.replace("-", "_"): answer if name.endswith("password")
+              else _empty_if_none(answer)
               for name, answer in written.items()
-              if answer and name in NAMES and name.startswith((ALERT, TEST)) and name != RECIPIENT}
+              if answer and name in NAMES and name.startswith((ALERT_PREFIX, TEST_PREFIX))
+              and name != RECIPIENT}
     destination = written.get(RECIPIENT, "")
     if _is_url(destination) and values.setdefault("alert_webhook", destination) != destination:
         raise errors.Failed(
             f"'{questions.name_in_file(RECIPIENT)}' and 'alert-webhook' have different URLs",
             remedy="remove one of them from the answers file")
-    # A stored password must never be sent to a different server, or for a different user.
+    # A stored password must never be sent to a different server, or for a different user. So if a
+    # setting changes, clear the settings that depend on it, unless the answers file provides them.
     for name, dependents in (("alert_relay", ("alert_to", "alert_user", "alert_from")),
                              ("alert_user", ("alert_password",)),
                              ("test_mailbox", ("test_user", "test_password"))):
         if values.get(name, getattr(current, name)) != getattr(current, name):
             values = {**dict.fromkeys(dependents, ""), **values}
     if values.get("alert_relay", current.alert_relay) and (
-            _address(destination) or "alert_to" in values):
-        is_new = _address(destination) not in ("", *current.alert_to.replace(",", " ").split())
+            _email_in(destination) or "alert_to" in values):
+        is_new = _email_in(destination) not in ("", *current.alert_to.replace(",", " ").split())
         values["alert_to"] = destination if is_new \
             else current.alert_to or ("" if destination else recipient)
     settings = replace(current, **values)
-    answers = {name: value for group in (ALERT, TEST)
+    answers = {name: value for group in (ALERT_PREFIX, TEST_PREFIX)
                if any(name.startswith(group) for name in values)
-               for name, value in _group(settings, group).items()}
-    for name, needed in (("alert_relay", "alert_to"), ("alert_user", "alert_relay"),
-                         ("alert_user", "alert_password"), ("alert_password", "alert_user"),
-                         ("alert_from", "alert_relay"), ("test_user", "test_mailbox"),
-                         ("test_mailbox", "test_password"), ("test_password", "test_mailbox")):
-        if answers.get(name) and not answers[needed]:
-            missing = needed.replace("_", "-")
+               for name, value in _settings_with_prefix(settings, group).items()}
+    for name, required_name in (("alert_relay", "alert_to"), ("alert_user", "alert_relay"),
+                                ("alert_user", "alert_password"), ("alert_password", "alert_user"),
+                                ("alert_from", "alert_relay"), ("test_user", "test_mailbox"),
+                                ("test_mailbox", "test_password"),
+                                ("test_password", "test_mailbox")):
+        if answers.get(name) and not answers[required_name]:
+            missing = required_name.replace("_", "-")
             raise errors.Failed(f"the answer '{name.replace('_', '-')}' needs '{missing}'",
                                 remedy=f"write '{missing}: ...' in the answers file")
     return answers
 
 
-def _group(settings: WatchSettings, group: str) -> dict[str, str]:
+def _settings_with_prefix(settings: WatchSettings, group: str) -> dict[str, str]:
     return {name: value for name, value in asdict(settings).items() if name.startswith(group)}
 
 
-def _value(answer: str) -> str:
+def _empty_if_none(answer: str) -> str:
     return "" if answer.lower() == NONE else answer
 
 
@@ -251,11 +267,11 @@ def _is_url(answer: str) -> bool:
 
 def is_none(answer: str) -> bool:
     """Return True if the answer for RECIPIENT asks for no alerts."""
-    # Releases up to 0.2 used NO_RECIPIENT.
+    # Releases up to 0.2 used "nobody" (NO_RECIPIENT) instead of "none".
     return answer.lower() == NONE or answer == alerts.NO_RECIPIENT
 
 
-def _address(answer: str) -> str:
+def _email_in(answer: str) -> str:
     """Return the email address in the answer for RECIPIENT, "" if it has none."""
     return "" if is_none(answer) or _is_url(answer) else answer
 
@@ -289,9 +305,11 @@ def settings_after(questions: Questions, node: SiteNode, recipient: str) -> Watc
 
 def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
                  can_log_in: Callable[[], bool]) -> bool:
-    """Return True if setup must log in to the other node of a running pair just to run update().
+    """Return True if update() has work to do in a running pair.
 
-    With an answers file, the login is needed only if the file changes a setting.
+    Setup calls this if it has no other reason to log in to the other node. At a terminal, the
+    administrator is asked. With an answers file, a changed setting always counts as work. Less
+    urgent work, such as starting the timer, counts only if the login is already possible.
     """
     try:
         site = model.read(node)
@@ -318,7 +336,7 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
         except EndOfInput:
             terminal.line("")
     if site.recipient and not current.has_alerts:
-        terminal.say(WITHOUT_RELAY)
+        terminal.say(NO_RELAY_NOTE)
     if not has_timer:
         terminal.say("Mail flow is not being checked yet. Run on both nodes: "
                      f"systemctl enable --now {TIMER}")
@@ -326,13 +344,15 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
 
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
-    """Install the timer and the chosen settings in a running pair. Raises errors.Failed."""
+    """Enable mailha-watch.timer and write its settings in a running pair. Raises errors.Failed."""
     dialog = WatchQuestions(terminal, questions, pair)
     dialog.ask()
-    before = [_group(watch_timer.read([node]), ALERT) for node in pair.nodes]
+    old_alert_settings = [_settings_with_prefix(watch_timer.read([node]), ALERT_PREFIX)
+                          for node in pair.nodes]
     settings = dialog.settings
     steps = [*watch_timer.files(pair, dialog.answers), *watch_timer.timers(pair)]
-    # With an answers file, running_pair.compare_answers() has done this already.
+    # With an answers file, running_pair.compare_answers() has already printed the warnings and set
+    # the recipient.
     if not questions.is_unattended:
         warn(terminal, questions, pair.active, settings)
         if dialog.recipient and not settings.has_alerts:
@@ -342,14 +362,19 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
         runner.show(steps, terminal.line)
         return
     runner.run(steps, terminal.line)
-    if settings.has_alerts and (pair.site.recipient or before != [_group(settings, ALERT)] * 2):
+    if settings.has_alerts and (
+            pair.site.recipient
+            or old_alert_settings != [_settings_with_prefix(settings, ALERT_PREFIX)] * 2):
         test_alerts(terminal, pair)
     elif not settings.has_alerts and (dialog.recipient or pair.site.recipient):
-        terminal.say(WITHOUT_RELAY)
+        terminal.say(NO_RELAY_NOTE)
 
 
 def apply_answers(terminal: Terminal, questions: Questions, pair: Pair) -> None:
-    """Apply the answers file if it has changed since the migration began. Raises errors.Failed."""
+    """Apply alert and test mailbox answers that were edited during the migration.
+
+    Raises errors.Failed.
+    """
     if settings_after(questions, pair.active,
                       pair.site.recipient) != watch_timer.read([pair.active]):
         dialog = WatchQuestions(terminal, questions, pair)
@@ -363,7 +388,7 @@ def test_alerts(terminal: Terminal, pair: Pair) -> None:
     if not settings.has_alerts:
         terminal.say(alerts.send_test(pair.active, pair.site.recipient))
         if pair.site.recipient:
-            terminal.say(WITHOUT_RELAY)
+            terminal.say(NO_RELAY_NOTE)
         return
     failures = {node.name: alerts.test_delivery(node) for node in pair.nodes}
     for name, failure in failures.items():

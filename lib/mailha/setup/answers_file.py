@@ -67,17 +67,17 @@ These answers are rarely needed:
 
 QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTILINE)
              for name in line.split(", ")]
-"""The names of all questions. Any name that is not listed in HELP is rejected."""
+"""The names of all questions, parsed from HELP. A new question must therefore be added there."""
 
-YES_OR_NO = ("cluster", "load", "reset.NODE", "selinux", "containers", running_pair.CONVERT,
-             running_pair.POSTFIX, watchdog_questions.SOFTDOG)
+YES_NO_QUESTIONS = ("cluster", "load", "reset.NODE", "selinux", "containers", running_pair.CONVERT,
+                    running_pair.POSTFIX, watchdog_questions.SOFTDOG)
 """The questions whose answer is yes or no."""
 
 
 def validate(questions: Questions) -> None:
     """Check the file for mistakes that do not depend on the machines. Raises errors.Failed."""
     questions.require_known(QUESTIONS)
-    for name in YES_OR_NO:
+    for name in YES_NO_QUESTIONS:
         questions.require_valid(name, lambda _, text: validate_yes_no(text))
     questions.require_valid(f"{inventory_screen.SERVICE_PREFIX}NAME",
                             inventory_screen.validate_service_answer)

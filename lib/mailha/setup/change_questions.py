@@ -21,7 +21,7 @@ from mailha.site.node import SiteNode, authorize_peer
 from mailha.steps import addresses, node_timeout, runner
 
 NONE = "none"
-CONFIRM = "bmc-confirm"
+BMC_CONFIRM_ANSWER = "bmc-confirm"
 """The answer that lists the BMC addresses that the administrator has confirmed."""
 
 HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, gives the " \
@@ -34,9 +34,10 @@ SUBJECTS = {"address": "the floating address", "address6": "an additional IPv6 a
             timeout_question.ANSWER: "the node timeout, which is part of the failover time"}
 
 PASSWORDS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
+"""The script that prints each password for the fence agent, by the name of the answer."""
 
-LISTEN = "Postfix needs 'inet_protocols = all', Dovecot 'listen = *, ::', and Exim '::0' in its " \
-    "local interfaces"
+IPV6_LISTEN_HINT = "Postfix needs 'inet_protocols = all', Dovecot 'listen = *, ::', and Exim " \
+    "'::0' in its local interfaces"
 
 
 def validate_address(text: str, version: int) -> str:
@@ -79,14 +80,16 @@ class ChangeQuestions:
             self._asks_watchdog = bool(unfinished.watchdog) \
                 or watchdog_questions.differs(answers, site, node)
 
-        def new_value(name: str, current: str, earlier: str) -> str:
+        def new_value(name: str, current: str, unfinished_value: str) -> str:
+            """Return the value that a setting must get, or "" to leave it alone."""
             answer = answers.get(name, "")
             if name.startswith("address") and answer not in ("", NONE):
                 answer = str(ipaddress.ip_address(answer))
             if answer in ("", NONE):
-                return earlier
-            # Answering with the current value reverts an unfinished change.
-            return answer if answer != current or earlier else ""
+                return unfinished_value
+            # An unfinished change may be partly applied. So even an answer that equals the current
+            # value must then be applied, to revert that change.
+            return answer if answer != current or unfinished_value else ""
 
         users = {device.parameters.get("username", "") for device in bmcs.values()}
         self._change = replace(
@@ -99,11 +102,12 @@ class ChangeQuestions:
         seconds = int(answers.get(timeout_question.ANSWER) or 0)
         if seconds and (unfinished.node_timeout or not node_timeout.is_set(node, seconds)):
             self._change.node_timeout = seconds
-        used = {device.parameters.get("password_script") for devices in site.fencing.values()
-                for device in devices}
+        used_scripts = {device.parameters.get("password_script")
+                        for devices in site.fencing.values()
+                        for device in devices}
         self._passwords = {
             program: answers[name] for name, program in PASSWORDS.items()
-            if answers.get(name) and program in used
+            if answers.get(name) and program in used_scripts
             and (program in unfinished.passwords or node.query(program) != answers[name].strip())}
 
     def _ask_at_terminal(self, site: Site, node: SiteNode) -> dict[str, str]:
@@ -142,7 +146,9 @@ class ChangeQuestions:
     def apply(self, pair: Pair, *, dry_run: bool) -> bool:
         """Verify the answers, show the plan, and apply it. Return True if anything was changed.
 
-        This also replaces an old address that still appears in a file. Raises errors.Failed.
+        Even without new answers, this replaces an old floating address that is left in a file.
+
+        Raises errors.Failed.
         """
         try:
             planned = self._plan(pair)
@@ -155,6 +161,7 @@ class ChangeQuestions:
             if dry_run or not self._questions.agree("load", "apply the pending steps"):
                 self._terminal.say("Nothing was changed.")
                 return False
+            # The local node has no SSH address, so it sorts first.
             here, other = sorted(pair.nodes, key=lambda node: bool(node.address))
             ports = addresses.ipv4_only_ports(pair.active) if planned.address6 else []
             authorize_peer(here, other)
@@ -185,9 +192,9 @@ class ChangeQuestions:
         unfinished = self._change.watchdog
         if not unfinished and not self._asks_watchdog:
             return None
-        last = documents.read(self._machine, unit.RECORD, unit.TaskRecord)
-        if unfinished and last and last.error and not last.is_handed_over:
-            self._terminal.warn(f"the last attempt failed: {last.error}")
+        last_task = documents.read(self._machine, unit.RECORD, unit.TaskRecord)
+        if unfinished and last_task and last_task.error and not last_task.is_handed_over:
+            self._terminal.warn(f"the last attempt failed: {last_task.error}")
         nodes = sorted(pair.nodes, key=lambda node: bool(node.address))
         dialog = watchdog_questions.WatchdogQuestions(
             self._machine, self._terminal, self._questions, nodes, pair.site, is_new=False)
@@ -206,12 +213,14 @@ class ChangeQuestions:
             "it belongs to a third machine, a failover will power off that machine, and the mail "
             "service could run on both nodes")
         if not self._questions.confirm_word(
-                CONFIRM, f"if you have checked that it is the BMC of {node}, type its address "
+                BMC_CONFIRM_ANSWER,
+                f"if you have checked that it is the BMC of {node}, type its address "
                 "again", address):
             raise errors.Failed(
                 f"cannot verify that the BMC at {address} belongs to {node}",
                 remedy=f"either install ipmitool on {node}, so that setup can read the BMC's "
-                       f"address, or confirm it ('{CONFIRM}: {address}' in the answers file)")
+                       f"address, or confirm it ('{BMC_CONFIRM_ANSWER}: {address}' in the answers "
+                       "file)")
 
     def _warn(self, pair: Pair, planned: PairChange) -> None:
         """Print what users will notice, and what setup cannot change."""
@@ -243,5 +252,5 @@ class ChangeQuestions:
         if ports:
             self._terminal.warn(
                 f"nothing is listening for IPv6 on port {', '.join(map(str, ports))}, so do not "
-                f"publish {planned.address6} yet. {LISTEN}. Change that on {pair.active.name}, and "
-                "restart the service")
+                f"publish {planned.address6} yet. {IPV6_LISTEN_HINT}. Change that on "
+                f"{pair.active.name}, and restart the service")

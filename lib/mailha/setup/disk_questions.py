@@ -27,30 +27,32 @@ class DiskQuestions:
     """Asks for the mail disks of both machines.
 
     links: the networks that the machines have in common.
-    mark: identifies this setup, because a disk may hold mail from an earlier setup.
+    setup_id: distinguishes the mail that this setup has put on a disk from that of an earlier one.
+
+    choose() sets two attributes:
     mirrored: True if each machine has a local disk, mirrored by DRBD.
-    named: the disks that were chosen for each machine.
+    named: the chosen disks, by machine name.
     """
 
     def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[SiteNode],
-                 links: Sequence[CommonNetwork], mark: str) -> None:
+                 links: Sequence[CommonNetwork], setup_id: str) -> None:
         self._terminal = terminal
         self._questions = questions
         self._hosts = hosts
         self._original = hosts[0]
-        # The second network is usually a direct cable between the machines.
-        self._link = links[1] if links[1:] else links[0]
-        self._mark = mark
+        # DRBD prefers the second network, which is usually a direct cable between the machines.
+        self._drbd_network = links[1] if links[1:] else links[0]
+        self._setup_id = setup_id
         self.named: dict[str, list[str]] = {}
         self.mirrored = False
 
     def choose(self, original: SiteNode, group: str, directories: Sequence[str],
-               kept: Sequence[str], *, reuse: bool) -> list[Volume]:
+               staying_paths: Sequence[str], *, reuse: bool) -> list[Volume]:
         """Return the disks, each with the directories that it will hold. Changes nothing.
 
         original: the machine that currently runs the mail server.
         group: the prefix of the resource names.
-        kept: the paths that stay on the machine.
+        staying_paths: the paths that do not move to the mail disk.
         reuse: True if an earlier run has already completed these questions.
 
         Raises errors.Failed.
@@ -59,18 +61,19 @@ class DiskQuestions:
         reuse = reuse and self._questions.is_given("disk")
         shared = disk.shared_disks(self._hosts)
         free = {host.name: disk.free_disks(host, shared) for host in self._hosts}
-        listed = {name: f"{size}, shared by both machines" for name, size in shared.items()}
+        choices = {name: f"{size}, shared by both machines" for name, size in shared.items()}
         if all(free.values()):
-            listed[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
+            choices[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
         if not reuse and not self._questions.is_unattended:
-            self._show_choices(listed, free, directories)
-        # An unattended run never defaults to a local disk, because the list is not shown.
+            self._show_choices(choices, free, directories)
+        # An unattended run never defaults to DRBD, because nobody sees which local disks it would
+        # use.
         default = next(iter(shared), "") if self._questions.is_unattended \
-            else next(iter(listed), NONE)
+            else next(iter(choices), NONE)
         names = self._questions.ask(
             "disk", "disk for the mail; it is formatted only after you confirm the last question",
             default, lambda text: self._validate(self._hosts, text, len(directories)),
-            reuse=reuse, listed=[*listed]).split()
+            reuse=reuse, listed=[*choices]).split()
         if names == [NONE]:
             raise FatalError("there is no disk for the mail, and nothing was changed",
                              remedy="connect a SAN disk to both machines, or give each machine a "
@@ -94,32 +97,35 @@ class DiskQuestions:
                           list(directories[number:] if number == last else [directories[number]]),
                           f"{group}{f'_{number + 1}' if number else ''}_disk")
                    for number, name in enumerate(names)]
-        data.require_space(self._original, volumes, self._sizes(), kept)
+        data.require_space(self._original, volumes, self._sizes(), staying_paths)
         self.confirm(0)
         return volumes
 
-    def confirm(self, seconds: float = disk.SCAN_SECONDS) -> None:
+    def confirm(self, scan_seconds: float = disk.SCAN_SECONDS) -> None:
         """Ask for confirmation before a disk that may hold data is erased. Raises errors.Failed.
 
-        seconds: how long to scan a disk that has no signature; 0 reads only a few samples.
+        scan_seconds: how long to search for data on a disk without a known file system or partition
+            table. With 0, only a few samples are read.
         """
         if self.mirrored \
                 and all(drbd.has_metadata(host, list(map(disk.device, self.named[host.name])))
                         for host in self._hosts):
             return
-        if seconds and self._questions.is_unattended:
+        if scan_seconds and self._questions.is_unattended:
             # Nobody is waiting at a terminal, so there is time for a longer scan.
-            seconds = data.COPY_TIMEOUT
+            scan_seconds = data.COPY_TIMEOUT
         for host in self._hosts if self.mirrored else [self._original]:
             for name in map(disk.device, self.named[host.name]):
                 if not disk.exists(host, name):
                     continue        # a logical volume that setup will create
                 disk.require_free([host] if self.mirrored else self._hosts, name)
-                if seconds:
+                if scan_seconds:
                     self._terminal.say(f"Looking for data on {name} of {host.name}.")
-                content = disk.describe_contents(host, name, self._mark, seconds)
+                content = disk.describe_contents(host, name, self._setup_id, scan_seconds)
                 if content == disk.LABEL:
-                    # An earlier run of this setup has formatted it.
+                    # An earlier run of this setup has formatted it. A shared disk is reused as it
+                    # is. A local disk needs confirmation, because DRBD is set up on it from
+                    # scratch.
                     content = "the mail" if self.mirrored else ""
                 if content:
                     self._terminal.warn(f"{name} on {host.name} holds {content}; all of it would "
@@ -131,16 +137,16 @@ class DiskQuestions:
 
     # The questions
 
-    def _show_choices(self, listed: Mapping[str, str], free: Mapping[str, Mapping[str, str]],
+    def _show_choices(self, choices: Mapping[str, str], free_disks: Mapping[str, Mapping[str, str]],
                       directories: Sequence[str]) -> None:
         """Show the disks that are available."""
-        if listed:
+        if choices:
             self._terminal.say("These disks can hold the mail. Answer with a number or a name. A "
                                "shared disk without a serial number, as on some virtual machines, "
                                "is not listed; type its name.")
-            self._show(listed)
+            self._show(choices)
         else:
-            without_disk = " and ".join(name for name, disks in free.items() if not disks)
+            without_disk = " and ".join(name for name, disks in free_disks.items() if not disks)
             self._terminal.say(
                 "No free shared disk was found. DRBD could mirror a local disk of each machine, "
                 f"but there is no free disk, partition or volume group on {without_disk}. If "
@@ -150,22 +156,22 @@ class DiskQuestions:
                                f"{directories[0]} goes to the first disk, and so on. The last disk "
                                "gets all remaining directories.")
 
-    def _show(self, listed: Mapping[str, str]) -> None:
+    def _show(self, choices: Mapping[str, str]) -> None:
         """Print a numbered list."""
         self._terminal.items([(f"  {number}", f"{name} ({description})")
-                              for number, (name, description) in enumerate(listed.items(), 1)])
+                              for number, (name, description) in enumerate(choices.items(), 1)])
 
-    def _ask_local_disks(self, host: SiteNode, free: Mapping[str, str], limit: int,
+    def _ask_local_disks(self, host: SiteNode, free_disks: Mapping[str, str], limit: int,
                          reuse: bool) -> list[str]:
         """Ask for the disks of one machine that DRBD will mirror."""
-        if free and not reuse and not self._questions.is_unattended:
+        if free_disks and not reuse and not self._questions.is_unattended:
             self._terminal.say(f"Free on {host.name} (in a volume group, setup takes as much space "
                                "as the other machine has, unless you add a size, as in vg0:500G):")
-            self._show(free)
+            self._show(free_disks)
         return self._questions.ask(
             f"disk.{host.name}", f"disk or partition of {host.name} for the mail",
-            next(iter(free), ""), lambda text: self._validate([host], text, limit),
-            reuse=reuse, listed=[*free]).split()
+            next(iter(free_disks), ""), lambda text: self._validate([host], text, limit),
+            reuse=reuse, listed=[*free_disks]).split()
 
     @staticmethod
     def _validate(hosts: Sequence[SiteNode], text: str, limit: int) -> str:
@@ -200,6 +206,6 @@ class DiskQuestions:
 
     def resource(self) -> str:
         """Return the DRBD resource definition for the chosen disks."""
-        return drbd.resource_text(self._hosts, self._link, {
+        return drbd.resource_text(self._hosts, self._drbd_network, {
             name: [disk.device(answer) for answer in answers]
             for name, answers in self.named.items()})

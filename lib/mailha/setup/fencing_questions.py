@@ -39,7 +39,7 @@ snapshot. If the active node fails at that time, the failover waits until the lo
 _DEFAULT_KINDS = {"vmware": "vmware", "kvm": "proxmox", "qemu": "proxmox"}
 """The default kind of fencing device for each output of `systemd-detect-virt`."""
 
-_PER_NODE = ("bmc", "bmc-system", "fence-ip", "fence-plug")
+_PER_NODE_ANSWERS = ("bmc", "bmc-system", "fence-ip", "fence-plug")
 """The names of the per-node answers, without the ".NODE" suffix."""
 
 Fences = dict[str, list[FencingDevice]]
@@ -79,16 +79,17 @@ class FencingQuestions:
         kind = self._ask_kind()
         if kind == NONE:
             return {}
-        program = BMC_PASSWORD if kind == BMC else PASSWORD
+        password_script = BMC_PASSWORD if kind == BMC else PASSWORD
         try:
             fencing.finish(self._machine, self._by_name)
-            tested = all(fencing.is_tested(self._machine, name) for name in self._by_name)
+            are_tested = all(fencing.is_tested(self._machine, name) for name in self._by_name)
             offer = setup_offer(kind)
             if kind == BMC or offer is None:
-                return self._ask_bmcs(tested)
-            return self._ask_agent_devices(offer, tested)
+                return self._ask_bmcs(are_tested)
+            return self._ask_agent_devices(offer, are_tested)
         except fencing.SwappedDevices:
-            for prefix in _PER_NODE:
+            # The test has restarted the wrong machine, so offer the answers swapped next time.
+            for prefix in _PER_NODE_ANSWERS:
                 self._questions.exchange(*(f"{prefix}.{name}" for name in self._by_name))
             raise
         except NodeUnreachable:
@@ -100,7 +101,7 @@ class FencingQuestions:
                 self._terminal.warn(hint)
             # Remove the password, so that the next attempt asks for it again.
             for host in self._hosts:
-                host.run(f"rm -f {program}")
+                host.run(f"rm -f {password_script}")
             raise
 
     def _ask_kind(self) -> str:
@@ -134,28 +135,33 @@ class FencingQuestions:
             self._terminal.say(f"You need {offer.needs}.")
         return kind
 
-    def _ask_password(self, name: str, program: str) -> None:
+    def _ask_password(self, name: str, password_script: str) -> None:
         """Ask for a password, unless it is already stored on both machines."""
-        if not all(host.test(f"[ -x {program} ]") for host in self._hosts):
+        if not all(host.test(f"[ -x {password_script} ]") for host in self._hosts):
             password = self._questions.password(name, "password of that user")
             for host in self._hosts:
-                devices.write_password(host, program, password)
+                devices.write_password(host, password_script, password)
 
     # BMCs
 
-    def _ask_bmcs(self, tested: bool) -> Fences:
-        """Ask for the BMCs."""
+    def _ask_bmcs(self, are_tested: bool) -> Fences:
+        """Ask for the BMCs.
+
+        are_tested: True if both devices have passed the fencing test. The remembered answers are
+        then
+            used without asking.
+        """
         user = self._questions.ask("bmc-user",
                                    "user of the BMCs, with permission to control the power",
-                                   reuse=tested)
+                                   reuse=are_tested)
         self._ask_password("bmc-password", BMC_PASSWORD)
         bmcs: dict[str, FencingDevice] = {}
         for host, peer in (self._hosts, self._hosts[::-1]):
             address = self._questions.ask(
                 f"bmc.{host.name}", f"address of the BMC of {host.name}",
-                self._guess_bmc_address(host), reuse=tested,
+                self._guess_bmc_address(host), reuse=are_tested,
                 check=lambda text: _validate_addresses(peer, text, limit=1))
-            device = self._connect_bmc(peer, host.name, address, user, tested)
+            device = self._connect_bmc(peer, host.name, address, user, are_tested)
             if device.place in [earlier.place for earlier in bmcs.values()]:
                 raise errors.Failed(
                     f"both nodes have the same BMC, at {device.place}",
@@ -164,7 +170,7 @@ class FencingQuestions:
         fencing.compare_guids(self._by_name, bmcs)
         return {node: [device] for node, device in bmcs.items()}
 
-    def _connect_bmc(self, peer: SiteNode, node: str, address: str, user: str, tested: bool
+    def _connect_bmc(self, peer: SiteNode, node: str, address: str, user: str, are_tested: bool
                      ) -> FencingDevice:
         """Return the device for a node's BMC. If the BMC manages several machines, ask which."""
         try:
@@ -173,7 +179,8 @@ class FencingQuestions:
             systems = error.systems
         self._terminal.say(f"The BMC at {address} manages several machines:")
         self._terminal.items([(f"  {number}", name) for number, name in enumerate(systems, 1)])
-        system = self._questions.ask(f"bmc-system.{node}", f"which of them is {node}", reuse=tested,
+        system = self._questions.ask(f"bmc-system.{node}", f"which of them is {node}",
+                                     reuse=are_tested,
                                      check=lambda text: "" if text.startswith("/") else
                                      "answer with a number or a name", listed=systems)
         return bmc.probe(peer, node, address, user, system)
@@ -185,25 +192,25 @@ class FencingQuestions:
 
     # Other fencing devices
 
-    def _ask_agent_devices(self, offer: SetupOffer, tested: bool) -> Fences:
+    def _ask_agent_devices(self, offer: SetupOffer, are_tested: bool) -> Fences:
         """Ask for the parameters that a fence agent lists in its meta-data."""
-        needs = devices.read_parameters(self._hosts, offer)
+        agent_parameters = devices.read_parameters(self._hosts, offer)
         method = method_of(offer.agent)
-        if method.kind == MANAGER and not tested:
+        if method.kind == MANAGER and not are_tested:
             self._warn_of_host_failure()
-        if offer.agent == "fence_pve" and not tested:
+        if offer.agent == "fence_pve" and not are_tested:
             self._terminal.say(PROXMOX_LOCK_NOTE)
-        limit = 2 if method.kind == POWER else 1
+        max_addresses = 2 if method.kind == POWER else 1
         shared_address = ""
-        if "ip" in needs.prompted and not offer.address_per_node:
-            hint = ", or two for servers with two power supplies" if limit > 1 else ""
+        if "ip" in agent_parameters.prompted and not offer.address_per_node:
+            hint = ", or two for servers with two power supplies" if max_addresses > 1 else ""
             shared_address = self._questions.ask(
-                "fence-ip", f"{needs.prompted['ip'].text}{hint}", reuse=tested,
-                check=lambda text: _validate_addresses(self._hosts[0], text, limit))
-        common = self._ask_parameters(offer.agent, needs, tested)
-        if "password_script" in needs.preset:
+                "fence-ip", f"{agent_parameters.prompted['ip'].text}{hint}", reuse=are_tested,
+                check=lambda text: _validate_addresses(self._hosts[0], text, max_addresses))
+        common_parameters = self._ask_parameters(offer.agent, agent_parameters, are_tested)
+        if "password_script" in agent_parameters.preset:
             self._ask_password("fence-password", PASSWORD)
-        if needs.preset.get("identity_file") == KEY and not tested:
+        if agent_parameters.preset.get("identity_file") == KEY and not are_tested:
             self._terminal.say("Add this key to /root/.ssh/authorized_keys on the hosts of the "
                                "virtual machines:")
             self._terminal.line(devices.share_key(self._hosts))
@@ -213,17 +220,17 @@ class FencingQuestions:
                 f"the device that powers off {host.name}"
             node_address = self._questions.ask(
                 f"fence-ip.{host.name}", f"address of {subject}",
-                self._questions.proposed("fence-ip"), reuse=tested,
+                self._questions.proposed("fence-ip"), reuse=are_tested,
                 check=lambda text: _validate_addresses(peer, text, 1)) if offer.address_per_node \
                 else ""
             # The agent of a cloud provider needs no address.
             addresses = (node_address or shared_address).split() or [""]
             plugs = self._questions.ask(
-                f"fence-plug.{host.name}", offer.plug.format(host.name), reuse=tested,
+                f"fence-plug.{host.name}", offer.plug.format(host.name), reuse=are_tested,
                 check=lambda text: "" if len(text.split()) in (1, len(addresses)) else
                 "specify one for each address; names must not contain spaces"
             ).split() if offer.plug else [""]
-            parameters = {**common, **needs.preset,
+            parameters = {**common_parameters, **agent_parameters.preset,
                           **({"node": host.name} if method.one_node else {})}
             fences[host.name] = [
                 FencingDevice(offer.agent, host.name,
@@ -237,45 +244,49 @@ class FencingQuestions:
         if method.kind == POWER and " " not in shared_address:
             self._terminal.warn("both machines are connected to one PDU: if it fails, both lose "
                                 "power")
-        places = {node_devices[0].parameters.get("ip") for node_devices in fences.values()}
-        runs_on = {self._questions.known(f"host.{name}") for name in fences}
-        if offer.address_per_node and method.kind == MANAGER and len(places) < len(runs_on):
+        device_addresses = {node_devices[0].parameters.get("ip")
+                            for node_devices in fences.values()}
+        hypervisors = {self._questions.known(f"host.{name}") for name in fences}
+        if offer.address_per_node and method.kind == MANAGER \
+                and len(device_addresses) < len(hypervisors):
             self._terminal.warn("both machines are fenced through one host, so fencing fails while "
                                 "that host is down; set fence-ip.NODE to the host of each machine")
         return fences
 
-    def _ask_parameters(self, agent: str, needs: AgentParameters, tested: bool) -> dict[str, str]:
+    def _ask_parameters(self, agent: str, agent_parameters: AgentParameters,
+                        are_tested: bool) -> dict[str, str]:
         """Ask for the parameters that both machines share, except for the address."""
         parameters = {}
-        for name, parameter in needs.prompted.items():
+        for name, parameter in agent_parameters.prompted.items():
             if name == "ip":
                 continue
             if parameter.is_required:
                 parameters[name] = self._questions.ask(f"fence-{name}", parameter.text,
-                                                       parameter.default, reuse=tested)
+                                                       parameter.default, reuse=are_tested)
                 continue
             answer = self._questions.ask(f"fence-{name}", f"{parameter.text}; or '{NONE}'",
-                                         parameter.default or NONE, reuse=tested)
+                                         parameter.default or NONE, reuse=are_tested)
             if answer not in (NONE, parameter.default):
                 parameters[name] = answer
-        optional_names = {name.lower(): name for name in needs.optional}
-        used = {"ip", "plug", "password", *map(str.lower, needs.prompted)}
+        optional_names = {name.lower(): name for name in agent_parameters.optional}
+        used = {"ip", "plug", "password", *map(str.lower, agent_parameters.prompted)}
         for name, answer in self._questions.given("fence-").items():
             if name in optional_names:
                 parameters.update({optional_names[name]: answer} if answer else {})
-            elif name.partition(".")[0] not in used and needs.preset.get(name) != answer:
+            elif name.partition(".")[0] not in used and agent_parameters.preset.get(name) != answer:
                 reason = "a secret must not be in the cluster's configuration" \
-                    if name in map(str.lower, needs.secrets) else "setup sets this parameter" \
-                    if name in needs.preset else f"{agent} has no such parameter"
+                    if name in map(str.lower,
+                                   agent_parameters.secrets) else "setup sets this parameter" \
+                    if name in agent_parameters.preset else f"{agent} has no such parameter"
                 self._terminal.warn(f"the answer fence-{name} is ignored: {reason}")
         return parameters
 
     def _warn_of_host_failure(self) -> None:
         """Ask which hosts the two virtual machines run on, and explain what a host failure does."""
-        runs_on = {self._questions.ask(f"host.{name}",
-                                       f"host on which the virtual machine {name} runs")
-                   for name in self._by_name}
-        if len(runs_on) == 1:
+        hypervisors = {self._questions.ask(f"host.{name}",
+                                           f"host on which the virtual machine {name} runs")
+                       for name in self._by_name}
+        if len(hypervisors) == 1:
             self._terminal.warn("both virtual machines run on one host: if it fails, no failover "
                                 "is possible. Move one of them, and keep them on different hosts")
         else:
@@ -286,7 +297,7 @@ class FencingQuestions:
 
 
 def _device_in(answer: str) -> str:
-    """Return the kind of device in an answer about fencing."""
+    """Return the kind of device in the 'fencing' answer, such as "bmc" for "bmc watchdog"."""
     return " ".join(word for word in answer.split() if word != WATCHDOG) or NONE
 
 

@@ -19,12 +19,19 @@ from mailha.site.node import SiteNode
 from mailha.site.places import may_move
 from mailha.site.units import ports_of
 
-MACHINE, MOVE, NOTHING = "machine", "move", "nothing"
-"""The names of two answers, and the default of MACHINE."""
+MACHINE = "machine"
+"""The name of the answer that lists what belongs to the machine, and so does not move."""
+
+MOVE = "move"
+"""The name of the answer that lists additional directories for the mail disk."""
+
+NOTHING = "nothing"
+"""The default for the MACHINE answer."""
 
 SERVICE_PREFIX = "service."
 """The prefix of the answers for individual services, such as "service.rspamd.service: both"."""
 MAIL, BOTH, STAYS = "mail", "both", "stays"
+"""Where a service runs: with the mail, on both nodes, or only on the machine that has it now."""
 
 NO_AGENT_NOTE = """\
 mailha has no agent for {}, so it gets the generic protection: fencing, its data on the mail disk, \
@@ -34,26 +41,31 @@ not prevent an older release from opening newer data."""
 
 
 class MoveOverrides(NamedTuple):
-    """The administrator's exceptions to the rule that everything moves. See inventory.take()."""
+    """The administrator's exceptions to the rule that everything moves.
+
+    stays: the services, packages and paths that belong to the machine.
+    both: the services that run on both nodes.
+    moves: additional directories that move to the mail disk.
+    """
 
     stays: Sequence[str] = ()
     both: Sequence[str] = ()
     moves: Sequence[str] = ()
 
 
-def show(terminal: Terminal, node: SiteNode, inventory: Inventory, listed: Contents,
+def show(terminal: Terminal, node: SiteNode, inventory: Inventory, contents: Contents,
          before: Contents = Contents()) -> bool:
     """Show what moves, except what is already in `before`. Return True if anything was shown."""
     old_units = {unit.name for unit in before.units}
-    units = [unit for unit in listed.units if unit.name not in old_units
-             and (unit.part or unit.name in listed.guarded)]
-    files = [path for path in listed.files if path not in before.files]
+    units = [unit for unit in contents.units if unit.name not in old_units
+             and (unit.part or unit.name in contents.guarded)]
+    files = [path for path in contents.files if path not in before.files]
     rows = [("Services", _format_units(unit for unit in units if unit.part != JOBS)),
             ("Jobs", _format_units(unit for unit in units if unit.part == JOBS)),
-            ("Data", _fold(inventory.directories)),
+            ("Data", _format_directories(inventory.directories)),
             ("Other disks", " ".join(inventory.volumes)),
             ("Files", " ".join([*([] if before.units else ["/etc /usr/local"]),
-                                *_summarise(files)]))]
+                                *_summarize_files(files)]))]
     if not units and not files and not inventory.directories:
         return False
     terminal.say(f"The following on {node.name} is not part of the operating system, so it moves "
@@ -90,7 +102,7 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
     stays, both = [word for word in words if not word.startswith("+/")], []
     moves = [*(word[1:].rstrip("/") for word in words if word not in stays),
              *(word.rstrip("/") for word in _split(questions.given(MOVE).get("", "")))]
-    # The names in an answers file are case-insensitive.
+    # The names in an answers file are case-insensitive, so look up the real spelling of each.
     spelling = {name.lower(): name for name in names}
     for name, answer in questions.as_written(SERVICE_PREFIX).items():
         word, _, directory = answer.partition(" ")
@@ -129,18 +141,18 @@ def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inv
 
     Raises FatalError unless the administrator accepts each limitation.
     """
-    limits = {
+    limitations = {
         "selinux": inventory.selinux and (
             f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
             "labels on the mail disk"),
         "containers": inventory.containers and (
             f"containers are running on {node.name} ({errors.join_names(inventory.containers)}). "
             "They and their data do not move with the mail")}
-    for name, limit in limits.items():
-        if limit:
-            terminal.warn(str(limit))
+    for name, limitation in limitations.items():
+        if limitation:
+            terminal.warn(str(limitation))
             if not questions.agree(name, "continue anyway", given="no"):
-                raise FatalError(f"{limit}; nothing was changed",
+                raise FatalError(f"{limitation}; nothing was changed",
                                  remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
                                         "in the answers file")
 
@@ -166,7 +178,7 @@ def _format_units(units: Iterable[SiteUnit]) -> str:
         for unit in sorted(units))
 
 
-def _summarise(paths: Sequence[str]) -> list[str]:
+def _summarize_files(paths: Sequence[str]) -> list[str]:
     """Return the paths. Three or more in a program's directory become "DIRECTORY (N files)"."""
     by_directory: dict[str, list[str]] = {}
     for path in paths:
@@ -175,7 +187,7 @@ def _summarise(paths: Sequence[str]) -> list[str]:
             for directory, members in by_directory.items()]
 
 
-def _fold(paths: Sequence[str]) -> str:
+def _format_directories(paths: Sequence[str]) -> str:
     """Format paths with their common directory named once, as in "/var/lib/{mysql, redis}"."""
     parents: dict[str, list[str]] = {}
     for path in paths:

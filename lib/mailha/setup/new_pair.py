@@ -26,13 +26,13 @@ from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.steps.watchdog import VerifyWatchdog, require_armed
 
-THIS_MACHINE = "(this machine: run 'mailha setup' again when it is back)"
+SELF_RESTART_NOTE = "(this machine: run 'mailha setup' again when it is back)"
 
 
 class NewPairSetup:
     """Turns two machines into a pair. Its methods raise errors.MailhaError.
 
-    migrating: the original node once the migration has begun, and None until then.
+    migrating: the machine that the mail is being moved from; None before the migration begins.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions) -> None:
@@ -47,22 +47,24 @@ class NewPairSetup:
         nodes: both machines, with this one first.
         """
         links = self._check_machines(nodes)
-        mark = public_key(self._machine).split()[1]
+        setup_id = public_key(self._machine).split()[1]
         cluster_steps = setup.cluster_steps(nodes, links)
-        answers = SiteQuestions(self._machine, self._terminal, self._questions, nodes, links, mark,
-                                reuse=all(step.done() for step in cluster_steps[:2]))
+        # The first two steps configure Corosync, which happens only after the last question. If
+        # they are done, an earlier run has therefore collected all answers.
+        answers = SiteQuestions(self._machine, self._terminal, self._questions, nodes, links,
+                                setup_id, reuse=all(step.done() for step in cluster_steps[:2]))
         pair = _ask(answers, nodes, dry_run=dry_run)
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
-        changes = running_pair.standby_changes(pair, answers.inventory, answers.conflicts)
+        standby_changes = running_pair.standby_changes(pair, answers.inventory, answers.conflicts)
         preparation = [*watch_timer.files(pair, answers.watch_answers),
                        *setup.standby_steps(pair, answers.inventory, answers.conflicts),
                        *cluster_steps]
         fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)
-        disk_steps = setup.disk_steps(pair, nodes, mark, answers.disks.resource)
-        plan = move.MigrationPlan(pair.site, *_addresses(pair, nodes, links), mark,
+        disk_steps = setup.disk_steps(pair, nodes, setup_id, answers.disks.resource)
+        plan = move.MigrationPlan(pair.site, *_migration_addresses(pair, nodes, links), setup_id,
                                   answers.inventory.network)
         if dry_run:
-            self._terminal.items(changes)
+            self._terminal.items(standby_changes)
             runner.show([
                 *preparation, *fencing_tests,
                 *watchdog.new_pair_steps(self._machine, pair.site, nodes, answers.watchdog),
@@ -70,9 +72,10 @@ class NewPairSetup:
             self._terminal.say("Nothing was changed. The next run offers these answers as "
                                "defaults.")
             return
-        self._prepare(pair, links, changes, preparation)
+        self._prepare(pair, links, standby_changes, preparation)
         for step in fencing_tests:
             self._test_fencing(step, is_local=step.node is nodes[0])
+        # The fencing tests have restarted the nodes, so make sure that the cluster is up again.
         runner.run(cluster_steps[2:], self._terminal.line)
         self._configure_watchdog(pair, nodes, answers.watchdog)
         self._confirm_migration(pair, nodes[0], answers)
@@ -101,16 +104,17 @@ class NewPairSetup:
             addresses.find_network(nodes, address6)
         return links
 
-    def _prepare(self, pair: Pair, links: Sequence[CommonNetwork], changes: list[tuple[str, str]],
+    def _prepare(self, pair: Pair, links: Sequence[CommonNetwork],
+                 standby_changes: list[tuple[str, str]],
                  steps: Sequence[Step]) -> None:
         """Ask for confirmation, then prepare the standby and create the cluster."""
         active, standby = pair.active.name, pair.standby.name
-        if changes or not all(step.done() for step in steps
-                              if isinstance(step, corosync.ConfigureCorosync)):
+        if standby_changes or not all(step.done() for step in steps
+                                      if isinstance(step, corosync.ConfigureCorosync)):
             networks = " and ".join(str(link.network) for link in links[:corosync.MAX_LINKS])
             self._terminal.say(f"The mail service keeps running on {active} while setup prepares "
                                f"{standby}:")
-            self._terminal.items([*changes, ("  Cluster", f"Corosync uses {networks}")])
+            self._terminal.items([*standby_changes, ("  Cluster", f"Corosync uses {networks}")])
             if not self._questions.agree(
                     "cluster", f"prepare {standby}, and make {active} and {standby} a cluster"):
                 raise errors.Failed("the cluster was not created",
@@ -120,7 +124,7 @@ class NewPairSetup:
     def _test_fencing(self, step: VerifyFencing, *, is_local: bool) -> None:
         """Ask for confirmation, then restart a node through its fencing device."""
         name = step.node.name
-        remark = THIS_MACHINE if is_local else \
+        remark = SELF_RESTART_NOTE if is_local else \
             "(if this machine restarts instead, run 'mailha setup' again)"
         if step.done():
             self._terminal.say(f"{step.place} is the right device for {name}: it has restarted "
@@ -139,7 +143,7 @@ class NewPairSetup:
                           is_new=True).reach_witness(planned)
         for step in watchdog.new_pair_steps(self._machine, pair.site, nodes, planned):
             name = step.node.name
-            remark = f" {THIS_MACHINE}" if step.node is nodes[0] else ""
+            remark = f" {SELF_RESTART_NOTE}" if step.node is nodes[0] else ""
             if isinstance(step, VerifyWatchdog) and not step.done() and not self._questions.agree(
                     f"reset.{name}", f"reset {name} now through its watchdog, to test the watchdog"
                     f"{remark}"):
@@ -192,7 +196,7 @@ class NewPairSetup:
 
 
 def _ask(answers: SiteQuestions, nodes: Sequence[SiteNode], *, dry_run: bool) -> Pair:
-    """Ask the questions. In a dry run, remove any password files that were created meanwhile."""
+    """Ask the questions. In a dry run, remove the password scripts that they have created."""
     new_files = {node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
                  for node in nodes}
     try:
@@ -203,8 +207,8 @@ def _ask(answers: SiteQuestions, nodes: Sequence[SiteNode], *, dry_run: bool) ->
                 node.run(f"rm -f {' '.join(paths)}")
 
 
-def _addresses(pair: Pair, nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]
-               ) -> tuple[str, str]:
+def _migration_addresses(pair: Pair, nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]
+                         ) -> tuple[str, str]:
     """Return the address of the original node, and the address at which it reaches the standby."""
     original, standby = (str(links[0].cards[nodes.index(node)].interface.ip) for node in pair.nodes)
     return original, pair.standby.address or standby

@@ -36,7 +36,7 @@ class OtherNodeLogin:
 
     def ask(self) -> SiteNode:
         """Ask for the other machine, wait until root can log in to it, and return it."""
-        public_key(self._machine)
+        public_key(self._machine)       # creates setup's SSH key if it does not exist yet
         address = self._questions.known("other")
         is_reachable = bool(address) and not self._login_error(address)
         return self._log_in(self._questions.ask("other", "the other machine, by name or address",
@@ -48,7 +48,7 @@ class OtherNodeLogin:
         names: the names of both nodes, if the cluster cannot be queried for them.
         """
         address = self._questions.proposed("other") or peer_address(self._machine, names)
-        public_key(self._machine)
+        public_key(self._machine)       # creates setup's SSH key if it does not exist yet
         self.logins.enter_context(access.temporary_key(self._machine, address))
         if problem := self._validate(address):
             raise errors.Failed(
@@ -87,6 +87,7 @@ class OtherNodeLogin:
                for address in addresses):
             return f"'{host}' is this machine"
         problem = self._login_error(host)
+        # A refused key is not a problem here: _log_in() tells the administrator how to allow it.
         return f"cannot log in: {problem}" if problem and access.REFUSED not in problem else ""
 
     def _login_error(self, address: str) -> str:
@@ -116,7 +117,7 @@ def read_pair(nodes: Sequence[SiteNode]) -> Pair:
     site = model.read(nodes[0])
     for active, standby in (nodes, nodes[::-1]):
         if active.name.lower() == site.active.partition(".")[0].lower():
-            # If the site's contents differ between the nodes, the active node is authoritative.
+            # The nodes may have different lists of what moves, so read that of the active node.
             return Pair(site if active is nodes[0] else model.read(active), active, standby)
     raise errors.Failed("cannot determine the active node",
                         remedy="'mailha check' may show the reason")

@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The questions of ``mailha setup`` for a running pair: add new services, or convert the pair."""
+"""The questions of ``mailha setup`` for a running pair: add new services, or convert the pair.
+
+In a pair from an earlier release, only the services with a cluster resource move with the mail.
+After the conversion, the whole site moves: all services, jobs and data. Only a pair that moves its
+whole site has a value in site.contents.group.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +33,15 @@ from mailha.steps import alerts, configuration, packages, runner, users
 from mailha.steps.postfix import AddPostfix
 
 CONVERT, POSTFIX = "convert", "postfix"
-"""The names of two answers. Both default to no, because older answers files lack them."""
+"""The names of two yes/no answers.
+
+Both default to no, so that an answers file from an earlier release changes nothing.
+"""
 
 
-def title(running: Cib) -> str:
+def title(configuration_now: Cib) -> str:
     """Return the name of the cluster's mail server, capitalized to begin a sentence."""
-    product = of_resource(mail_servers(running)[0])
+    product = of_resource(mail_servers(configuration_now)[0])
     return product.name if product else "The mail server"
 
 
@@ -59,7 +67,7 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
     alert_questions.warn(terminal, questions, node, settings)
     if settings.has_alerts:
         answers.pop(RECIPIENT, "")      # alert_questions.update() applies it
-    for name, reason in _inapplicable(answers, site, node):
+    for name, reason in _find_inapplicable_answers(answers, site, node):
         raise errors.Failed(
             f"the answer '{questions.name_in_file(name)}' cannot be applied: {reason}",
             remedy="nothing was changed; correct the answers file")
@@ -74,21 +82,23 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
         runner.run([step], terminal.line)
 
 
-def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
+def _find_inapplicable_answers(answers: dict[str, str], site: Site,
+                               node: SiteNode) -> Iterator[tuple[str, str]]:
     """Yield (name, reason) for each answer that asks for a change that setup cannot make."""
-    for name, values in _fixed_fencing(answers, site, node).items():
+    for name, values in _unchangeable_fencing_values(answers, site, node).items():
         answer = answers.get(name, "")
         if answer not in values and not set(answer.split()) <= values:
             yield name, f"the cluster has {' and '.join(sorted(values - {'', NONE})) or NONE}, " \
                 "and only crm or pcs can change that"
-    programs = {device.parameters.get("password_script")
-                for devices_of_node in site.fencing.values()
-                for device in devices_of_node}
-    for name, program in change_questions.PASSWORDS.items():
-        # The initial setup asks for a password only if it uses that kind of device.
-        if answers.get(name) and not programs & set(change_questions.PASSWORDS.values()) \
-                and node.query(program) not in ("", answers[name]):
-            yield name, f"no fencing device takes its password from {program}"
+    used_scripts = {device.parameters.get("password_script")
+                    for devices_of_node in site.fencing.values()
+                    for device in devices_of_node}
+    for name, script in change_questions.PASSWORDS.items():
+        # The initial setup ignores a password for a kind of device that it does not use, and does
+        # not store it. So complain only if a different password is stored.
+        if answers.get(name) and not used_scripts & set(change_questions.PASSWORDS.values()) \
+                and node.query(script) not in ("", answers[name]):
+            yield name, f"no fencing device takes its password from {script}"
     if answers.get("address6") == NONE and site.address6:
         yield "address6", "setup cannot remove an address; delete the resource " \
             f"{site.address6.name} with crm or pcs first"
@@ -99,6 +109,7 @@ def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterat
             f"{model.ALERT} with crm or pcs"
     if site.contents.group or answers.get(CONVERT, "").lower() in YES:
         return
+    # Exceptions to what moves can be applied only after the pair has been converted.
     staying = text_files.parse_list(node.query(f"cat {ONE_NODE_FILE}").lower())
     for name, answer in answers.items():
         is_exception = name in (inventory_screen.MACHINE, inventory_screen.MOVE) \
@@ -108,7 +119,8 @@ def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterat
             yield name, f"it needs '{CONVERT}: yes'; {ONE_NODE_FILE} lists what stays in this pair"
 
 
-def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[str, set[str]]:
+def _unchangeable_fencing_values(answers: dict[str, str], site: Site,
+                                 node: SiteNode) -> dict[str, set[str]]:
     """Return the current values of the fencing answers that setup cannot change, by name."""
     current = {"fencing": {WATCHDOG, *[NONE] * (not site.fencing)}} if site.watchdog else {}
     bmcs = change.bmcs(site)
@@ -170,7 +182,7 @@ def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bo
 
 
 def has_new_overrides(questions: Questions, site: Site) -> bool:
-    """Return True if the answers file names an exception that the pair does not have yet."""
+    """Return True if the answers 'machine' or 'move' name something that is new to the pair."""
     named = {word for name in (inventory_screen.MACHINE, inventory_screen.MOVE)
              for word in questions.given(name).get("", "").replace(",", " ").split()}
     return bool(site.contents.group) and not named <= {
@@ -181,9 +193,9 @@ def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] =
                     ) -> list[tuple[str, str]]:
     """Return the users and packages that the standby will get, as items to print.
 
-    conflicts: see units.GuardStandby.
+    conflicts: the standby's own units that listen on one of the site's ports.
 
-    Raises errors.Failed if they cannot be installed on the standby.
+    Raises errors.Failed if the users or packages cannot be installed on the standby.
     """
     accounts = users.plan(pair.active, pair.standby)
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)

@@ -53,7 +53,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if not options.undo and dissolve.read(machine):
         raise errors.Failed("an earlier 'mailha setup --undo' is not finished",
                             remedy="run 'mailha setup --undo' again")
-    # Unmounting /home would kill this process if its working directory were there.
+    # Leave the working directory: if it is on a mount that moves, such as /home, this process would
+    # be killed when that is unmounted.
     os.chdir("/")
     setup = Setup(machine, terminal, questions, dry_run=options.dry_run, debug=options.debug)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -68,17 +69,17 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         # A second Ctrl-C must not interrupt the rollback.
         for number in SIGNALS:
             signal.signal(number, lambda *_: None)
-        raise KeyboardInterrupt(*error.args, setup.interrupt(
+        raise KeyboardInterrupt(*error.args, setup.handle_interruption(
             cancel=not isinstance(error, HungUp))) from None
 
 
 def unit_steps(machine: Machine, *, undo: bool) -> list[Step]:
-    """Return the steps of the recorded change or undo, for the task's unit."""
+    """Return the steps of the saved change or undo, for mailha-task.service to run."""
     address = Questions(machine, None).known("other") or peer_address(machine)
     here, other = local(machine), SiteNode(machine, address, address)
     other.name = other.run("hostname -s")
-    if undo and (single := dissolve.read(machine)):
-        return dissolve.steps([here, other], single)
+    if undo and (undo_plan := dissolve.read(machine)):
+        return dissolve.steps([here, other], undo_plan)
     planned = change.read(machine) or change.PairChange()
     if planned.watchdog:
         unit.wait_for_predecessor(other)
@@ -107,7 +108,7 @@ class Setup:
         """Create a pair, resume its setup, or update it. Raises errors.MailhaError."""
         is_running, changes = self._is_in_mail_cluster(), self._changes
         if is_running:
-            self._compare(ask_changes)
+            self._collect_changes(ask_changes)
         elif ask_changes:
             raise errors.Failed(
                 "this machine is not in a running pair, so there is nothing to change",
@@ -117,6 +118,7 @@ class Setup:
             return
         # At a terminal, a run that changes a setting does nothing else.
         is_only_change = changes.is_wanted and not self._questions.is_unattended
+        # If setup's SSH key (KEY) still exists, an earlier run has not finished.
         has_work = not is_only_change and (
             not is_running or self._machine.files.exists(KEY) or self._has_work())
         if not has_work and not changes.is_wanted and not alert_questions.needs_update(
@@ -126,36 +128,36 @@ class Setup:
         nodes = [self._here, self.login.peer() if knows_peer else self.login.ask()]
         self._questions.require_known(answers_file.QUESTIONS, [node.name for node in nodes])
         preflight.require_tools(nodes)
-        original = next((node for node in nodes
-                         if move.is_in_progress(node) or node.exists(COMMITTED)), None)
-        if original and self._dry_run:
-            self._say(f"The site of {original.name} is being migrated; 'mailha setup' shows the "
-                      "progress.")
-        elif original:
-            self._new_pair.finish(original, nodes)
+        migrating_node = next((node for node in nodes
+                               if move.is_in_progress(node) or node.exists(COMMITTED)), None)
+        if migrating_node and self._dry_run:
+            self._say(f"The site of {migrating_node.name} is being migrated; 'mailha setup' shows "
+                      "the progress.")
+        elif migrating_node:
+            self._new_pair.finish(migrating_node, nodes)
         elif is_running:
             self._update(nodes, has_work=has_work, is_only_change=is_only_change)
         else:
             self._new_pair.run(nodes, dry_run=self._dry_run, debug=self._debug)
 
-    def interrupt(self, *, cancel: bool) -> str:
-        """Describe the state after an interruption.
+    def handle_interruption(self, *, cancel: bool) -> str:
+        """Handle Ctrl-C or a hangup, and return a message that describes the resulting state.
 
         cancel: roll back a migration, if that is still possible.
         """
-        original = self._new_pair.migrating
+        migrating_node = self._new_pair.migrating
         if self._is_undoing:
             return "The finished steps are kept; run 'mailha setup --undo' to continue."
-        if original is None and self._is_in_mail_cluster():
+        if migrating_node is None and self._is_in_mail_cluster():
             return "The finished steps are kept; run 'mailha setup' to continue."
-        if original is None:
+        if migrating_node is None:
             return "The mail server is running as before; run 'mailha setup' to continue."
         if not cancel:
-            return f"The migration continues on {original.name}."
+            return f"The migration continues on {migrating_node.name}."
         self._say("Please wait: the migration is being rolled back, unless it is already "
                   "committed.")
         try:
-            return move.cancel(original)
+            return move.cancel(migrating_node)
         except errors.Failed as error:
             return f"Cannot read the state of the migration ({error.reason}); 'mailha setup' " \
                 "shows it."
@@ -165,7 +167,7 @@ class Setup:
     def undo(self, options: argparse.Namespace) -> None:
         """Go back to one machine. Raises errors.MailhaError."""
         if dissolve.read(self._machine) or self._is_in_mail_cluster():
-            self._undo_finished(options)
+            self._undo_finished_setup(options)
         elif not self._machine.files.exists(KEY):
             raise errors.Failed(
                 "this machine is not in a running pair, and no setup is in progress",
@@ -174,9 +176,9 @@ class Setup:
             self._say("--undo would remove the cluster, the mirrored disks, the fencing password "
                       "and the new alert settings, unless the mail has moved. Nothing was changed.")
         else:
-            self._undo_unfinished()
+            self._undo_unfinished_setup()
 
-    def _undo_finished(self, options: argparse.Namespace) -> None:
+    def _undo_finished_setup(self, options: argparse.Namespace) -> None:
         """Make the active node of a finished pair run the site alone."""
         record = dissolve.read(self._machine)
         if not record:
@@ -190,7 +192,7 @@ class Setup:
         undo_pair.run(self._machine, self._terminal, options, nodes,
                       None if record else read_pair(nodes))
 
-    def _undo_unfinished(self) -> None:
+    def _undo_unfinished_setup(self) -> None:
         """Undo a setup that has not yet migrated the site."""
         other = self.login.ask()
         undo([self._here, other])
@@ -210,7 +212,7 @@ class Setup:
         except (CommandFailed, CibUnreadable):
             return False
 
-    def _compare(self, ask_changes: bool) -> None:
+    def _collect_changes(self, ask_changes: bool) -> None:
         """Find the answers that differ from the running pair. Raises errors.Failed."""
         try:
             site = model.read(self._here)
@@ -227,7 +229,8 @@ class Setup:
     def _update(self, nodes: Sequence[SiteNode], *, has_work: bool, is_only_change: bool) -> None:
         """Apply the changes, and add new services and data. Raises errors.Failed."""
         is_changed = self._changes.apply(read_pair(nodes), dry_run=self._dry_run)
-        # After an interactive change, the task's unit has already revoked the other node's login.
+        # After a change at the terminal, mailha-task.service has already removed setup's SSH key
+        # from the other node, so nothing more can be done in this run.
         if self._questions.is_unattended or not is_changed:
             if has_work:
                 running_pair.update(self._terminal, self._questions, read_pair(nodes),
@@ -241,7 +244,10 @@ class Setup:
             task.show_final_status(self._machine, self._terminal)
 
     def _has_work(self) -> bool:
-        """Return True if a running pair needs anything, as far as can be seen without a login."""
+        """Return True if a running pair needs anything from setup. Also print the introduction.
+
+        This runs before setup logs in to the other node, so it may not see everything.
+        """
         running = model.configuration(self._here)
         self._say(f"{running_pair.title(running)} is set up in this cluster. 'mailha check' shows "
                   "whether it is safe, and 'mailha drill' tests a failover.")
@@ -259,7 +265,8 @@ class Setup:
         if extend.moves_whole_site(running, site) \
                 and not SetRelayOrigin(self._here, self._here).done():
             return True
-        # NOT_COMPARED means that the other node does not allow a login yet.
+        # NOT_COMPARED means that the check could not log in to the other node. That counts as work,
+        # because setup enables this login.
         return any(finding.remedy == BY_SETUP or finding.check == node_checks.NOT_COMPARED
                    for finding in safety.run_checks(self._machine, [], login=True).findings) \
             or running_pair.has_new_overrides(self._questions, site)

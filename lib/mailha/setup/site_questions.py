@@ -31,7 +31,7 @@ from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, 
                           units)
 from mailha.steps.corosync import CommonNetwork
 
-GENERAL_GROUP = "mail"
+DEFAULT_GROUP = "mail"
 """The name of the resource group if mailha has no agent for the mail server."""
 
 BOOT_TIMEOUT = 300.0
@@ -43,19 +43,19 @@ class SiteQuestions:
 
     nodes: both machines, with this one first.
     links: the networks that they have in common.
-    mark: identifies this setup.
+    setup_id: distinguishes the mail that this setup puts on a disk from that of an earlier one.
     reuse: True if an earlier run has already completed these questions.
 
     ask() sets these attributes:
-    inventory: the inventory of the original node.
+    inventory: the units, data and packages of the machine that runs the mail server now.
     conflicts: the units on the standby that listen on one of the site's ports.
-    watch_answers: see WatchQuestions.
+    watch_answers: the alert and test mailbox settings to write; see WatchQuestions.
     watchdog: the chosen watchdog.
     node_timeout: the chosen node timeout, in seconds.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
-                 nodes: Sequence[SiteNode], links: Sequence[CommonNetwork], mark: str, *,
+                 nodes: Sequence[SiteNode], links: Sequence[CommonNetwork], setup_id: str, *,
                  reuse: bool) -> None:
         self._machine = machine
         self._terminal = terminal
@@ -64,7 +64,7 @@ class SiteQuestions:
         self._links = links
         self._reuse = reuse
         self._stays: Sequence[str] = ()
-        self.disks = DiskQuestions(terminal, questions, nodes, links, mark)
+        self.disks = DiskQuestions(terminal, questions, nodes, links, setup_id)
         self.inventory = Inventory()
         self.conflicts: list[str] = []
         self.watch_answers: dict[str, str] = {}
@@ -78,6 +78,8 @@ class SiteQuestions:
 
     def ask(self) -> Pair:
         """Return the planned pair. Raises errors.Failed if setup refuses the site."""
+        # A fencing test may just have restarted a machine. Wait until its services are up, so that
+        # the survey finds them.
         for node in self._nodes:
             node.query(f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
                        timeout=BOOT_TIMEOUT + 30)
@@ -85,17 +87,18 @@ class SiteQuestions:
         surveys = {node.name: survey.of_node(node) for node in self._nodes}
         active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
-        site_survey, listed = self._ask_contents(active, surveys[active.name])
+        site_survey, contents = self._ask_contents(active, surveys[active.name])
         self.inventory = site_survey.inventory
-        listed = self._with_standby(listed, standby, surveys[standby.name].inventory)
+        contents = self._add_standby_extras(contents, standby, surveys[standby.name].inventory)
         volumes = self._questions.retry(
-            lambda: self.disks.choose(active, listed.group, _sort_for_disks(site_survey),
-                                      listed.machine, reuse=self._reuse), *self.disk_answers)
-        address = self._ask_address(listed.group, site_survey)
-        listed = survey.contents(site_survey, listed._replace(address=address.parameters["ip"]), {
-            directory: volume.place + directory for volume in volumes
-            for directory in volume.directories})
-        pair = Pair(self._build_site(active, site_survey, listed, address, volumes), active,
+            lambda: self.disks.choose(active, contents.group, _sort_for_disks(site_survey),
+                                      contents.machine, reuse=self._reuse), *self.disk_answers)
+        address = self._ask_address(contents.group, site_survey)
+        contents = survey.contents(
+            site_survey, contents._replace(address=address.parameters["ip"]),
+            {directory: volume.place + directory for volume in volumes
+             for directory in volume.directories})
+        pair = Pair(self._build_site(active, site_survey, contents, address, volumes), active,
                     standby)
         inventory_screen.show_notes(self._terminal, pair.site)
         inventory_screen.show_own_files(self._terminal,
@@ -140,18 +143,20 @@ class SiteQuestions:
                              remedy="start the mail server, and run 'mailha setup' again")
         default = next(iter(candidates))
         if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):
-            amounts = {name: node.call(survey.count_files, timeout=survey.INVENTORY_TIMEOUT,
-                                       directories=surveys[name].inventory.directories)
-                       for name, node in candidates.items()}
+            counts = {name: node.call(survey.count_files, timeout=survey.INVENTORY_TIMEOUT,
+                                      directories=surveys[name].inventory.directories)
+                      for name, node in candidates.items()}
+            # Prefer the machine with more messages, then one with listening services, then the one
+            # with more files.
             default = max(candidates, key=lambda name: (
-                amounts[name][0], any(unit.ports for unit in surveys[name].inventory.units),
-                amounts[name][1]))
+                counts[name][0], any(unit.ports for unit in surveys[name].inventory.units),
+                counts[name][1]))
             if not self._questions.is_unattended:
                 self._terminal.say("Both machines have a mail server. The data on one machine move "
                                    "to the mail disk. The data on the other are no longer used:")
                 self._terminal.items([(f"  {name}", f"{surveys[name].title}, at least {messages} "
                                        f"messages among {files} files")
-                                      for name, (messages, files) in amounts.items()])
+                                      for name, (messages, files) in counts.items()])
         elif len(candidates) == 1 and not self._questions.is_unattended:
             return candidates[default]
         return candidates[self._questions.ask(
@@ -159,17 +164,21 @@ class SiteQuestions:
             lambda text: "" if text in candidates else "that machine runs no mail server"
             if text in surveys else "that is not one of the two machines", reuse=self._reuse)]
 
-    def _ask_contents(self, active: SiteNode, initial: SiteSurvey) -> tuple[SiteSurvey, Contents]:
-        """Show what moves, and ask what stays. Return the survey and the Contents without units."""
-        server = initial.products[0]
-        listed = Contents(server or GENERAL_GROUP, server,
-                          nodes=sorted(node.name for node in self._nodes))
-        # After a failed migration, a different answer may help.
+    def _ask_contents(self, active: SiteNode, first_survey: SiteSurvey) -> tuple[SiteSurvey,
+                                                                                 Contents]:
+        """Show what moves, and ask what stays.
+
+        Return a new survey that respects the answers, and Contents that do not list any units yet.
+        """
+        server = first_survey.products[0]
+        contents = Contents(server or DEFAULT_GROUP, server,
+                            nodes=sorted(node.name for node in self._nodes))
+        # Ask again after a failed migration, because a different answer may help.
         reuse = self._reuse and not active.exists(move.CAUSE)
         if not reuse or self._questions.is_unattended:
-            inventory_screen.show(self._terminal, active, initial.inventory,
-                                  survey.contents(initial, listed, {}))
-        answers = inventory_screen.ask(self._questions, active, initial.inventory, reuse=reuse)
+            inventory_screen.show(self._terminal, active, first_survey.inventory,
+                                  survey.contents(first_survey, contents, {}))
+        answers = inventory_screen.ask(self._questions, active, first_survey.inventory, reuse=reuse)
         self._stays = answers.stays
         try:
             site_survey = survey.of_node(active, strict=True, **answers._asdict())
@@ -184,38 +193,39 @@ class SiteQuestions:
         inventory_screen.confirm_limits(self._terminal, self._questions, active,
                                         site_survey.inventory)
         staying = sorted({*answers.stays, *site_survey.inventory.kept})
-        return site_survey, listed._replace(machine=staying, both=answers.both)
+        return site_survey, contents._replace(machine=staying, both=answers.both)
 
-    def _with_standby(self, listed: Contents, standby: SiteNode,
-                      standby_inventory: Inventory) -> Contents:
-        """Add the units and paths that exist only on the standby.
+    def _add_standby_extras(self, contents: Contents, standby: SiteNode,
+                            standby_inventory: Inventory) -> Contents:
+        """Return the contents, with a note of the units and paths that only the standby has.
 
-        They stay on the standby, except for units that use one of the site's ports.
+        They stay on the standby. Its units that use one of the site's ports cannot, and are saved
+        in self.conflicts.
         """
         site = self.inventory
         extra = survey.standby_only_units(site, standby_inventory)
         self.conflicts = survey.conflicts(site, standby_inventory)
         paths = [path for path in standby_inventory.directories if path != "/home"
                  and not is_within(path, [*site.directories, *survey.POSTFIX_DIRECTORIES])]
-        return listed._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})
+        return contents._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})
 
-    def _build_site(self, active: SiteNode, site_survey: SiteSurvey, listed: Contents,
+    def _build_site(self, active: SiteNode, site_survey: SiteSurvey, contents: Contents,
                     address: Primitive, volumes: list[Volume]) -> Site:
         """Return the site, without fencing and alerts."""
         def resources_of(agent: str) -> list[Primitive]:
             return survey.resources(active, agent, volumes, site_survey) \
                 if agent and agent in site_survey.products else []
 
-        general_mta = [render.part(listed, MTA)] if listed.of_part(MTA) else []
+        generic_mta = [render.part(contents, MTA)] if contents.of_part(MTA) else []
         return Site(
-            site_survey.title, list(listed.nodes), active.name, address, volumes,
-            resources_of(listed.server) or [render.part(listed, MAILSERVER)],
+            site_survey.title, list(contents.nodes), active.name, address, volumes,
+            resources_of(contents.server) or [render.part(contents, MAILSERVER)],
             database=next(iter(resources_of(MARIADB.agent.name)), None),
             needs_database=site_survey.needs_database,
-            mta=next(iter(resources_of(POSTFIX.agent.name) or general_mta), None),
-            sync=f"{listed.group}_config", mirror=drbd.NAME if self.disks.mirrored else "",
+            mta=next(iter(resources_of(POSTFIX.agent.name) or generic_mta), None),
+            sync=f"{contents.group}_config", mirror=drbd.NAME if self.disks.mirrored else "",
             backing=self.disks.named if self.disks.mirrored else {},
-            gateway=corosync.gateway(active), contents=listed)
+            gateway=corosync.gateway(active), contents=contents)
 
     def _ask_address(self, group: str, site_survey: SiteSurvey) -> Primitive:
         """Return the resource for the floating address."""

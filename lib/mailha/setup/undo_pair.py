@@ -47,11 +47,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
 
 
 def follow(machine: Machine, terminal: Terminal) -> None:
-    """Show the output of the unit, and then the remaining manual work. Raises errors.Failed."""
+    """Show the output of mailha-task.service, then the manual work. Raises errors.Failed."""
     single_machine = dissolve.read(machine)
     task.follow(machine, terminal, ARGUMENTS)
     if single_machine is None:
-        return      # the unit was at its last step
+        return      # the last step had already removed the plan, so the details are unknown
     terminal.say()
     terminal.say(f"{single_machine.title} is running on {single_machine.node} alone, at "
                  f"{single_machine.address}, and listens on port "

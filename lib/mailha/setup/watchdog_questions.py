@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that asks for the watchdog, in a new pair and in a running one."""
+"""The part of ``mailha setup`` that asks for the watchdog, in a new pair and in a running one.
+
+When the nodes lose contact, a tie-breaker decides which one resets itself. The "kind" of watchdog
+names that tie-breaker: a witness (a third machine that runs corosync-qnetd), or an sbd disk.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 from mailha.sync import peers
 
 ANSWER, SBD_DISK, SOFTDOG = "watchdog", "sbd-disk", "softdog"
+"""The names of three answers."""
 
 TIE_BREAKERS = {WITNESS: "the witness", DISK: "the sbd disk"}
 
@@ -33,21 +38,22 @@ def validate_kind(text: str) -> str:
     return "" if text in KINDS else f"'{text}' is not one of {', '.join(KINDS)}"
 
 
-def differs(given: dict[str, str], site: Site, node: SiteNode) -> bool:
+def differs(answers: dict[str, str], site: Site, node: SiteNode) -> bool:
     """Return True if the answers file asks for a different watchdog from the one the pair has.
 
-    A witness that is not voting also counts as a difference, because it may have been reinstalled.
+    A witness that is not voting also counts as a difference: it may have been reinstalled, and must
+    then be set up again.
     """
-    kind = given.get(ANSWER, "")
-    if not kind and not given.get(WITNESS) and not given.get(SBD_DISK):
+    kind = answers.get(ANSWER, "")
+    if not kind and not answers.get(WITNESS) and not answers.get(SBD_DISK):
         return False
     current = watchdog.read_config(node)
     kind = kind or current.kind
     if kind != current.kind or kind != (site.watchdog or NONE):
         return True
     if kind == WITNESS:
-        return given.get(WITNESS, "") not in ("", current.witness) or not witness.has_vote(node)
-    return kind == DISK and given.get(SBD_DISK, "") not in ("", current.disk)
+        return answers.get(WITNESS, "") not in ("", current.witness) or not witness.has_vote(node)
+    return kind == DISK and answers.get(SBD_DISK, "") not in ("", current.disk)
 
 
 class WatchdogQuestions:
@@ -66,34 +72,35 @@ class WatchdogQuestions:
         self._site = site
         self._is_new = is_new
 
-    def _answer(self, name: str, text: str, default: str, check: Check) -> str:
+    def _ask(self, name: str, text: str, default: str, check: Check) -> str:
         if not self._is_new:
             self._questions.forget(name)      # the default comes from the running pair
         return self._questions.ask(name, text, default, check)
 
-    def choose(self, begun: WatchdogConfig | None = None, *, ask: bool = True) -> WatchdogConfig:
-        """Return the chosen watchdog. The CA certificate of a witness is fetched later.
+    def choose(self, unfinished: WatchdogConfig | None = None, *,
+               ask: bool = True) -> WatchdogConfig:
+        """Return the chosen watchdog. reach_witness() later adds the witness's CA certificate.
 
-        begun: the watchdog that an unfinished change has chosen.
-        ask: ask even if `begun` is given.
+        unfinished: the watchdog that an unfinished change has chosen.
+        ask: ask even if `unfinished` is given.
 
         Raises errors.Failed.
         """
         current = watchdog.read_config(self._nodes[0])
-        if begun and not ask:
-            return begun
-        previous = begun or current
-        disks = [] if self._site.mirror else [
+        if unfinished and not ask:
+            return unfinished
+        previous = unfinished or current
+        usable_disks = [] if self._site.mirror else [
             name for name in disk.shared_disks(self._nodes)
             if not watchdog.validate_disk(self._site, self._nodes, name)]
-        default = DISK if disks else WITNESS
+        default = DISK if usable_disks else WITNESS
         if not self._questions.is_unattended:
             self._terminal.items([
                 *[(f"  {DISK}", "sbd on a second, small shared disk")]
                 * (not self._site.mirror),
                 (f"  {WITNESS}", "the vote of a third machine, which may be small"),
                 (f"  {NONE}", "no watchdog")])
-        kind = self._answer(
+        kind = self._ask(
             ANSWER, "tie-breaker that decides which node resets itself",
             default if self._is_new and previous.kind == NONE else previous.kind,
             lambda text: validate_kind(text) or (
@@ -106,10 +113,10 @@ class WatchdogQuestions:
         self._explain(kind)
         planned = WatchdogConfig(kind, softdog=self._ask_softdog(previous))
         if kind == DISK:
-            planned.disk = self._ask_disk(current.disk, previous.disk, disks)
+            planned.disk = self._ask_disk(current.disk, previous.disk, usable_disks)
         else:
-            planned.witness = self._answer(WITNESS, "address of the witness", previous.witness,
-                                           self._validate_witness)
+            planned.witness = self._ask(WITNESS, "address of the witness", previous.witness,
+                                        self._validate_witness)
             planned.authority = previous.authority if previous.witness == planned.witness else ""
         return planned
 
@@ -128,28 +135,30 @@ class WatchdogQuestions:
     def _ask_softdog(self, previous: WatchdogConfig) -> list[str]:
         """Return the nodes that get softdog. Raises errors.Failed unless that is accepted."""
         softdog_nodes = [node for node in self._nodes if needs_softdog(node)]
-        new = [node.name for node in softdog_nodes
-               if node.name not in previous.softdog and not node.exists(MODULES)]
-        if new and not self._questions.agree(
-                SOFTDOG, f"{' and '.join(new)}: there is no hardware watchdog. softdog is a kernel "
+        unconfirmed = [node.name for node in softdog_nodes
+                       if node.name not in previous.softdog and not node.exists(MODULES)]
+        if unconfirmed and not self._questions.agree(
+                SOFTDOG,
+                f"{' and '.join(unconfirmed)}: there is no hardware watchdog. softdog is a kernel "
                 "timer, and cannot reset a machine whose kernel hangs. Use softdog",
                 given="no"):
-            raise FatalError(f"there is no hardware watchdog on {' and '.join(new)}",
+            raise FatalError(f"there is no hardware watchdog on {' and '.join(unconfirmed)}",
                              remedy="enable it in the firmware, or add one to the virtual machine; "
                                     f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
                                     "hangs")
         return [node.name for node in softdog_nodes]
 
-    def _ask_disk(self, current: str, previous: str, free: Sequence[str]) -> str:
+    def _ask_disk(self, disk_in_use: str, previous_choice: str, free: Sequence[str]) -> str:
         """Ask for the sbd disk. If it holds data, the administrator must type its name again."""
         cluster.require_agents(self._nodes, [f"stonith:{SBD}"])
         # An unattended run erases only a disk that the answers file names.
-        default = previous or ("" if self._questions.is_unattended else next(iter(free), ""))
-        device = self._answer(
+        default = previous_choice or ("" if self._questions.is_unattended else next(iter(free), ""))
+        device = self._ask(
             SBD_DISK, "disk for sbd; it is erased", default,
-            lambda text: f"sbd already uses {current}; turn the watchdog off first"
-            if current not in ("", text) else watchdog.validate_disk(self._site, self._nodes, text))
-        for node in self._nodes if device != current else ():
+            lambda text: f"sbd already uses {disk_in_use}; turn the watchdog off first"
+            if disk_in_use not in ("", text)
+            else watchdog.validate_disk(self._site, self._nodes, text))
+        for node in self._nodes if device != disk_in_use else ():
             if content := disk.describe_contents(node, device, "", disk.SCAN_SECONDS):
                 content = "a mailha mail disk" if content == disk.LABEL else content
                 self._terminal.warn(f"{device} on {node.name} holds {content}; all of it would be "
