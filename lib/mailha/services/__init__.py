@@ -17,11 +17,11 @@ banners              the banner check for each protocol, and its timeouts
 http_request         an HTTP request to a local service
 restarts             services that systemd restarts individually
 disk_hang            when an unresponsive disk counts as failed
-guards               the drop-ins that keep units from running outside the cluster
-records              locks and the record of the active group, in /run
+guards               the systemd drop-ins that keep units from running outside the cluster
+records              files in /run: locks, and the list of services that a resource has started
 grace_period         how long a fault has lasted, across monitors
 managers             what runs the processes: systemd or the agent
 synchronous          synchronous writes for mail servers that do not call fsync
 contents             what moves with the mail in a pair built by `mailha setup`
-updating             services that are down during a package update
+updating             tolerating services that are down during a package update
 """

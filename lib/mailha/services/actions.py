@@ -13,16 +13,18 @@ from mailha.services.start import start
 from mailha.services.stop import stop
 
 
-def actions(server: Callable[[Call, Machine], MailServer], *, to_start: int, to_stop: int,
+def actions(server_class: Callable[[Call, Machine], MailServer], *, to_start: int, to_stop: int,
             to_answer: int = 60) -> tuple[Action, ...]:
     """Return the actions of an agent with their recommended timeouts, in seconds.
 
-    server: the MailServer subclass. Its agent must have the 'require_stonith' and 'manual_node'
-        parameters. It also needs 'data_dir', unless it passes a directory to VersionCheck.
-    to_answer: the timeout for the monitor that checks banners.
+    server_class: the MailServer subclass. Its agent must have the 'require_stonith' and
+        'manual_node' parameters. The agent also needs 'data_dir', unless the subclass passes a
+        directory to VersionCheck.
+    to_start, to_stop: the timeouts of the start and stop actions.
+    to_answer: the timeout of the monitor at depth 10, which checks banners.
     """
     def run(action: Callable[[MailServer], None]) -> Callable[[Call, Machine], None]:
-        return lambda call, machine: action(server(call, machine))
+        return lambda call, machine: action(server_class(call, machine))
 
     return (Action("start", run(start), timeout=to_start),
             Action("stop", run(stop), timeout=to_stop),

@@ -44,8 +44,9 @@ _QUIT_COMMANDS = {"lmtp": b"QUIT\r\n", "smtp": b"QUIT\r\n", "imap": b"a LOGOUT\r
 # PostgreSQL's protocol 3.0 (protocol-message-formats.html): the first message has no type.
 _VERSION_3 = 196608
 # This user exists in every PostgreSQL installation, so no failed login is logged. We disconnect
-# when the server asks for the password, which it treats as a cancelled login.
+# when the server asks for the password, and the server treats that as a cancelled login.
 _USER = b"postgres"
+# The SQLSTATE cannot_connect_now.
 _STARTING_UP = b"57P03"
 
 # The milter protocol as Postfix speaks it (mfdef.h): version 6 with all actions and steps.
@@ -78,21 +79,21 @@ def has_banner(service: Service) -> bool:
 
 
 def check(machine: Machine, service: Service, timeout: float,
-          without: Collection[str] = ()) -> None:
+          skipped_protocols: Collection[str] = ()) -> None:
     """Raise BadBanner unless the service sends a valid banner at every address.
 
     The error message includes the service, the address and the reply.
 
     timeout: the total time for all addresses, in seconds.
-    without: protocols to skip.
+    skipped_protocols: the protocols whose banners are not checked.
     """
     deadline = machine.clock.monotonic() + timeout
     checked = set()
     for listening in (*service.listens, *service.extra_banners):
-        # "*:236 127.0.0.1:236" is checked only once.
+        # A service that listens on both *:236 and 127.0.0.1:236 is checked only once.
         host = reachable_address(machine, listening.host, listening.port)
         key = (listening.protocol, host, listening.port)
-        if listening.protocol in _DIALOGUES and listening.protocol not in without \
+        if listening.protocol in _DIALOGUES and listening.protocol not in skipped_protocols \
                 and key not in checked:
             checked.add(key)
             _check_address(machine, service, listening, host,
@@ -103,7 +104,7 @@ def reachable_address(machine: Machine, host: str, port: int) -> str:
     """Return an address at which this node can reach a listener.
 
     If the host is ANY_ADDRESS, prefer loopback, because a firewall (such as bm-iptables) may block
-    every other address. Otherwise use the address that the listener is bound to.
+    every other address. If nothing listens on loopback, use the address of the first listener.
     """
     if host != ANY_ADDRESS:
         return {"*": "127.0.0.1", "": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(
@@ -122,20 +123,20 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
                                     else str(listening))
     deadline = machine.clock.monotonic() + timeout
 
-    def left() -> float:
+    def time_left() -> float:
         return max(0.1, deadline - machine.clock.monotonic())
 
     try:
         endpoint = (host, listening.port) if listening.port else host
         with machine.sockets.connect(endpoint, timeout) as connection:
             if listening.protocol in ("postgresql", "milter"):
-                problem = probe_postgresql(connection, left) \
-                    if listening.protocol == "postgresql" else probe_milter(connection, left)
+                problem = probe_postgresql(connection, time_left) \
+                    if listening.protocol == "postgresql" else probe_milter(connection, time_left)
                 if problem:
                     raise BadBanner(f"{name} {problem}",
                                     "starting" if problem.startswith("reports") else "answer")
             elif listening.protocol != "connect":
-                _check_first_line(connection, listening.protocol, name, left)
+                _check_first_line(connection, listening.protocol, name, time_left)
     except ConnectionFailed as error:
         if error.cause == "timeout":
             raise BadBanner(f"{name} accepts connections but sends no banner within "
@@ -143,12 +144,13 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
         raise BadBanner(f"{name} does not respond: {error.reason}", error.cause) from None
 
 
-def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: TimeLeft) -> None:
+def _check_first_line(connection: ClientSocket, protocol: str, name: str,
+                      time_left: TimeLeft) -> None:
     """Raise BadBanner unless the first line of the reply is valid. Raises ConnectionFailed."""
     request, expected = _DIALOGUES[protocol]
     if request:
-        connection.send(request, left())
-    line = connection.receive_line(left())
+        connection.send(request, time_left())
+    line = connection.receive_line(time_left())
     reply = _printable(line)
     if not line.startswith(expected):
         raise BadBanner(f"{name} replies '{reply}', expected '{expected.decode()}'")
@@ -158,19 +160,19 @@ def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: 
                                              and int(status[0]) < first_bad_status):
         raise BadBanner(f"{name} replies '{reply}', so it is not available")
     if protocol in _QUIT_COMMANDS:
-        _quit(connection, _QUIT_COMMANDS[protocol], left)
+        _quit(connection, _QUIT_COMMANDS[protocol], time_left)
 
 
-def _quit(connection: ClientSocket, command: bytes, left: TimeLeft) -> None:
+def _quit(connection: ClientSocket, command: bytes, time_left: TimeLeft) -> None:
     """Send the quit command, then wait up to one second for the service to close the connection.
 
-    Kopano logs an error if the client disconnects earlier (measured). The banner was valid, so
-    errors are ignored.
+    Kopano logs an error if the client disconnects first (measured). Connection errors are ignored
+    here, because the banner was already valid.
     """
-    end = max(0.1, left() - 1.0)
+    time_to_keep = max(0.1, time_left() - 1.0)
     try:
         connection.send(command, 1.0)
-        while left() > end and connection.receive(4096, left() - end):
+        while time_left() > time_to_keep and connection.receive(4096, time_left() - time_to_keep):
             pass
     except ConnectionFailed:
         pass
@@ -181,25 +183,26 @@ def _printable(line: bytes) -> str:
     return errors.one_line(line[:160].decode("utf-8", "replace"))[:160]
 
 
-def probe_postgresql(connection: ClientSocket, left: TimeLeft) -> str:
+def probe_postgresql(connection: ClientSocket, time_left: TimeLeft) -> str:
     """Send a startup message to PostgreSQL. Return the problem with its reply, or "".
 
     A password request counts as success, and so does a refusal of this user or address. Only
     SQLSTATE 57P03 (starting up, shutting down or recovering) means that no client can connect.
     Raises ConnectionFailed.
     """
-    names = b"user\0" + _USER + b"\0database\0" + _USER + b"\0application_name\0mailha\0\0"
-    connection.send((8 + len(names)).to_bytes(4, "big") + _VERSION_3.to_bytes(4, "big") + names,
-                    left())
-    head = _receive_exactly(connection, 5, left)
+    parameters = b"user\0" + _USER + b"\0database\0" + _USER + b"\0application_name\0mailha\0\0"
+    connection.send((8 + len(parameters)).to_bytes(4, "big") + _VERSION_3.to_bytes(4, "big")
+                    + parameters,
+                    time_left())
+    head = _receive_exactly(connection, 5, time_left)
     kind, length = head[:1], int.from_bytes(head[1:], "big")
     if kind not in (b"R", b"E") or not 4 <= length <= _MAX_REPLY_SIZE:
         return f"replies {head!r}, which is not the PostgreSQL protocol"
-    body = _receive_exactly(connection, length - 4, left)
+    body = _receive_exactly(connection, length - 4, time_left)
     if kind == b"R":
         if body[:4] == bytes(4):
             # The login succeeded without a password, so send Terminate.
-            connection.send(b"X" + (4).to_bytes(4, "big"), left())
+            connection.send(b"X" + (4).to_bytes(4, "big"), time_left())
         return ""
     fields = {field[:1]: field[1:] for field in body.split(b"\0") if field}
     if fields.get(b"C") == _STARTING_UP:
@@ -208,19 +211,19 @@ def probe_postgresql(connection: ClientSocket, left: TimeLeft) -> str:
     return ""
 
 
-def probe_milter(connection: ClientSocket, left: TimeLeft) -> str:
+def probe_milter(connection: ClientSocket, time_left: TimeLeft) -> str:
     """Negotiate with a milter as Postfix does. Return the problem with its reply, or "".
 
     Raises ConnectionFailed.
     """
-    connection.send(_packet(_NEGOTIATE + _OFFER), left())
-    length = int.from_bytes(_receive_exactly(connection, 4, left), "big")
+    connection.send(_packet(_NEGOTIATE + _OFFER), time_left())
+    length = int.from_bytes(_receive_exactly(connection, 4, time_left), "big")
     if not 1 <= length <= _MAX_REPLY_SIZE:
         return "does not reply in the milter protocol"
-    reply = _receive_exactly(connection, length, left)
+    reply = _receive_exactly(connection, length, time_left)
     if reply[:1] != _NEGOTIATE:
         return f"replies {reply[:1]!r} to the milter negotiation"
-    connection.send(_packet(_QUIT), left())
+    connection.send(_packet(_QUIT), time_left())
     return ""
 
 
@@ -229,77 +232,79 @@ def _packet(content: bytes) -> bytes:
     return len(content).to_bytes(4, "big") + content
 
 
-def _receive_exactly(connection: ClientSocket, count: int, left: TimeLeft) -> bytes:
+def _receive_exactly(connection: ClientSocket, count: int, time_left: TimeLeft) -> bytes:
     """Return exactly `count` bytes.
 
     Raises ConnectionFailed on any error, including a connection that is closed too early.
     """
     received = b""
     while len(received) < count:
-        piece = connection.receive(count - len(received), left())
+        piece = connection.receive(count - len(received), time_left())
         if not piece:
             raise ConnectionFailed("it closed the connection without a reply", "closed")
         received += piece
     return received
 
 
-# Banner checks in a deep monitor
+# Banner checks in a monitor at depth 10 and above
 
 # How long a failed banner check is retried, in seconds. Kopano's dagent briefly replies 421 after
 # its server or the database comes back, and a JVM on a loaded node does not respond during garbage
-# collection. A restart would only add to the load. The shorter timeout applies if the service is no
-# longer listening, because that means it is down.
-BANNER_TIMEOUT = 20.0
-LISTENER_TIMEOUT = 5.0
-PAUSE = 0.5
+# collection. Restarting such a service would only add to the load.
+RETRY_TIMEOUT = 20.0
+# Replaces RETRY_TIMEOUT for services that no longer listen: those are down, not merely slow.
+RETRY_TIMEOUT_IF_DOWN = 5.0
+# Seconds between two retries.
+RETRY_PAUSE = 0.5
 
 # The services that failed the banner check, each with its error.
 BadBanners = list[tuple[Service, BadBanner]]
 
 
 def check_all(call: Call, machine: Machine, services: list[Service],
-              without: tuple[str, ...] = ()) -> BadBanners:
+              skipped_protocols: tuple[str, ...] = ()) -> BadBanners:
     """Check the banners of the services. Return those that fail, each with its error.
 
-    without: protocols to skip.
+    skipped_protocols: the protocols whose banners are not checked.
     """
     checkable = [service for service in services if has_banner(service)]
-    bad = []
+    failures = []
     for number, service in enumerate(checkable):
         # The services share half of the remaining time; the other half is for retries. The minimum
-        # is small, so that a dozen unresponsive services cannot exceed the timeout.
+        # share is small, so that a dozen unresponsive services cannot make the monitor time out.
         share = max(0.1, min(10.0, call.time_left() / 2 / (len(checkable) - number)))
         try:
-            check(machine, service, share, without)
+            check(machine, service, share, skipped_protocols)
         except BadBanner as error:
-            bad.append((service, error))
-    return bad
+            failures.append((service, error))
+    return failures
 
 
-def retry(call: Call, machine: Machine, bad: BadBanners, without: tuple[str, ...] = ()
+def retry(call: Call, machine: Machine, failures: BadBanners,
+          skipped_protocols: tuple[str, ...] = ()
           ) -> BadBanners:
     """Retry the failed banner checks for a while. Return those that still fail."""
     begin, limit = machine.clock.monotonic(), call.time_left() / 2
-    while bad and machine.clock.monotonic() < begin + min(limit, _retry_timeout(bad)):
-        machine.clock.sleep(PAUSE)
-        bad = check_all(call, machine, [service for service, _ in bad], without)
-    return bad
+    while failures and machine.clock.monotonic() < begin + min(limit, _retry_timeout(failures)):
+        machine.clock.sleep(RETRY_PAUSE)
+        failures = check_all(call, machine, [service for service, _ in failures], skipped_protocols)
+    return failures
 
 
-def _retry_timeout(bad: BadBanners) -> float:
+def _retry_timeout(failures: BadBanners) -> float:
     """Return how long to keep retrying, in seconds."""
-    gone = all(error.cause in ("refused", "missing") for _, error in bad)
-    return LISTENER_TIMEOUT if gone else BANNER_TIMEOUT
+    none_listening = all(error.cause in ("refused", "missing") for _, error in failures)
+    return RETRY_TIMEOUT_IF_DOWN if none_listening else RETRY_TIMEOUT
 
 
-def raise_if_bad(group: Group, bad: BadBanners, explain: Callable[[str], str] = str) -> None:
+def raise_if_bad(group: Group, failures: BadBanners, explain: Callable[[str], str] = str) -> None:
     """Raise errors.Failed if a required service failed, errors.Degraded if only optional ones did.
 
     explain: a function that can add details to the errors.Failed message.
     """
-    if not bad:
+    if not failures:
         return
-    text = "; ".join(error.reason for _, error in bad)
-    if not any(group.required(service) for service, _ in bad):
+    text = "; ".join(error.reason for _, error in failures)
+    if not any(group.required(service) for service, _ in failures):
         raise errors.Degraded(f"optional services do not respond: {text}")
     raise errors.Failed(explain(text))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The list of units, directories, files and packages that move with the mail.
 
-The list is kept in a file on each node rather than in a resource parameter, because a parameter
-change makes Pacemaker restart the resource and every resource after it. `mailha setup` writes the
-file. The agents and config-sync read it.
+These things together are called the site. The list is kept in a file on each node rather than in a
+resource parameter, because a parameter change makes Pacemaker restart the resource and every
+resource after it. `mailha setup` writes the file. The agents and config-sync read it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ MOUNTS_AGENT, SERVICES_AGENT = "ocf:mailha:site-mounts", "ocf:mailha:site-servic
 
 SINGLE_UNIT = "mail-site.service"
 SINGLE_FILE = f"/etc/systemd/system/{SINGLE_UNIT}"
-"""Exists on the machine that keeps the site after `mailha setup --undo`."""
+"""The unit that starts the site without a cluster. This file exists only on the machine that keeps
+the site after `mailha setup --undo`.
+"""
 
 REHEARSAL = "/run/mailha/rehearsal"
 """Exists on a node while `mailha setup` is running the site there from a throwaway copy."""
@@ -58,7 +60,8 @@ class Contents(NamedTuple):
 
     units: the units that the site starts.
     guarded: every unit that must not start on the standby, including templates and services that
-        timers trigger. Each maps to the resource that allows it to start.
+        timers trigger. Each maps to the resource that must be active for the unit to start; a
+        systemd drop-in enforces that (mailha.services.guards).
     mounts: for each directory, its source on the mail disk.
 
     files: the paths that config-sync copies in addition to /etc and /usr/local. A directory ends
@@ -107,7 +110,9 @@ class Contents(NamedTuple):
         """Return the text of FILE."""
         members = {**self._asdict(), "units": [unit._asdict() for unit in self.units]}
         if not self.address6:
-            del members["address6"]     # `mailha check` compares the text with an earlier release's
+            # `mailha check` compares this text between the nodes, and a node with an earlier
+            # release does not write the key.
+            del members["address6"]
         return json.dumps({"format": FORMAT, **members}, indent=1) + "\n"
 
 

@@ -49,39 +49,41 @@ class NotMounted(errors.Failed):
 def require(machine: Machine, directory: str, *, timeout: float) -> str:
     """Check that the data is mounted at a directory, and return the mount point.
 
-    Mail software creates missing directories. On an empty mount point, Kopano creates a new
-    attachments directory on the system disk, and after the next failover the mail is split between
-    two disks.
+    This is needed because mail software creates missing directories. On an empty mount point,
+    Kopano creates a new attachments directory on the system disk, and after the next failover the
+    mail is split between two disks.
 
-    The directory must be writable. It must either contain MARKER or be a mount point, other than a
-    bind mount from the root file system. Symbolic links are followed only on local file systems.
+    The directory must be writable. It must either contain the MARKER file or be a mount point. A
+    bind mount from the root file system does not count as a mount point. Symbolic links are
+    followed only on local file systems.
 
     timeout: the timeout for each disk access, in seconds.
 
     Raises NotMounted, errors.Failed for an invalid path, or mailha.node.paths.DiskTimedOut.
     """
-    real = paths.resolve(machine, directory, timeout=timeout,
-                         accept=lambda mount: mounts.is_local(mount)
-                         or mount.mount_point == mounts.normalize_path(directory))
+    real_path = paths.resolve(machine, directory, timeout=timeout,
+                              accept=lambda mount: mounts.is_local(mount)
+                              or mount.mount_point == mounts.normalize_path(directory))
     table = mounts.mounts(machine)
-    mount = table.find(real)
-    name = f"'{directory}'" if real == directory else f"'{directory}' (resolves to '{real}')"
-    if mount.mount_point != real and not _is_marked(machine, real, timeout):
+    mount = table.find(real_path)
+    name = f"'{directory}'" if real_path == directory \
+        else f"'{directory}' (resolves to '{real_path}')"
+    if mount.mount_point != real_path and not _is_marked(machine, real_path, timeout):
         alternative = "" if mount.mount_point == "/" \
-            else f", or, if this is the data disk, create '{real}/{MARKER}'"
+            else f", or, if this is the data disk, create '{real_path}/{MARKER}'"
         raise NotMounted(
             f"{name} is not a mount point: it is on {mount.source} ({mount.fstype}), mounted at "
             f"'{mount.mount_point}', and has no file {MARKER}",
             remedy="let the cluster mount the data there first (ocf:heartbeat:Filesystem, earlier "
                    f"in the group){alternative}")
-    if mount.mount_point == real != "/" and mount.device == table.find("/").device \
-            and not _is_marked(machine, real, timeout):
+    if mount.mount_point == real_path != "/" and mount.device == table.find("/").device \
+            and not _is_marked(machine, real_path, timeout):
         raise NotMounted(
             f"{name} is a bind mount of '{mount.root}' from this node's root file system: it was "
             "bound before the data disk was mounted",
             remedy="let the cluster mount the disk first and then bind the directory "
                    "(ocf:heartbeat:Filesystem for both, not /etc/fstab), or, if the data is "
-                   f"meant to be on the system disk, create '{real}/{MARKER}'")
+                   f"meant to be on the system disk, create '{real_path}/{MARKER}'")
     if mount.read_only:
         raise NotMounted(f"{name} is mounted read-only from {mount.source}",
                          remedy="find the cause in the kernel log, check the file system, and "
@@ -103,13 +105,14 @@ def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
         raise NotMounted(f"cannot access '{directory}': {error.reason}") from None
 
 
-def find_full(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
+def find_full(machine: Machine, directories_to_check: Iterable[str],
+              timeout: float) -> errors.Degraded | None:
     """Write to each directory, and return a finding for the first full one; None if none is full.
 
-    Cyrus and Kopano refuse mail (451) only when a write fails. Postfix refuses all mail when the
-    free space for its queue is less than 1.5 times message_size_limit (queue_minfree in
-    postconf(5)). The limit used here is a size rather than a percentage, because one percent of a
-    large disk lasts for months.
+    A directory is full if a write fails for lack of space, because Cyrus and Kopano then refuse
+    mail (451). It is also full if less than MIN_FREE is left, because Postfix already refuses all
+    mail at that point (queue_minfree in postconf(5)). MIN_FREE is a size rather than a percentage,
+    because one percent of a large disk lasts for months.
 
     A directory that cannot be tested, for example on NFS with quotas, counts as not full.
 
@@ -117,7 +120,7 @@ def find_full(machine: Machine, where: Iterable[str], timeout: float) -> errors.
 
     Raises mailha.node.paths.DiskTimedOut or ChildFailed.
     """
-    places = list(where)
+    places = list(directories_to_check)
 
     def check_all() -> bytes:
         for place in places:
@@ -138,8 +141,9 @@ def find_full(machine: Machine, where: Iterable[str], timeout: float) -> errors.
 def probe_write(machine: Machine, path: str, *, timeout: float, mount_point: str) -> str:
     """Write to the disk that holds a path. Return a warning if the disk is full, otherwise "".
 
-    A failed disk may serve reads from the cache for hours, and /proc and /sys do not show the
-    failure. Unlike find_full(), this function treats every write error as a disk failure.
+    Only a write reveals a failed disk: reads may be served from the cache for hours, and /proc and
+    /sys do not show the failure. Unlike find_full(), this function treats every write error other
+    than a lack of space as a disk failure.
 
     If path is a file or does not exist, the nearest directory above it is used, up to mount_point.
     The timeout is in seconds.
@@ -186,11 +190,12 @@ def _full_message(directory: str, reason: str) -> str:
 def _why_full(directory: str) -> str:
     """Return why the directory is full, "" if it is not. Raises OSError for an I/O error."""
     try:
-        user = _user_of(directory)
+        uid = _user_of(directory)
         usage = os.statvfs(directory)
-        # Some blocks are reserved for root, and BlueMind's core writes mail as root.
-        free = (usage.f_bavail if user else usage.f_bfree) * usage.f_frsize
-        return f"{free >> 20} MiB left" if free < MIN_FREE else _write(directory, user)
+        # Some blocks are reserved for root. They count as free only if root writes the mail, as
+        # BlueMind's core does.
+        free = (usage.f_bavail if uid else usage.f_bfree) * usage.f_frsize
+        return f"{free >> 20} MiB left" if free < MIN_FREE else _write(directory, uid)
     except OSError as error:
         if error.errno == errno.EIO:
             raise
@@ -200,7 +205,8 @@ def _why_full(directory: str) -> str:
 def _user_of(directory: str) -> int:
     """Return the uid that writes to the directory: the first owner other than root, else 0.
 
-    The top directory of a disk usually belongs to root, so its entries are checked as well.
+    That owner is usually the directory's own. But the top directory of a disk tends to belong to
+    root, so the owners of its entries are checked as well.
     """
     owner = os.stat(directory).st_uid
     with os.scandir(directory) as entries:
@@ -212,7 +218,7 @@ def _user_of(directory: str) -> int:
     return owner
 
 
-def _write(directory: str, user: int, allow_named: bool = False) -> str:
+def _write(directory: str, uid: int, allow_named: bool = False) -> str:
     """Write and sync a temporary file as the user. Return why the disk is full, "" if it is not.
 
     allow_named: see _open_temporary().
@@ -223,13 +229,13 @@ def _write(directory: str, user: int, allow_named: bool = False) -> str:
     try:
         file = _open_temporary(directory, allow_named)
         if file is not None:
-            _become(user, file)
+            _switch_to_user(uid, file)
             os.posix_fallocate(file, 0, _TEST_SIZE)
             os.write(file, bytes(_BLOCK_SIZE))
             os.fsync(file)
     except OSError as error:
         if error.errno == errno.EDQUOT:
-            return f"the quota of uid {user} is exceeded"
+            return f"the quota of uid {uid} is exceeded"
         if error.errno == errno.ENOSPC:
             return "cannot create any more files"
         raise
@@ -241,7 +247,7 @@ def _write(directory: str, user: int, allow_named: bool = False) -> str:
 
 
 def _open_temporary(directory: str, allow_named: bool) -> int | None:
-    """Open an unnamed file. Return None if another probe is creating the file right now.
+    """Open an unnamed file. Return None if another write test is using the named file right now.
 
     allow_named: on a file system without O_TMPFILE (GFS2, OCFS2), create a named file and unlink
         it at once.
@@ -251,7 +257,7 @@ def _open_temporary(directory: str, allow_named: bool) -> int | None:
     path = f"{directory}/{PROBE_PREFIX}{os.uname().nodename}"
     if allow_named:
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(path)         # left by a killed probe, possibly from an older release
+            os.unlink(path)         # left by a killed write test, possibly from an older release
     try:
         return os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
     except OSError as error:
@@ -267,12 +273,12 @@ def _open_temporary(directory: str, allow_named: bool) -> int | None:
     return file
 
 
-def _become(user: int, file: int) -> None:
+def _switch_to_user(uid: int, file: int) -> None:
     """Give the file to the user and switch to that uid, where permitted. Raises OSError."""
     try:
-        os.fchown(file, user, -1)
-        # Quotas do not apply to root, even if another user owns the file.
-        os.seteuid(user)
+        os.fchown(file, uid, -1)
+        # Quotas do not apply to root, even if another user owns the file, so write as that user.
+        os.seteuid(uid)
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EINVAL):
             raise

@@ -5,8 +5,9 @@ A mail server on a hung disk still sends its banner, but accepts no mail. So the
 the disk. It reports "degraded" for as long as the storage may need to recover, and then fails.
 
 No signal can kill a process that is waiting for the disk, so the stop will fail and the node will
-be fenced. Failing early lets the other node take over minutes sooner. A disk that is merely slow
-does not count as hung, because the process gets to run between writes.
+be fenced. The stop therefore fails early instead of using its whole timeout, and the other node
+takes over minutes sooner. A disk that is merely slow does not count as hung, because the process
+gets to run between writes.
 """
 
 from __future__ import annotations
@@ -26,32 +27,37 @@ from mailha.services import data, grace_period
 from mailha.services.health import Health
 
 DISK_TIMEOUT = 120.0
-"""Promise: a disk has at least this many seconds to recover. This is the open-iscsi default."""
+"""Guarantee: a disk has at least this many seconds to recover. This is open-iscsi's default."""
 
 MULTIPATH_TIMEOUT = 600.0
 """Replaces DISK_TIMEOUT with multipath, whose own limit (no_path_retry) is long or not set."""
 
-MIN_WAIT = 8.0
-"""Seconds that a stop waits for a thread in state D, even if the monitor has waited already."""
+MIN_WAIT_IN_STOP = 8.0
+"""Seconds that a stop waits for a thread in state D after a monitor has used up the storage
+timeout.
+"""
 
 UNRESPONSIVE_DIRECTORY = "/run/mailha/disk-silent"
 """Holds a file for each resource with an unresponsive disk, recording when the hang began."""
 
 EXPIRES_AFTER = 1800.0
-"""Seconds after which such a file is ignored as a leftover from maintenance mode."""
+"""Seconds after which such a file is ignored. Maintenance mode pauses the monitors, so the file
+may have outlived the hang.
+"""
 
-ISCSI = "/sys/class/iscsi_session"
-BLOCK = "/sys/block"
+ISCSI_SESSIONS = "/sys/class/iscsi_session"
+BLOCK_DEVICES = "/sys/block"
 
 _REMEDY = "check the kernel log and the storage"
 
 
 def storage_timeout(machine: Machine) -> float:
     """Return how many seconds this node's storage may take to recover or report an error."""
-    has_multipath = any(text(machine, f"{BLOCK}/{name}/dm/uuid").startswith("mpath-")
-                        for name in machine.files.names(BLOCK))
-    # The kernel's name for replacement_timeout.
-    limits = [text(machine, f"{ISCSI}/{name}/recovery_tmo") for name in machine.files.names(ISCSI)]
+    has_multipath = any(text(machine, f"{BLOCK_DEVICES}/{name}/dm/uuid").startswith("mpath-")
+                        for name in machine.files.names(BLOCK_DEVICES))
+    # recovery_tmo is the kernel's name for open-iscsi's replacement_timeout.
+    limits = [text(machine, f"{ISCSI_SESSIONS}/{name}/recovery_tmo")
+              for name in machine.files.names(ISCSI_SESSIONS)]
     return max([MULTIPATH_TIMEOUT if has_multipath else DISK_TIMEOUT,
                 *(float(limit) for limit in limits if limit.isdigit())])
 
@@ -62,14 +68,15 @@ def unresponsive_timer(call: Call, machine: Machine) -> grace_period.FaultTimer:
                                    EXPIRES_AFTER)
 
 
-def timeout_error(call: Call, machine: Machine, where: str, waited: float) -> errors.MailhaError:
+def timeout_error(call: Call, machine: Machine, directory_names: str,
+                  waited: float) -> errors.MailhaError:
     """Return the monitor's error for a disk that has not responded for `waited` seconds.
 
     This is errors.Degraded until the storage timeout has passed, and errors.Failed after that.
     """
-    duration = unresponsive_timer(call, machine).seconds(at_first=waited)
+    duration = unresponsive_timer(call, machine).seconds(initial_seconds=waited)
     limit = storage_timeout(machine)
-    reason = f"a disk has not responded for {duration:.0f} s: {where}"
+    reason = f"a disk has not responded for {duration:.0f} s: {directory_names}"
     if duration >= limit:
         return errors.Failed(reason, remedy=_REMEDY)
     return errors.Degraded(
@@ -106,8 +113,11 @@ class DiskWatch:
     def __init__(self, machine: Machine) -> None:
         self.timed_out = False
         self._machine = machine
-        # Killed processes are kept, because the main thread exits before a hung thread does.
+        # Processes stay in this table after they were killed: their main thread exits, so they no
+        # longer count as running, but a hung thread remains.
         self._processes: dict[tuple[int, int], tuple[Process, str]] = {}
+        # When each wait was first seen. The key includes the thread's context switch count, so a
+        # thread that has run in the meantime begins a new wait.
         self._since: dict[tuple[str, str, str], float] = {}
 
     def hung_services(self, states: Iterable[Health]) -> set[str]:
@@ -121,13 +131,14 @@ class DiskWatch:
         try:
             self._since = {wait: self._since.get(wait, now) for wait in self._waits()}
             limit = storage_timeout(self._machine)
-            # The monitors of all resources count, because fencing affects the whole node.
+            # A hang that any resource's monitor has seen counts, because fencing affects the whole
+            # node.
             self.timed_out = grace_period.longest(self._machine, UNRESPONSIVE_DIRECTORY,
                                                   EXPIRES_AFTER) >= limit
         except errors.Failed:
             return set()
         return {service for (service, _, _), since in self._since.items()
-                if now - since >= (MIN_WAIT if self.timed_out else limit)}
+                if now - since >= (MIN_WAIT_IN_STOP if self.timed_out else limit)}
 
     def _waits(self) -> Iterator[tuple[str, str, str]]:
         """Yield the service, thread ID and context switch count of each thread in state D."""

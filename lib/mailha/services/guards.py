@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The guard: a drop-in that keeps a managed unit from running outside the cluster.
+"""The guard: a systemd drop-in that keeps a managed unit from running outside the cluster.
+
+This has nothing to do with the fencing-guard resource.
 
 A unit can be started at boot, by another unit, by a package upgrade or by the administrator. It
-would then run at the same time as the cluster's instance and damage the data. With the guard, it
-can start only on a node that has the record of an active group (mailha.services.records).
+would then run at the same time as the cluster's instance and damage the data. With the guard, the
+unit can start only while /run/mailha/active/RESOURCE exists. The resource's start action writes
+that file, which is called the record (mailha.services.records).
 
-systemd skips a start whose condition is false, and reports success. The start action therefore
-verifies that the guard is in effect and that its condition is true. Otherwise the guard itself
-could block a legitimate start.
+If the guard's condition is false, systemd skips the start and still reports success, so a wrong
+guard could silently block a legitimate start. The start action therefore verifies that the guard
+is in effect and that its condition is true.
 """
 
 from __future__ import annotations
@@ -26,16 +29,17 @@ from mailha.services.service import Service
 DIRECTORY = "/etc/systemd/system"
 NAME = "zz-mailha.conf"
 
+# The beginning of a guard's first line. The name of the resource follows.
 MARK = "# mailha guard of the cluster resource "
 
-_BY_PACEMAKER = """\
+_RESTART_BY_PACEMAKER = """\
 [Service]
 # Pacemaker recovers; two that restart the same service work against each other.
 Restart=no
 # The agent escalates to SIGKILL itself: systemd's 90 s would cut a database upgrade.
 TimeoutStopSec=infinity
 """
-_BY_SYSTEMD = """\
+_RESTART_BY_SYSTEMD = """\
 # No other service needs it, so systemd restarts it alone. When it has died five times in ten
 # minutes, Pacemaker takes over.
 StartLimitIntervalSec=10min
@@ -134,13 +138,15 @@ def uninstall(machine: Machine, unit: str) -> bool:
 def owner(machine: Machine, unit: str) -> str:
     """Return the resource that owns the guard of the unit, or "" if the unit has no guard.
 
+    Return "?" if the guard does not name a resource.
+
     Raises errors.Failed if a guard cannot be read.
     """
     written = content(machine, unit)
     if written is None:
         return ""
-    first = written.partition("\n")[0]
-    return first[len(MARK):] if first.startswith(MARK) else "?"
+    first_line = written.partition("\n")[0]
+    return first_line[len(MARK):] if first_line.startswith(MARK) else "?"
 
 
 def content(machine: Machine, unit: str) -> str | None:
@@ -155,25 +161,25 @@ def content(machine: Machine, unit: str) -> str | None:
 
 
 def path_of(unit: str) -> str:
-    """Return the path of a unit's guard. Specify the unit by its real name, not by an alias."""
+    """Return the path of a unit's guard. The unit must be given by its real name, not an alias."""
     return f"{DIRECTORY}/{unit}.d/{NAME}"
 
 
 def text(resource: str, service: Service, mount_points: Sequence[str] = ()) -> str:
     """Return the guard text for one service of a resource. See install() for mount_points."""
-    # systemd waits 10 s longer than the agent, so that the agent kills first and logs it.
+    # systemd waits 10 s longer than the agent, so that the agent is the one to kill and to log it.
     stop_timeout = f"{service.effective_stop_timeout() + 10:g}" \
         if service.effective_stop_timeout() else "infinity"
     # Only a service that systemd restarts needs the mount conditions. For all other services the
     # agent checks the disks before it starts them.
     return condition(resource, mount_points if service.alone and service.touches_data else ()) + (
-        _BY_SYSTEMD.format(stop_timeout) if service.alone else _BY_PACEMAKER) + (
+        _RESTART_BY_SYSTEMD.format(stop_timeout) if service.alone else _RESTART_BY_PACEMAKER) + (
         _ENVIRONMENT.format(service.environment) if service.environment else "")
 
 
 def condition(resource: str, mount_points: Sequence[str] = ()) -> str:
     """Return the part of a guard that lets a unit start only where a resource is active."""
-    conditions = "\n".join([f"ConditionPathExists={_marker(resource)}", *(
+    conditions = "\n".join([f"ConditionPathExists={_record_path(resource)}", *(
         f"ConditionPathIsMountPoint={_escaped(path)}" for path in mount_points)])
     return f"""{MARK}{resource}
 # Only the cluster starts this unit: 'crm resource start' or 'pcs resource enable'.
@@ -191,11 +197,11 @@ def find_problem(machine: Machine, unit: Unit, resource: str) -> str:
         return "systemd does not see its condition, because it has not read the file"
     if unit.outdated:
         return "systemd has loaded an older version of the guard or of another file of the unit"
-    marker = _marker(resource)
+    record_path = _record_path(resource)
     conditions = conditions_of(machine, unit.files)
-    if marker not in conditions:
+    if record_path not in conditions:
         # "|" makes a condition one of several alternatives, and "!" negates it.
-        if any(value.lstrip("|! ") == marker for value in conditions):
+        if any(value.lstrip("|! ") == record_path for value in conditions):
             return "its condition is weakened by '|' or '!'"
         return "systemd does not see its condition"
     lines = (content(machine, unit.name) or "").splitlines()
@@ -209,13 +215,14 @@ def find_problem(machine: Machine, unit: Unit, resource: str) -> str:
 
 def is_conditional(machine: Machine, unit: Unit, resource: str) -> bool:
     """Return True if the unit still starts only where the resource is active."""
-    return _marker(resource) in conditions_of(machine, unit.files)
+    return _record_path(resource) in conditions_of(machine, unit.files)
 
 
 def conditions_of(machine: Machine, files: Iterable[str]) -> list[str]:
     """Return the effective values of ConditionPathExists= in the files of a unit.
 
-    systemctl does not show them. An empty condition resets all earlier ones (systemd.unit(5)).
+    The files are parsed because systemctl does not show the conditions. An empty condition resets
+    all earlier ones (systemd.unit(5)).
     """
     conditions: list[str] = []
     for path in files:
@@ -232,7 +239,7 @@ def conditions_of(machine: Machine, files: Iterable[str]) -> list[str]:
     return conditions
 
 
-def _marker(resource: str) -> str:
+def _record_path(resource: str) -> str:
     """Return the path of a resource's record, escaped for a unit file."""
     return _escaped(records.path_of(resource))
 

@@ -8,11 +8,13 @@ Each service is checked in this order:
 2. The processes in its cgroup. They determine whether anything is running.
 3. The identity of the processes. One must run the service's program, and must not be stopped by a
    signal (state T). A process that a debugger has paused (state t) counts as running. If the
-   service has helpers, that process must also use the service's configuration file.
+   service has helper programs (Service.helpers), that process must also use the service's
+   configuration file.
 4. Its sockets. One of those processes must be listening on each of the service's addresses.
 
-If systemd does not respond (it is restarting or hung), only checks 2 to 4 are made. Directly
-managed services get checks 3 and 4, beginning with the process that the start action recorded.
+If systemd does not respond (it is restarting or hung), only checks 2 to 4 are made. Services that
+the agent runs directly, without units, get checks 3 and 4. For them, the process that the start
+action recorded is tried first, and /proc is scanned only if that process is gone.
 """
 
 from __future__ import annotations
@@ -61,7 +63,7 @@ class Health(NamedTuple):
 
     @property
     def empty(self) -> bool:
-        """True if systemd treats the unit as running and will not start it, but it has no process.
+        """True if the unit has no process, yet systemd considers it started and ignores a start.
 
         A unit with RemainAfterExit, such as one generated from an init script, stays "active" after
         its daemons have died. A unit that is waiting for its automatic restart is "activating".
@@ -72,18 +74,18 @@ class Health(NamedTuple):
 
 
 def read_states(machine: Machine, group: Group, *, timeout: float, sockets: bool = True,
-                leaders: bool = False) -> list[Health]:
+                main_process_only: bool = False) -> list[Health]:
     """Return the state of each service, in the order of the group.
 
     timeout: the timeout for the queries to systemd, in seconds.
     sockets: also check the listening sockets. A stop needs only the processes.
-    leaders: for a service with helpers, read only its main process. A busy Cyrus server has
-        thousands of processes, and a monitor does not have time to read them all.
+    main_process_only: for a service with helpers, read only its main process. A busy Cyrus server
+        has thousands of processes, and a monitor does not have time to read them all.
 
     Raises errors.Failed if the kernel's tables cannot be read.
     """
     if group.manager == SYSTEMD:
-        states = _check_units(machine, group, timeout, leaders)
+        states = _check_units(machine, group, timeout, main_process_only)
     else:
         states = _check_direct_services(machine, group)
     if sockets:
@@ -137,19 +139,22 @@ def find_processes(machine: Machine, services: list[Service], *, tools: bool = F
         for program in service.search:
             result[service.name] += [process for process in running.get(program.path, [])
                                      if program.matches(process)]
-    mains = {service.main: service.name for service in services if service.main}
-    for main, processes in (machine.processes.find_java(mains) if mains else {}).items():
-        result[mains[main]] += processes
+    service_by_jvm_argument = {service.main: service.name for service in services if service.main}
+    for main, processes in (machine.processes.find_java(service_by_jvm_argument)
+                            if service_by_jvm_argument else {}).items():
+        result[service_by_jvm_argument[main]] += processes
     return result
 
 
 # Units, cgroups and processes
 
-def _check_units(machine: Machine, group: Group, timeout: float, leaders: bool) -> list[Health]:
+def _check_units(machine: Machine, group: Group, timeout: float,
+                 main_process_only: bool) -> list[Health]:
     """Return the state of each service from its unit, cgroup and processes.
 
-    An active unit whose cgroup contains the service needs no further query. The full properties are
-    queried only for the other units, because each such query costs as much as starting a process.
+    A cheap first query lists the active units, which is enough for every service that turns out to
+    be ready. The full properties are queried only for the other units, because each such query
+    costs as much as starting a process.
     """
     end = machine.clock.monotonic() + timeout
     ready: dict[str, Health] = {}
@@ -159,22 +164,23 @@ def _check_units(machine: Machine, group: Group, timeout: float, leaders: bool) 
                                         timeout=timeout)
         for service in group.services:
             if service.unit in active:
-                state = _check_unit(machine, service, active[service.unit], leaders)
+                state = _check_unit(machine, service, active[service.unit], main_process_only)
                 if state.is_ready:
                     ready[service.name] = state
-        unclear = [service.unit for service in group.services if service.name not in ready]
-        if unclear:
-            units = machine.systemd.units(unclear, timeout=end - machine.clock.monotonic())
+        units_to_query = [service.unit for service in group.services if service.name not in ready]
+        if units_to_query:
+            units = machine.systemd.units(units_to_query, timeout=end - machine.clock.monotonic())
     except SystemdUnavailable:
         # systemd does not respond while it restarts, but the services are not affected (Pacemaker
-        # pull requests 3880 and 3927). The cgroups remain valid in the meantime.
+        # pull requests 3880 and 3927). So judge them by their cgroups, which remain valid.
         pass
     return [ready.get(service.name)
-            or _check_unit(machine, service, units.get(service.unit), leaders)
+            or _check_unit(machine, service, units.get(service.unit), main_process_only)
             for service in group.services]
 
 
-def _check_unit(machine: Machine, service: Service, unit: Unit | None, leaders: bool) -> Health:
+def _check_unit(machine: Machine, service: Service, unit: Unit | None,
+                main_process_only: bool) -> Health:
     """Return the state of a service that runs in a unit."""
     # Read the cgroup of an inactive unit too, because KillMode=process leaves processes behind.
     path = default_path(service.unit) if unit is None else unit.control_group \
@@ -182,7 +188,7 @@ def _check_unit(machine: Machine, service: Service, unit: Unit | None, leaders: 
     processes: list[Process] = []
     for process in map(machine.processes.read, machine.cgroups.processes(path)):
         if process is not None and process.alive:
-            if leaders and service.helpers and _is_leader(service, process):
+            if main_process_only and service.helpers and _is_leader(service, process):
                 processes = [process]
                 break
             processes.append(process)
@@ -221,9 +227,9 @@ def _check_direct_services(machine: Machine, group: Group) -> list[Health]:
         process = machine.processes.read(pid) if pid else None
         if process is not None and process.alive and process.start_time == start_time:
             processes[service.name] = [process]
-    unknown = [service for service in group.services if service.name not in processes]
-    if unknown:
-        processes.update(find_processes(machine, unknown))
+    unrecorded = [service for service in group.services if service.name not in processes]
+    if unrecorded:
+        processes.update(find_processes(machine, unrecorded))
     return [_check_direct_service(service, processes[service.name]) for service in group.services]
 
 
@@ -244,7 +250,8 @@ def _check_processes(service: Service, unit: Unit | None, processes: list[Proces
         matching = [process for process in processes if process.runs(service.program)
                     and (not service.helpers or service.claims(process))]
         if not matching:
-            # This also happens for a moment between systemd's fork and exec.
+            # This also happens for a moment between systemd's fork and exec, so the phase is
+            # STARTING rather than BROKEN.
             return Health(service, STARTING, f"{service.program} is not running; the unit runs "
                           f"{_format_processes(processes)} instead", unit, processes)
     if service.leader and not any(process.executable.rpartition("/")[2] == service.leader
@@ -271,7 +278,7 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
     """Update the phase of each running service that lacks a socket or does not own it."""
     pipes: dict[str, list[int]] | None = None
     listeners: list[TcpListener] | None = None
-    for number, state in enumerate(states):
+    for index, state in enumerate(states):
         if not state.is_ready:
             continue
         expected: list[tuple[str, set[int]]] = []
@@ -283,8 +290,9 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
             for address in state.service.listens:
                 matching = [listener for listener in listeners
                             if listens(listener, address.host, address.port)]
-                # A socket that was created in the unit's cgroup belongs to the unit. Otherwise the
-                # open files of the processes must be read, and a JVM has hundreds.
+                # A socket that was created in the unit's cgroup belongs to the unit. For any other
+                # socket, the open files of the processes are searched below. That is slow, because
+                # a JVM has hundreds.
                 if not cgroup or all(listener.group != cgroup for listener in matching):
                     expected.append((str(address), {listener.inode for listener in matching}))
         if state.service.pipes:
@@ -296,27 +304,31 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
             continue
         missing = [name for name, inodes in expected if not inodes]
         if missing:
-            states[number] = state._replace(
+            states[index] = state._replace(
                 phase=STARTING, reason=f"it is not listening on {', '.join(missing)}")
             continue
-        foreign = _not_owned(machine, state.processes, expected)
-        if foreign and not any(map(machine.processes.is_same, state.processes)):
-            states[number] = state._replace(phase=STARTING, reason="it exited during the check")
-        elif foreign:
-            states[number] = state._replace(
-                phase=BROKEN, reason=f"another process is listening on {', '.join(foreign)}")
+        foreign_sockets = _find_foreign_sockets(machine, state.processes, expected)
+        if foreign_sockets and not any(map(machine.processes.is_same, state.processes)):
+            states[index] = state._replace(phase=STARTING, reason="it exited during the check")
+        elif foreign_sockets:
+            states[index] = state._replace(
+                phase=BROKEN,
+                reason=f"another process is listening on {', '.join(foreign_sockets)}")
 
 
 def _pipe_listeners(pipes: dict[str, list[int]], path: str) -> list[int]:
-    """Return the sockets listening at a path. With systemd, /var/run is always the same as /run."""
+    """Return the inodes of the unix sockets listening at a path.
+
+    The path is tried with both /run and /var/run, which are the same directory under systemd.
+    """
     if path in pipes:
         return pipes[path]
     alias = path[4:] if path.startswith("/var/run/") else "/var" + path
     return pipes.get(alias, []) if path.startswith(("/var/run/", "/run/")) else []
 
 
-def _not_owned(machine: Machine, processes: Sequence[Process],
-               expected: list[tuple[str, set[int]]]) -> list[str]:
+def _find_foreign_sockets(machine: Machine, processes: Sequence[Process],
+                          expected: list[tuple[str, set[int]]]) -> list[str]:
     """Return the names of the expected sockets that none of the processes owns."""
     all_inodes = set().union(*(inodes for _, inodes in expected))
     owned: set[int] = set()

@@ -57,7 +57,8 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
                 if (response.length or 0) > MAX_RESPONSE_SIZE:
                     raise InvalidHttpResponse()
                 # http.client does not report a connection that is closed within the headers, or
-                # before Content-Length is reached.
+                # before Content-Length is reached, so check both here. response.length is the
+                # number of bytes still missing.
                 if not stream.at_end:
                     body = response.read(MAX_RESPONSE_SIZE)
                     if not response.length:

@@ -20,25 +20,29 @@ from mailha.services.health import BROKEN, DOWN, STOPPING, Health
 from mailha.services.managers import CONT, KILL, TERM, Manager
 from mailha.services.service import Group, Service
 
-# Timeout for one banner check, in seconds. The check is retried rather than left waiting on an
-# unresponsive service, because another service may have died in the meantime.
+# Timeout for one banner check, in seconds. It is short and the check is repeated, so that the start
+# soon notices if another service dies in the meantime.
 BANNER_TIMEOUT = 2.0
 # Seconds after which the log reports which services are not ready yet.
 LOG_AFTER = 10.0
 # Seconds for which a pid file may be empty during a start. Services write it immediately.
-EMPTY_PID_FILE = 30.0
+EMPTY_PID_FILE_TIMEOUT = 30.0
 # Timeout for a query to systemd after the deadline, in seconds. It is short, because the failure
 # must still be reported in time.
 LAST_SYSTEMD_TIMEOUT = 0.5
 # The fraction of the remaining time that optional services may take.
 SHARE_OF_OPTIONAL = 0.25
-# The time between SIGTERM and SIGKILL for a process outside its unit: a maximum in seconds, and a
-# fraction of the remaining time.
-OUTSIDE_UNIT_TIMEOUT, SHARE_OF_OUTSIDE_UNIT = 30.0, 0.25
+# The time between SIGTERM and SIGKILL for a process outside its unit is this fraction of the
+# remaining time, but at most OUTSIDE_UNIT_TIMEOUT seconds.
+SHARE_OF_OUTSIDE_UNIT = 0.25
+OUTSIDE_UNIT_TIMEOUT = 30.0
 
 
 def _is_empty(machine: Machine, path: str) -> bool:
-    """Return True if the path is an empty file in /run. Other paths might be on a hung disk."""
+    """Return True if the path is an empty file in /run.
+
+    Files elsewhere are not read, because they might be on a hung disk.
+    """
     try:
         return path.startswith("/run/") and machine.files.read(path) == b""
     except (OSError, errors.Failed):
@@ -71,11 +75,11 @@ class Launcher:
         self._launched: set[str] = set()
         self._ready: set[str] = set()
         self._given_up: set[str] = set()
-        self._disk_full: set[str] = set()
+        self._waiting_for_space: set[str] = set()
         self._last_reason: dict[str, str] = {}
-        self._empty: set[str] = set()
-        self._active: set[str] = set()
-        self._without_pid: dict[str, float] = {}
+        self._seen_empty: set[str] = set()
+        self._seen_active: set[str] = set()
+        self._pid_file_empty_since: dict[str, float] = {}
         self._kill_times: dict[tuple[int, int], float] = {}
 
     def run(self) -> None:
@@ -90,16 +94,16 @@ class Launcher:
         try:
             for wave in self._group.waves():
                 self._start(wave)
-            self._check_all()
+            self._require_still_running()
         except errors.MailhaError:
             self._manager.abandon(LAST_SYSTEMD_TIMEOUT)
             raise
 
     def _start(self, wave: list[Service]) -> None:
-        """Start the services of one wave together and wait for all of them."""
+        """Start one wave (services that do not depend on each other), and wait for all of it."""
         begin = self._machine.clock.monotonic()
-        optional_end = begin + (self._deadline - begin) * SHARE_OF_OPTIONAL
-        is_logged = False
+        optional_deadline = begin + (self._deadline - begin) * SHARE_OF_OPTIONAL
+        has_logged_wait = False
         while True:
             records.abort_if_stop_requested(self._machine, self._group.resource)
             waiting = self._step_all(wave)
@@ -108,14 +112,15 @@ class Launcher:
             now = self._machine.clock.monotonic()
             if now >= self._deadline:
                 self._report_timeout(waiting, now - begin)
-            if now >= optional_end and not any(self._group.required(service)
-                                               for service in waiting):
+            if now >= optional_deadline and not any(self._group.required(service)
+                                                    for service in waiting):
                 for service in waiting:
                     self._give_up(service, self._last_reason.get(service.name, "no response"))
                 return
-            if now - begin >= LOG_AFTER and not is_logged:
+            if now - begin >= LOG_AFTER and not has_logged_wait:
                 # The cause, such as an LDAP server that is down, may be only in the service's log.
-                is_logged = True
+                # So tell the administrator which service to look at.
+                has_logged_wait = True
                 self._log.info("waiting for " + "; ".join(
                     f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
                     for service in waiting))
@@ -143,9 +148,9 @@ class Launcher:
         """
         service = state.service
         if state.unit is not None and state.unit.active == "active":
-            self._active.add(service.name)
+            self._seen_active.add(service.name)
         if not state.empty:
-            self._empty.discard(service.name)
+            self._seen_empty.discard(service.name)
         elif self._may_recover(state):
             return
         else:
@@ -175,23 +180,23 @@ class Launcher:
             self._handle_exit(state)
             return
         if not state.is_ready:
-            self._require_pid(state)
+            self._require_pid_file(state)
             self._last_reason[service.name] = state.reason
             return
         self._check_banner(state)
 
-    def _require_pid(self, state: Health) -> None:
+    def _require_pid_file(self, state: Health) -> None:
         """Raise errors.Failed if systemd is waiting for a pid file that stays empty.
 
         This happens when /run is full. PostgreSQL never rewrites the file, and its unit has no
-        timeout.
+        timeout, so systemd would wait for ever.
         """
         name, unit = state.service.name, state.unit
         if unit is None or unit.sub != "start" or not _is_empty(self._machine, unit.pid_file):
-            self._without_pid.pop(name, None)
+            self._pid_file_empty_since.pop(name, None)
             return
         now = self._machine.clock.monotonic()
-        if now - self._without_pid.setdefault(name, now) >= EMPTY_PID_FILE:
+        if now - self._pid_file_empty_since.setdefault(name, now) >= EMPTY_PID_FILE_TIMEOUT:
             raise errors.Failed(
                 f"{name}: its pid file {unit.pid_file} is empty, and systemd is waiting for it",
                 remedy="check whether that file system is full")
@@ -204,35 +209,35 @@ class Launcher:
         would stay down long after the administrator has freed space.
         """
         name = state.service.name
-        if name in self._disk_full:
+        if name in self._waiting_for_space:
             if self._full_disk() is None:
-                self._disk_full.discard(name)
+                self._waiting_for_space.discard(name)
                 self._launched.discard(name)
-                self._empty.discard(name)
+                self._seen_empty.discard(name)
             return
         reason = self._exit_reason(state)
         full = self._full_disk()
         if full is None:
             raise errors.Failed(reason)
-        self._disk_full.add(name)
+        self._waiting_for_space.add(name)
         self._last_reason[name] = full.reason
         self._log.warning(f"{reason}; {full.reason}; it will be restarted when there is free space")
 
     def _may_recover(self, state: Health) -> bool:
         """Return True to keep waiting for a unit that systemd reports as active without a process.
 
-        If we have not launched the unit yet, stop it first, because systemd treats it as started.
-        If we have, check it a second time: its process might have just died, or might not be in its
-        cgroup yet.
+        If we have not launched the unit yet, stop it, because systemd would ignore our start
+        otherwise. If we have launched it, wait for one more check: its process might have just
+        died, or might not be in its cgroup yet.
         """
         service = state.service
         self._last_reason[service.name] = state.reason
         if service.name not in self._launched:
             self._manager.stop(service, self._systemd_timeout())
             return True
-        if service.name in self._empty:
+        if service.name in self._seen_empty:
             return False
-        self._empty.add(service.name)
+        self._seen_empty.add(service.name)
         return True
 
     def _check_banner(self, state: Health) -> None:
@@ -256,31 +261,32 @@ class Launcher:
     def _stop_outside_unit(self, service: Service) -> bool:
         """Stop a service's processes running outside its unit. Return True while any remain.
 
-        Such processes were started by hand while this node was the standby. A probe ignores
-        processes that cannot access the data, so they must not make a start fail either.
+        Such processes were started by hand while this node was the standby. A probe ignores them
+        if they cannot access the data, so the start stops them instead of failing.
 
         Raises errors.Failed if the service accesses the data, because the data may be damaged.
         """
         processes = health.find_processes(self._machine, [service])[service.name]
         if not processes:
             return False
-        where = (f"{processes[0].executable or service.program} is already running outside the "
-                 f"cluster (pid {processes[0].pid}, cgroup {processes[0].cgroup() or 'unknown'})")
+        description = (
+            f"{processes[0].executable or service.program} is already running outside the "
+            f"cluster (pid {processes[0].pid}, cgroup {processes[0].cgroup() or 'unknown'})")
         if service.touches_data:
             raise errors.Failed(
-                where, remedy="stop that process, either by hand or by stopping the resource")
+                description, remedy="stop that process, either by hand or by stopping the resource")
         now = self._machine.clock.monotonic()
         for process in processes:
             identity = (process.pid, process.start_time)
             if identity not in self._kill_times:
                 self._kill_times[identity] = now + min(
                     OUTSIDE_UNIT_TIMEOUT, (self._deadline - now) * SHARE_OF_OUTSIDE_UNIT)
-                self._log.warning(f"{where}: sending SIGTERM")
+                self._log.warning(f"{description}: sending SIGTERM")
                 self._machine.processes.signal(process, TERM)
                 self._machine.processes.signal(process, CONT)
             elif now >= self._kill_times[identity]:
                 self._machine.processes.signal(process, KILL)
-        self._last_reason[service.name] = f"{where}, and does not exit"
+        self._last_reason[service.name] = f"{description}, and does not exit"
         return True
 
     def _exit_reason(self, state: Health) -> str:
@@ -289,7 +295,7 @@ class Launcher:
         return f"{state.service.name} exited right after its start" + (
             f"; last log line: {last_line}" if last_line else f" ({state.reason})")
 
-    def _check_all(self) -> None:
+    def _require_still_running(self) -> None:
         """Raise errors.Failed if a required service has died while others were starting."""
         for state in self._read_health([service for service in self._group.services
                                         if service.name not in self._given_up]):
@@ -312,7 +318,7 @@ class Launcher:
                 f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
                 for service in required)
             remedy = "see its log; if it needs longer, raise the timeout of the start operation"
-            if all(service.ready_when_active and service.name in self._active
+            if all(service.ready_when_active and service.name in self._seen_active
                    for service in required):
                 remedy = "it has started, so a longer timeout does not help: see its log"
             raise errors.ActionTimedOut(f"start timed out after {seconds:.0f} s: {details}",
@@ -325,8 +331,8 @@ class Launcher:
 
     def _read_health(self, services: list[Service]) -> list[Health]:
         """Return the state of the given services of the group."""
-        part = self._group._replace(services=services, processes=self._manager.processes())
-        return health.read_states(self._machine, part, timeout=self._systemd_timeout()) \
+        subgroup = self._group._replace(services=services, processes=self._manager.processes())
+        return health.read_states(self._machine, subgroup, timeout=self._systemd_timeout()) \
             if services else []
 
     def _systemd_timeout(self) -> float:

@@ -21,7 +21,12 @@ class MailServer:
     class and overrides the methods that need to behave differently. The first three methods must
     be overridden; all others have a default.
 
+    The services of one resource are called its group. The record is the file in /run in which the
+    start action lists the services that it has started (mailha.services.records).
+
     deadline: when the action must return, according to machine.clock.
+    begin: when the start action began to launch services, in seconds since 1970. Older log lines
+        do not belong to this start.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -93,7 +98,10 @@ class MailServer:
         return ""
 
     def is_still_starting(self, group: Group) -> bool:
-        """Return True if a slow service is still doing work that a restart would have to repeat."""
+        """Return True if a slow service is still doing work that a restart would have to repeat.
+
+        A start that has timed out then succeeds with a warning.
+        """
         return False
 
     def after_start(self, group: Group) -> None:

@@ -49,7 +49,7 @@ class SystemdManager:
         self._jobs: dict[str, str] = {}
 
     def prepare(self, timeout: float) -> None:
-        """Write the record of the group, then the guards.
+        """Write the group's record to /run, then the drop-ins that guard its units (guards.py).
 
         Raises errors.Failed or errors.NotAllowedHere.
         """
@@ -57,7 +57,7 @@ class SystemdManager:
             raise errors.Failed("this node is shutting down, so systemd will not start any units",
                                 remedy="wait until the node is back")
         records.write(self._machine, self._group)
-        # systemd restarts the optional services, because Pacemaker does not.
+        # Pacemaker does not recover optional services, so have systemd restart them ("alone").
         services = [service._replace(alone=service.alone or not self._group.required(service))
                     for service in self._group.services]
         guards.prepare(self._machine, services, self._group.resource, timeout=timeout,
@@ -65,7 +65,7 @@ class SystemdManager:
 
     def launch(self, service: Service, timeout: float) -> None:
         """Queue the start of a unit. Raises errors.Failed or errors.NotAllowedHere."""
-        # Five quick failures make systemd refuse the sixth start (StartLimitBurst).
+        # After five quick failures systemd refuses a start (StartLimitBurst), so reset the count.
         self._machine.systemd.reset_failed(service.unit, timeout=timeout)
         try:
             self._jobs[service.name] = self._machine.systemd.start(service.unit, timeout=timeout)
@@ -144,7 +144,8 @@ class DirectManager:
     def launch(self, service: Service, timeout: float) -> None:
         """Start the program and record its process. Raises errors.Failed.
 
-        Its output goes to a file, which captures the error if the service cannot open its own log.
+        The output goes to a file, so that an error is visible even if the service cannot open its
+        own log.
         """
         output: str | None = output_path(self._group.resource, service)
         try:
@@ -208,6 +209,7 @@ def journal_lines(machine: Machine, unit: str, since: float, priority: str = "de
     except errors.MailhaError:
         return []
     # Without --reverse, systemd 252 prints the first lines instead of the last if --since is given.
+    # So ask for the reverse order, and undo it here.
     return finished.stdout.decode("utf-8", "replace").splitlines()[::-1]
 
 

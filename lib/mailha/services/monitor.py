@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The monitor action for a mail server, including the probe.
 
-Depth 0 needs only the record written by the start action, and reads no configuration file. Greater
-depths also write to the disks, and connect to every service that passed the checks at depth 0.
+Depth 0 needs only the record, the file in /run in which the start action lists the services that
+it has started. It reads no configuration file. Greater depths also write to the disks, and connect
+to every service that passed the checks at depth 0.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
 from mailha.services.service import SYSTEMD, Group
 
-# Promise: an address may be missing for this many seconds, as an IPv6 address is after a link flap.
+# Guarantee: a listen address may be missing for this many seconds before the monitor fails. An IPv6
+# address disappears briefly after a link flap.
 ADDRESS_TIMEOUT = 3.0
 
-PAUSE = 0.5
+POLL_INTERVAL = 0.5
 
 
 def monitor(server: MailServer) -> None:
@@ -37,19 +39,19 @@ def monitor(server: MailServer) -> None:
 
 def _monitor(server: MailServer) -> None:
     call, machine = server.call, server.machine
-    record, damaged = None, False
+    record, record_damaged = None, False
     try:
         record = records.read(machine, call.resource)
     except records.RecordUnreadable as error:
-        damaged = True
+        record_damaged = True
         call.log.warning(str(error))
     group = record._replace(optional=optional_services(call)) if record is not None \
         else server.unrecorded_group()
     states = health.read_states(machine, group, timeout=call.time_left() * restarts.SYSTEMD_SHARE,
-                                leaders=not call.is_probe)
+                                main_process_only=not call.is_probe)
     if call.is_probe:
         try:
-            probe(machine, group, states, active=damaged or record is not None)
+            probe(machine, group, states, active=record_damaged or record is not None)
         except LeftOver as finding:
             call.log.warning(str(finding))
             raise
@@ -63,16 +65,16 @@ def _monitor(server: MailServer) -> None:
     if record is None:
         call.log.warning(f"{call.resource} is running, but {records.path_of(call.resource)} is "
                          "missing: its units cannot restart until the resource is restarted")
-    full = None
+    disk_full = None
     if call.check_level >= 10 or disk_hang.unresponsive_timer(call, machine).is_running():
         # Check the disk first. A service that is waiting for the disk does not respond, and a
         # restart would not help.
-        full = disk_hang.check(call, machine, data.directories(call, group))
+        disk_full = disk_hang.check(call, machine, data.directories(call, group))
     degraded = server.check_state(group, states) or degraded
     if call.check_level >= 10:
         restarts.restart_optional(call, machine, group, states)
         server.check_responses(group, states)
-        degraded = full or degraded
+        degraded = disk_full or degraded
     if degraded is not None:
         raise degraded
 
@@ -104,8 +106,8 @@ def check_services(machine: Machine, group: Group, states: list[Health]) -> None
     services are down, or if the next start of a running service would fail. Otherwise raises
     errors.Failed.
     """
-    bad = [state for state in states if not state.is_ready]
-    if not bad:
+    not_ready = [state for state in states if not state.is_ready]
+    if not not_ready:
         missing = [state for state in states if state.missing]
         if missing:
             # The service is running, so leave it alone. But the next start would fail.
@@ -114,21 +116,23 @@ def check_services(machine: Machine, group: Group, states: list[Health]) -> None
                 f"{missing[0].unit.load if missing[0].unit else ''}, so the next start would fail",
                 remedy=_remedy_for_missing(missing[0]))
         return
-    if len(bad) == len(states) and health.is_stopped(machine, group, states):
+    if len(not_ready) == len(states) and health.is_stopped(machine, group, states):
         missing_units = [state for state in states
                          if state.missing and group.required(state.service)]
         if missing_units:
             raise errors.Failed(f"no service is running, and {missing_units[0].reason}",
                                 remedy=_remedy_for_missing(missing_units[0]))
         raise errors.NotRunning(f"no service is running ({health.format_problems(states)})")
-    required = [state for state in bad if group.required(state.service)]
-    if not required:
-        raise errors.Degraded(f"optional services are not available: {health.format_problems(bad)}",
-                              remedy=_remedy_for_optional(group, bad))
-    if all(map(restarts.is_restarting, required)):
-        raise errors.Degraded(f"{health.format_problems(required)}: it is being restarted",
-                              remedy="the cluster waits until the restart has finished")
-    raise errors.Failed(health.format_problems(bad))
+    required_not_ready = [state for state in not_ready if group.required(state.service)]
+    if not required_not_ready:
+        raise errors.Degraded(
+            f"optional services are not available: {health.format_problems(not_ready)}",
+            remedy=_remedy_for_optional(group, not_ready))
+    if all(map(restarts.is_restarting, required_not_ready)):
+        raise errors.Degraded(
+            f"{health.format_problems(required_not_ready)}: it is being restarted",
+            remedy="the cluster waits until the restart has finished")
+    raise errors.Failed(health.format_problems(not_ready))
 
 
 def _remedy_for_missing(state: Health) -> str:
@@ -136,11 +140,11 @@ def _remedy_for_missing(state: Health) -> str:
     return f"systemctl unmask {shlex.quote(state.service.unit)}, or reinstall it"
 
 
-def _remedy_for_optional(group: Group, bad: list[Health]) -> str:
+def _remedy_for_optional(group: Group, not_ready: list[Health]) -> str:
     """Return where to find the log of dead optional services."""
     if group.manager != SYSTEMD:
         return ""
-    return "see 'journalctl -u " + " -u ".join(state.service.unit for state in bad) + "'"
+    return "see 'journalctl -u " + " -u ".join(state.service.unit for state in not_ready) + "'"
 
 
 # Probes
@@ -182,10 +186,11 @@ def probe(machine: Machine, group: Group, states: list[Health], *, active: bool)
                   if service.touches_data and service.name in outside]
     if duplicated:
         raise errors.Failed(f"{', '.join(duplicated)} is running outside its unit")
-    required = [state for state in states if not state.is_ready and group.required(state.service)
-                and not restarts.is_restarting(state)]
-    if required:
-        raise errors.Failed(health.format_problems(required))
+    required_not_ready = [state for state in states if not state.is_ready
+                          and group.required(state.service)
+                          and not restarts.is_restarting(state)]
+    if required_not_ready:
+        raise errors.Failed(health.format_problems(required_not_ready))
 
 
 def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list[str]:
@@ -212,7 +217,7 @@ def _require_disks_and_addresses(call: Call, machine: Machine, group: Group) -> 
     """Raise errors.Failed if a disk or an address used by the running services has disappeared.
 
     The services themselves do not notice. They keep writing to a disk that is no longer visible,
-    and the address may already be on another node.
+    and keep listening on an address that may already be on another node.
     """
     if group.mount_points and call.parameters.get("require_mount", True):
         table = mounts.mounts(machine)
@@ -247,4 +252,4 @@ def _require_addresses(call: Call, machine: Machine, group: Group) -> None:
                 f"the listen address {', '.join(sorted(hosts))} is no longer on this node",
                 remedy="find out what removed it; the cluster adds it with ocf:heartbeat:IPaddr2")
         if hosts:
-            machine.clock.sleep(PAUSE)
+            machine.clock.sleep(POLL_INTERVAL)

@@ -6,10 +6,10 @@ from __future__ import annotations
 from mailha.agent.declaration import Call, Parameter
 from mailha.agent.values import Boolean, Name
 
-# The timeout for one access to a disk or a package database: a maximum in seconds, and a fraction
-# of the remaining time.
-LONGEST = 20.0
-SHARE = 0.15
+# The timeout for one access to a disk or a package database is DISK_TIMEOUT_SHARE of the remaining
+# time, but at most MAX_DISK_TIMEOUT seconds.
+MAX_DISK_TIMEOUT = 20.0
+DISK_TIMEOUT_SHARE = 0.15
 
 REQUIRE_MOUNT = Parameter(
     "require_mount", Boolean(), default="true", reloadable=True,
@@ -42,7 +42,7 @@ Set to false only if a fencing-guard earlier in the group makes the same check."
 
 def disk_timeout(call: Call) -> float:
     """Return the timeout for one access to a disk or a package database, in seconds."""
-    return max(1.0, min(LONGEST, call.time_left() * SHARE))
+    return max(1.0, min(MAX_DISK_TIMEOUT, call.time_left() * DISK_TIMEOUT_SHARE))
 
 
 def optional_services(call: Call) -> tuple[str, ...]:

@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The files that start and stop keep in /run: the record of an active group, locks, stop requests.
 
-Every guarded unit requires the record (``/run/mailha/active/RESOURCE``) to exist
-(ConditionPathExists). The start action creates it before starting any service, and the stop action
-removes it before stopping any. A power loss also removes it. The record describes the services that
-were started, so a recurring monitor does not read the product's configuration files. Editing,
-breaking or deleting such a file therefore does not affect running services.
+The record (``/run/mailha/active/RESOURCE``) has two purposes. First, a managed unit can start only
+while the record exists, because of a drop-in with ConditionPathExists (mailha.services.guards). The
+start action creates the record before starting any service, and the stop action removes it before
+stopping any. A power loss also removes it.
+
+Second, the record describes the services that were started, so a recurring monitor does not read
+the product's configuration files. Editing, breaking or deleting a configuration file therefore does
+not affect running services.
 
 The records also show which services another resource runs on this node. Two resources never share a
 service.
@@ -25,9 +28,9 @@ from mailha.services.service import Group, Listening, Service
 DIRECTORY = "/run/mailha/active"
 
 LOCK_DIRECTORY = "/run/mailha/lock"
-COMMON_DIRECTORY = "/run/mailha/lock-of-all"
+PRODUCT_LOCK_DIRECTORY = "/run/mailha/lock-of-all"
 STOP_REQUEST_DIRECTORY = "/run/mailha/stop-wanted"
-PAUSE = 0.1
+LOCK_POLL_INTERVAL = 0.1
 
 
 # The record of an active group
@@ -36,14 +39,16 @@ class RecordUnreadable(errors.Failed):
     """The record exists but cannot be read or parsed. Its presence shows the group was active."""
 
 
-# Maps each keyword in the record to a Service field. A list is stored as one line per value.
-_TEXTS = {"unit": "unit", "program": "program", "main": "main", "configuration": "configuration",
-          "default": "default_configuration", "option": "option", "leader": "leader",
-          "pidfile": "pid_file"}
-_LISTS = {"listen": "listens", "ask": "extra_banners", "pipe": "pipes", "needs": "needs",
-          "daemon": "daemon_options", "tool": "tool_options"}
+# These tables map each keyword in the record to a Service field. A list is stored as one line per
+# value.
+_TEXT_FIELDS = {"unit": "unit", "program": "program", "main": "main",
+                "configuration": "configuration",
+                "default": "default_configuration", "option": "option", "leader": "leader",
+                "pidfile": "pid_file"}
+_LIST_FIELDS = {"listen": "listens", "ask": "extra_banners", "pipe": "pipes", "needs": "needs",
+                "daemon": "daemon_options", "tool": "tool_options"}
 # There can be many program paths, so they are grouped by directory: KEYWORD DIRECTORY NAME NAME...
-_PROGRAMS = {"helpers": "helpers", "tools": "tools"}
+_PROGRAM_FIELDS = {"helpers": "helpers", "tools": "tools"}
 
 
 def path_of(resource: str) -> str:
@@ -54,7 +59,8 @@ def path_of(resource: str) -> str:
 def read(machine: Machine, resource: str) -> Group | None:
     """Return the group that start recorded, or None if the resource is not active.
 
-    The record does not list the optional services; the current parameters define them.
+    The record does not say which services are optional. The caller takes that from the current
+    parameters.
 
     Raises RecordUnreadable, or errors.Failed if it cannot be determined whether a record exists.
     """
@@ -85,24 +91,24 @@ def _parse(lines: list[str], resource: str) -> Group:
     left_out: list[str] = []
     processes: dict[str, tuple[int, int]] = {}
     for line in lines:
-        word, _, value = line.partition(" ")
+        keyword, _, value = line.partition(" ")
         try:
-            if word == "manager":
+            if keyword == "manager":
                 manager = value
-            elif word == "mount":
+            elif keyword == "mount":
                 mount_points.append(value)
-            elif word == "without":
+            elif keyword == "without":
                 left_out.append(value)
-            elif word == "service":
-                # The stop timeout is not recorded. A service that is no longer in the parameters
-                # is allowed the full timeout of the stop action.
+            elif keyword == "service":
+                # The stop timeout is not recorded; the stop action takes it from the services that
+                # the parameters name. Any other service keeps 0, the full timeout of the action.
                 services.append(Service(value, unit="", stop_timeout=0))
-            elif word == "process":
+            elif keyword == "process":
                 pid, start_time = value.split(" ")
                 processes[services[-1].name] = (int(pid), int(start_time))
             else:
                 services[-1] = services[-1]._replace(
-                    **_field(services[-1], word, value))
+                    **_parse_field(services[-1], keyword, value))
         except (ValueError, IndexError):
             raise ValueError(f"invalid line '{line[:80]}'") from None
     if not manager or not services:
@@ -110,22 +116,22 @@ def _parse(lines: list[str], resource: str) -> Group:
     return Group(resource, manager, services, (), mount_points, left_out, processes)
 
 
-def _field(service: Service, word: str, value: str) -> dict[str, Any]:
+def _parse_field(service: Service, keyword: str, value: str) -> dict[str, Any]:
     """Return the field of a service that one line of the record holds. Raises ValueError."""
-    if word == "data":
+    if keyword == "data":
         return {"touches_data": True}
-    if word in _TEXTS:
-        return {_TEXTS[word]: value}
-    if word in _PROGRAMS:
+    if keyword in _TEXT_FIELDS:
+        return {_TEXT_FIELDS[keyword]: value}
+    if keyword in _PROGRAM_FIELDS:
         directory, *names = value.split(" ")
         paths = [f"{directory}/{name}" for name in names]
-        return {_PROGRAMS[word]: (*getattr(service, _PROGRAMS[word]), *paths)}
-    if word in _LISTS:
+        return {_PROGRAM_FIELDS[keyword]: (*getattr(service, _PROGRAM_FIELDS[keyword]), *paths)}
+    if keyword in _LIST_FIELDS:
         item: str | Listening = value
-        if word in ("listen", "ask"):
+        if keyword in ("listen", "ask"):
             protocol, host, port = value.split(" ")
             item = Listening(protocol, host, int(port))
-        return {_LISTS[word]: (*getattr(service, _LISTS[word]), item)}
+        return {_LIST_FIELDS[keyword]: (*getattr(service, _LIST_FIELDS[keyword]), item)}
     return {}
 
 
@@ -133,7 +139,7 @@ def write(machine: Machine, group: Group) -> None:
     """Create or replace the record. Raises errors.Failed."""
     lines = [f"manager {group.manager}"]
     for service in group.services:
-        lines += _lines(service)
+        lines += _format_service(service)
         if service.name in group.processes:
             lines.append("process {} {}".format(*group.processes[service.name]))
     # Skip paths with a newline or with invalid UTF-8, which the record cannot store.
@@ -145,15 +151,15 @@ def write(machine: Machine, group: Group) -> None:
     machine.files.write_atomic(path, pack(lines))
 
 
-def _lines(service: Service) -> list[str]:
+def _format_service(service: Service) -> list[str]:
     """Return the record lines that describe one service."""
     lines = [f"service {service.name}"]
-    lines += [f"{word} {getattr(service, name)}" for word, name in _TEXTS.items()
+    lines += [f"{word} {getattr(service, name)}" for word, name in _TEXT_FIELDS.items()
               if getattr(service, name)]
-    for word, name in _LISTS.items():
+    for word, name in _LIST_FIELDS.items():
         lines += [f"{word} {' '.join(map(str, item)) if isinstance(item, Listening) else item}"
                   for item in getattr(service, name)]
-    for word, name in _PROGRAMS.items():
+    for word, name in _PROGRAM_FIELDS.items():
         directories: dict[str, list[str]] = {}
         for path in getattr(service, name):
             directory, _, program = path.rpartition("/")
@@ -175,7 +181,7 @@ def remove(machine: Machine, resource: str) -> bool:
 
 
 def remove_or_warn(call: Call, machine: Machine) -> None:
-    """Remove the record. A failure is only logged, because it must not cause fencing."""
+    """Remove the record. A failure is only logged, because a failed stop would fence the node."""
     try:
         remove(machine, call.resource)
     except errors.MailhaError as error:
@@ -202,7 +208,8 @@ def refuse_sharing(machine: Machine, group: Group) -> None:
 def without_others(call: Call, machine: Machine, group: Group) -> Group:
     """Return the group without the services that another resource runs on this node.
 
-    If a service is in two resources by mistake, a probe and the following stop must not stop it.
+    If a service is in two resources by mistake, a probe of the idle resource would find it running,
+    and the stop that follows would take it away from the other resource.
     """
     others = units_of_others(machine, group)
     taken = [service for service in group.services if service.unit in others]
@@ -290,7 +297,7 @@ def lock_product(machine: Machine, software: str, timeout: float) -> FileLock:
 
     Raises the same errors as lock().
     """
-    return _lock_file(machine, resource_path(COMMON_DIRECTORY, software), timeout,
+    return _lock_file(machine, resource_path(PRODUCT_LOCK_DIRECTORY, software), timeout,
                       f"another start of {software}")
 
 
@@ -321,7 +328,7 @@ def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> File
             raise Busy(f"{holder} has been running on this node for {timeout:.0f} s",
                        remedy="wait until it has finished; 'lslocks' shows the process that holds "
                               f"{path}")
-        machine.clock.sleep(PAUSE)
+        machine.clock.sleep(LOCK_POLL_INTERVAL)
 
 
 def request_stop(machine: Machine, resource: str) -> None:

@@ -5,9 +5,9 @@ A newer release upgrades the database irreversibly. Older software fails on newe
 even exits with status 0 when that happens. If one node is updated first and a failover starts the
 newer release there, the other node can no longer take over.
 
-The version that last ran is therefore recorded on the data disk, where either node can read it. A
-newer release needs the administrator's approval, given with ``mailha accept-version`` on the node
-where it is installed.
+The version that last ran is therefore recorded on the data disk, where either node can read it.
+This module calls that file the record. A newer release needs the administrator's approval, given
+with ``mailha accept-version`` on the node where that release is installed.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from mailha.node.packages import Version
 from mailha.services.parameters import disk_timeout
 
 NAME = ".mailha-last-run"
-LARGEST = 4096
+MAX_RECORD_SIZE = 4096
 """The maximum size of a record in bytes. A typical record is about 150 bytes."""
 
 DIRECTORY = "/var/lib/mailha/accepted"
@@ -59,17 +59,18 @@ class VersionCheck:
     def check(self) -> None:
         """Return normally if this version may open the data.
 
-        A missing record is only a warning, because a new installation has none. A damaged record is
-        treated like a newer version, because a later mailha may have written it for later software.
+        A missing record is only a warning, because a new installation has none. A damaged record
+        needs the administrator's approval, like a newer version: it may be in the format of a later
+        mailha, and name a later version of the mail server.
 
         Raises errors.NotAllowedHere, or errors.Failed if the disk does not respond.
         """
         try:
-            before = read(self._machine, self._directory, disk_timeout(self._call))
+            last_run = read(self._machine, self._directory, disk_timeout(self._call))
         except RecordDamaged as error:
             if not self._is_accepted():
                 raise errors.NotAllowedHere(
-                    f"the start needs {self._command()}: {error.reason}",
+                    f"the start needs {self._approval_command()}: {error.reason}",
                     remedy=f"if no {self._product} newer than {self._installed} has run on this "
                            "data, or if you have a backup, run that command on this node and clean "
                            "up the resource") from None
@@ -77,35 +78,35 @@ class VersionCheck:
             self._call.log.warning(f"{error.reason}; the administrator has allowed "
                                    f"{self._product} {self._installed} to open the data")
             return
-        if before is None:
+        if last_run is None:
             self._call.log.warning(f"{self._directory} has no record of the version that last ran; "
                                    f"assuming that {self._product} {self._installed} is correct")
             return
-        self._previous = before
-        if self._installed.older(before.version):
+        self._previous = last_run
+        if self._installed.older(last_run.version):
             if self._is_accepted() and restored(self._machine, self._call.resource):
                 self._accepted = True
                 self._call.log.warning(
-                    f"the record in {self._directory} shows that {before.version} ran on this "
+                    f"the record in {self._directory} shows that {last_run.version} ran on this "
                     f"data; the administrator has approved {self._installed} for a restored backup")
                 return
             raise errors.NotAllowedHere(
-                f"{self._product} {self._installed} on this node is older than {before.version}, "
-                f"which ran on this data on node '{before.node}'",
-                remedy=update_remedy(self._installed, before.version, self._call.resource))
-        if not self._installed.newer_release(before.version):
+                f"{self._product} {self._installed} on this node is older than {last_run.version}, "
+                f"which ran on this data on node '{last_run.node}'",
+                remedy=update_remedy(self._installed, last_run.version, self._call.resource))
+        if not self._installed.newer_release(last_run.version):
             return
         if not self._is_accepted():
             raise errors.NotAllowedHere(
                 # Keep this within 128 characters, which is all that crm_mon shows.
                 f"{self._product} {self._installed} on this node is a newer release than "
-                f"{before.version}: it needs {self._command()}, because it upgrades the database "
-                "irreversibly",
+                f"{last_run.version}: it needs {self._approval_command()}, because it upgrades "
+                "the database irreversibly",
                 remedy="make a backup first ('mailha backup' on the active node), run "
                        "accept-version on this node, then clean up the resource")
         self._accepted = True
 
-    def _command(self) -> str:
+    def _approval_command(self) -> str:
         """Return the command that the administrator runs to approve this version."""
         return f"'mailha accept-version {self._call.resource}'"
 
@@ -195,7 +196,7 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
             try:
                 if not stat.S_ISREG(os.fstat(file).st_mode):
                     return b"strange it is not a regular file"
-                return b"content " + os.read(file, LARGEST + 1)
+                return b"content " + os.read(file, MAX_RECORD_SIZE + 1)
             finally:
                 os.close(file)
         except OSError as error:
@@ -264,21 +265,21 @@ def parse(content: bytes, path: str) -> Record:
 
     Raises RecordDamaged if the record is invalid or is in a later format.
     """
-    if len(content) > LARGEST:
-        raise _damaged_record(path, f"it is larger than {LARGEST} bytes")
+    if len(content) > MAX_RECORD_SIZE:
+        raise _damaged_record(path, f"it is larger than {MAX_RECORD_SIZE} bytes")
     try:
         fields = dict(line.partition(" ")[::2] for line in unpack(content))
         missing = [name for name in ("software", "version", "node", "time") if not fields.get(name)]
         if missing:
             raise ValueError(f"the '{missing[0]}' field is missing")
         version = Version(fields["version"])
-        when = _seconds(fields["time"])
+        when = _parse_timestamp(fields["time"])
     except (errors.MailhaError, ValueError) as error:
         raise _damaged_record(path, str(error)) from None
     return Record(fields["software"], version, fields["node"], when)
 
 
-def _seconds(timestamp: str) -> float:
+def _parse_timestamp(timestamp: str) -> float:
     """Convert a timestamp from the record to seconds since 1970."""
     return float(calendar.timegm(time.strptime(timestamp, "%Y-%m-%dT%H:%M:%SZ")))
 
@@ -302,9 +303,9 @@ class AcceptanceDamaged(errors.Failed):
     """The approval file exists but cannot be parsed."""
 
 
-def update_remedy(installed: Version, last: Version, resource: str) -> str:
+def update_remedy(installed: Version, last_version: Version, resource: str) -> str:
     """Return the remedy for a node whose software is older than the version that last ran."""
-    command = "" if last.newer_release(installed) else " (in a pair: 'mailha update')"
+    command = "" if last_version.newer_release(installed) else " (in a pair: 'mailha update')"
     return f"update this node{command}; the older version cannot read the newer data. Only if " \
         f"a backup of {installed} has been restored: 'mailha accept-version --restored {resource}'"
 
@@ -312,7 +313,8 @@ def update_remedy(installed: Version, last: Version, resource: str) -> str:
 def accept(machine: Machine, resource: str, version: Version, *, restored: bool = False) -> None:
     """Approve this version for the resource on this node, replacing any earlier approval.
 
-    restored: True if the data is a restored backup of this version, whatever its record contains.
+    restored: True if the data is a restored backup of this version. The version may then start
+        even if the record names a newer one.
 
     Raises errors.Failed if the approval cannot be written.
     """
@@ -361,10 +363,10 @@ def _read_approval(machine: Machine, resource: str) -> tuple[Version, bool] | No
     except OSError as error:
         raise errors.Failed(f"cannot read '{path}': {error.strerror}") from None
     try:
-        first_line, *more = unpack(content)
-        if not first_line.startswith("version ") or more not in ([], ["restored"]):
+        first_line, *other_lines = unpack(content)
+        if not first_line.startswith("version ") or other_lines not in ([], ["restored"]):
             raise ValueError
-        return Version(first_line[len("version "):]), bool(more)
+        return Version(first_line[len("version "):]), bool(other_lines)
     except (ValueError, errors.MailhaError):
         raise _damaged_approval(path) from None
 

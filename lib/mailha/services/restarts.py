@@ -2,9 +2,9 @@
 """How a monitor handles services that restart individually, without the whole group.
 
 systemd restarts a service that no other service needs (mailha.services.guards), and an
-administrator may restart one after renewing a certificate. The sessions of all other services
-continue, so the monitor waits for such a restart to finish. The monitor also kills a hung service,
-because systemd does not notice a hang.
+administrator may restart a service after renewing a certificate. The monitor waits for such a
+restart instead of failing, so that the sessions of all other services continue. The monitor also
+kills a hung service to make systemd restart it, because systemd does not notice a hang.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from mailha.services.grace_period import FaultTimer
 from mailha.services.health import DOWN, STARTING, STOPPING, Health
 from mailha.services.service import SYSTEMD, Group, Service
 
-# The fraction of the timeout for a query to systemd.
+# The fraction of the action's remaining time that one query to systemd may take.
 SYSTEMD_SHARE = 0.4
 
-# Promise: a single service that restarts within this many seconds is not a failure.
+# Guarantee: a single service that restarts within this many seconds is not a failure.
 RESTART_TIMEOUT = 15.0
 PAUSE = 0.5
 
 # Holds a file for each hung service that was killed, recording when (by the monotonic clock).
 KILLED_DIRECTORY = "/run/mailha/killed-alone"
-# Promise: a hung service is killed individually at most once in this many seconds. If it hangs
+# Guarantee: a hung service is killed individually at most once in this many seconds. If it hangs
 # again within that time, the whole group is restarted, because another service may be the cause.
 KILL_INTERVAL = 600.0
 
@@ -45,7 +45,7 @@ def wait_for_restarts(call: Call, machine: Machine, group: Group,
             and state.unit is not None and state.unit.active == "active"]
     if _kill(call, machine, group, [(state.service, state.reason) for state in hung]):
         states = _wait(call, machine, group, health.read_states(
-            machine, group, timeout=call.time_left() * SYSTEMD_SHARE, leaders=True))
+            machine, group, timeout=call.time_left() * SYSTEMD_SHARE, main_process_only=True))
     return states
 
 
@@ -56,21 +56,22 @@ def _wait(call: Call, machine: Machine, group: Group, states: list[Health]) -> l
     """
     end = machine.clock.monotonic() + min(RESTART_TIMEOUT, call.time_left() / 3)
     while machine.clock.monotonic() < end:
-        # For an optional service, wait only the one second until systemd starts it again.
+        # An optional service counts only while its unit has no process, which is the one second
+        # before systemd starts it again (RestartSec).
         phases = {state.phase for state in states if group.required(state.service) or state.empty}
         if DOWN in phases or phases.isdisjoint((STARTING, STOPPING)):
             break
         machine.clock.sleep(PAUSE)
         states = health.read_states(machine, group, timeout=call.time_left() * SYSTEMD_SHARE,
-                                    leaders=True)
+                                    main_process_only=True)
     return states
 
 
 def is_restarting(state: Health) -> bool:
     """Return True if systemd is restarting the service.
 
-    Restarting a JVM can take a minute. systemd itself aborts a start that takes too long
-    (TimeoutStartSec).
+    There is no time limit here: restarting a JVM can take a minute, and systemd itself aborts a
+    start that takes too long (TimeoutStartSec).
     """
     if state.unit is None:
         return False
@@ -93,8 +94,8 @@ def restart_optional(call: Call, machine: Machine, group: Group, states: Iterabl
                 call.log.info(f"cannot restart {state.service.name} yet: {error.reason}")
 
 
-def kill_and_retry(call: Call, machine: Machine, group: Group, bad: BadBanners,
-                   without: tuple[str, ...] = ()) -> BadBanners:
+def kill_and_retry(call: Call, machine: Machine, group: Group, failures: BadBanners,
+                   skipped_protocols: tuple[str, ...] = ()) -> BadBanners:
     """Kill the services whose banner check timed out. Return those that still fail afterwards.
 
     Nothing is killed if one of them sends a wrong reply, refuses connections, or is needed by other
@@ -102,14 +103,15 @@ def kill_and_retry(call: Call, machine: Machine, group: Group, bad: BadBanners,
 
     Raises errors.Degraded while a killed service is restarting.
     """
-    if any(error.cause != "timeout" for _, error in bad) \
-            or not _kill(call, machine, group, [(service, error.reason) for service, error in bad]):
-        return bad
-    bad = banners.retry(call, machine, bad, without)
-    if bad and all(error.cause in ("refused", "missing") for _, error in bad):
-        raise errors.Degraded(f"{', '.join(service.name for service, _ in bad)} did not respond, "
-                              "was killed, and is restarting")
-    return bad
+    if any(error.cause != "timeout" for _, error in failures) \
+            or not _kill(call, machine, group,
+                         [(service, error.reason) for service, error in failures]):
+        return failures
+    failures = banners.retry(call, machine, failures, skipped_protocols)
+    if failures and all(error.cause in ("refused", "missing") for _, error in failures):
+        raise errors.Degraded(f"{', '.join(service.name for service, _ in failures)} did not "
+                              "respond, was killed, and is restarting")
+    return failures
 
 
 def _kill(call: Call, machine: Machine, group: Group, hung: list[tuple[Service, str]]
@@ -129,6 +131,7 @@ def _kill(call: Call, machine: Machine, group: Group, hung: list[tuple[Service, 
         return False
     if any(unit.restart == "no" for unit in units.values()):
         return False
+    # seconds() starts a timer and returns 0, unless the service was killed within KILL_INTERVAL.
     if any([FaultTimer(call, machine, KILLED_DIRECTORY, f"{call.resource}-{service.name}",
                        KILL_INTERVAL).seconds() for service, _ in hung]):
         return False

@@ -14,10 +14,12 @@ from mailha.node.systemd import Unit
 SYSTEMD = "systemd"
 DIRECT = "direct"
 
-# Promise: a service has this many seconds to stop before it is killed, unless Service.stop_timeout
-# is set. The second value is for services that access the data. systemd's default is 90 s, and no
+# Guarantee: a service has this many seconds to stop before it is killed, unless
+# Service.stop_timeout is set.
+STOP_TIMEOUT = 30.0
+# Replaces STOP_TIMEOUT for services that access the data. This is systemd's default, and no
 # product's units ask for more.
-STOP_TIMEOUT, STOP_TIMEOUT_WITH_DATA = 30.0, 90.0
+STOP_TIMEOUT_WITH_DATA = 90.0
 
 # With one of these options a program only prints information and exits.
 _INFORMATION_OPTIONS = ("-V", "--version", "--help")
@@ -48,10 +50,10 @@ class ProgramPattern(NamedTuple):
     """A program to search for in order to find a service that is running outside its unit.
 
     path: the program.
-    option: the option that specifies the program's data, or "" if all of its processes belong to
-        the service.
-    default_value: the default value of that option.
-    required_prefix: the prefix that the value must have.
+    option: the command-line option that says which data the program uses, such as "-D" for
+        postgres. If this is "", all processes of the program belong to the service.
+    default_value: the value to assume if a command line lacks that option.
+    required_prefix: a process belongs to the service if the option's value begins with this.
     """
 
     path: str
@@ -77,20 +79,24 @@ class Service(NamedTuple):
     unit: str
     """Its systemd unit."""
     needs: Sequence[str] = ()
-    """The services that it requires. They start first, and if one fails, the whole group is
-    restarted."""
+    """The services that it requires. They start first, and if one of them fails, the whole group
+    is restarted.
+    """
     after: Sequence[str] = ()
-    """Other services that start first. It reconnects by itself when they restart."""
+    """Other services that start first, but that it does not require: it reconnects by itself
+    when they restart.
+    """
     alone: bool = False
-    """True if systemd restarts it individually when it dies; see with_leaves()."""
+    """True if systemd restarts it individually when it dies; see mark_individual_restarts()."""
     touches_data: bool = False
     """True if it accesses the data directly, so that two instances would damage the data."""
     stop_timeout: float | None = None
     """Seconds from SIGTERM to SIGKILL. 0 means the full timeout of the stop action, for a service
     that upgrades or recovers a database. None means the default; see effective_stop_timeout()."""
     blocks_others: bool = False
-    """True if other services cannot stop while it is hung. Its stop timeout then counts from the
-    beginning of the stop action."""
+    """True if other services cannot stop while it is hung. They then use up time before its turn
+    comes, so its stop timeout counts from the beginning of the stop action.
+    """
     optional: bool = False
     """True if mail works without it. This sets the default of the 'optional_services' parameter."""
     environment: str = ""
@@ -107,8 +113,9 @@ class Service(NamedTuple):
     other_units: Sequence[str] = ()
     """Alternative names of its unit, in order of preference."""
     wanted: bool = False
-    """True if it exists only when another unit wants it. This is for instances of a template, which
-    systemd loads under any name."""
+    """True if it counts as installed only when another unit wants it (Wants=). This is for
+    instances of a template, which systemd reports as loaded under any name.
+    """
 
     # How its processes are recognised
 
@@ -123,16 +130,19 @@ class Service(NamedTuple):
     option: str = "-c"
     """The option that specifies the configuration file to its programs."""
     main: str = ""
-    """An argument that identifies the command line of its JVM."""
+    """For a Java service, an argument that identifies its JVM's command line, such as the main
+    class.
+    """
     leader: str = ""
     """The file name of the main program, without which the unit's other processes are useless."""
     masters: Sequence[str] = ()
     """The file names of programs that only supervise workers and write nothing, so that they can be
     killed once the workers have exited."""
     helpers: Sequence[str] = ()
-    """The paths of programs that its main process starts and that can outlive it. The main process
-    then determines the state of the service. A helper or tool belongs to the service if it uses the
-    service's configuration file."""
+    """The paths of programs that its main process starts and that can outlive that process. If a
+    service has helpers, only its main process determines its state. A helper or tool belongs to
+    the service if it uses the service's configuration file.
+    """
     tools: Sequence[str] = ()
     """The paths of short-lived programs that access the data, started by the service or by hand."""
     search: Sequence[ProgramPattern] = ()
@@ -149,17 +159,22 @@ class Service(NamedTuple):
     pipes: Sequence[str] = ()
     """Paths of unix sockets on which it must listen."""
     extra_banners: Sequence[Listening] = ()
-    """Addresses whose banner is checked, but which are open only while the service is ready."""
+    """Further addresses whose banner is checked. Unlike those in `listens`, they are open only
+    while the service accepts clients, so the check of the listening sockets ignores them.
+    """
     min_uptime: float = 1.0
     """How many seconds it must have been running to count as ready, if it has no banner."""
     ready_when_active: bool = False
-    """True if it has nothing to load or recover once its unit is active, so waiting cannot help."""
+    """True if it has nothing to load or recover once its unit is active. If such a service does
+    not become ready, a longer start timeout cannot help.
+    """
     pid_file: str = ""
     """The pid file that it leaves behind."""
 
     def run_by(self, unit: Unit) -> Service:
         """Return the service adjusted to the unit that runs it."""
-        # systemd refuses to load a unit with Type=oneshot and Restart=always.
+        # systemd refuses to load a unit with Type=oneshot and Restart=always, so it cannot restart
+        # such a service individually.
         return self._replace(unit=unit.name, alone=self.alone and unit.kind != "oneshot")
 
     def effective_stop_timeout(self) -> float:
@@ -188,26 +203,29 @@ class Service(NamedTuple):
             return False
         if not self.configuration:
             return True
-        given = configuration_of(process.arguments, self.default_configuration, self.option)
-        if self.helpers and not given.startswith("/"):
+        given_path = configuration_of(process.arguments, self.default_configuration, self.option)
+        if self.helpers and not given_path.startswith("/"):
             # Several instances may have an etc/imapd.conf, so the file name is not enough.
-            return self._is_relative_configuration(process, given)
-        return is_same_file(given, self.configuration)
+            return self._is_relative_configuration(process, given_path)
+        return is_same_file(given_path, self.configuration)
 
-    def _is_relative_configuration(self, process: Process, given: str) -> bool:
+    def _is_relative_configuration(self, process: Process, given_path: str) -> bool:
         """Return True if a relative path certainly refers to this service's configuration file.
 
         A script that changes to the directory of its instance and runs bin/master uses relative
-        paths. Two cases are certain: the path resolves from the working directory of the process (a
-        daemon changes that to "/"), or the program is in the "bin" next to the configuration's
-        "etc".
+        paths. Two cases are certain:
+
+        * The path leads to the file from the working directory of the process. This fails for a
+          daemon that has changed its directory to "/".
+        * The program is in PREFIX/bin, and the configuration file is in PREFIX/etc.
         """
         directory = process.directory()
-        if directory.strip("/") and is_same_file(f"{directory}/{given}", self.configuration):
+        if directory.strip("/") and is_same_file(f"{directory}/{given_path}", self.configuration):
             return True
-        tree, _, suffix = self.configuration.rpartition("/etc/")
-        return bool(tree) and process.executable.rpartition("/")[0] == f"{tree}/bin" \
-            and f"/etc/{suffix}".endswith("/" + given.lstrip("./"))
+        install_prefix, _, suffix = self.configuration.rpartition("/etc/")
+        return bool(install_prefix) \
+            and process.executable.rpartition("/")[0] == f"{install_prefix}/bin" \
+            and f"/etc/{suffix}".endswith("/" + given_path.lstrip("./"))
 
     def __repr__(self) -> str:
         return f"<service {self.name}>"
@@ -273,12 +291,12 @@ def has_option(arguments: Sequence[str], options: Sequence[str]) -> bool:
                for argument in arguments[1:])
 
 
-def is_same_file(given: str, path: str) -> bool:
+def is_same_file(given_path: str, path: str) -> bool:
     """Return True if a path from a command line may refer to the file at `path`.
 
     A relative path matches if the file name is the same. The directory in which the process was
     started is unknown, and missing a running server is worse than a false match.
     """
-    if not given.startswith("/"):
-        return posixpath.basename(given) == posixpath.basename(path)
-    return posixpath.normpath(given) == posixpath.normpath(path)
+    if not given_path.startswith("/"):
+        return posixpath.basename(given_path) == posixpath.basename(path)
+    return posixpath.normpath(given_path) == posixpath.normpath(path)

@@ -2,8 +2,9 @@
 """The start action for a mail server, which checks all preconditions before any service runs.
 
 It first checks that the cluster allows this node to start, then validates the node, then waits for
-external dependencies. Nothing is changed before the record of the active group is written, so a
-refused start leaves nothing behind. launch.py then starts the services.
+external dependencies. Only then does it write the record (the file in /run that marks the group as
+active) and the guards (the systemd drop-ins that let the units start only while the record
+exists). So a refused start leaves nothing behind. launch.py then starts the services.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from mailha.services.managers import Manager, manager_of
 from mailha.services.service import SYSTEMD, Group
 from mailha.services.stop import Stop
 
-# The fraction of the timeout to wait for another start or stop.
+# The fraction of the remaining time to spend waiting for another start or stop to finish.
 SHARE_OF_LOCK = 0.3
 
-# The time limit for reading the CIB: a fraction of the timeout, and a maximum in seconds.
+# Reading the CIB may take this fraction of the remaining time, but at most CIB_TIMEOUT seconds.
 SHARE_OF_CIB = 0.2
 CIB_TIMEOUT = 30.0
 
@@ -152,9 +153,9 @@ def _read_guard_times(machine: Machine, group: Group) -> dict[str, float]:
     times = {}
     for service in group.services:
         if guards.owner(machine, service.unit) == group.resource:
-            written = machine.files.modified(guards.path_of(service.unit))
-            if written is not None:
-                times[service.unit] = written
+            modified_at = machine.files.modified(guards.path_of(service.unit))
+            if modified_at is not None:
+                times[service.unit] = modified_at
     return times
 
 
@@ -167,10 +168,10 @@ def _stop_unguarded(call: Call, machine: Machine, group: Group, manager: Manager
     that the mounts later hide. It sends a normal banner, but all mail that it accepts is lost at
     the next failover. Such a service is therefore restarted.
 
-    A service that started after its guard was written is left alone: the cluster started it, and
-    only the record is lost.
+    A service that started after its guard was written is left alone. Only the cluster can have
+    started it, so the record has merely been lost.
 
-    Call this if there was no record, once the guards are in effect.
+    Call this only if there was no record, and only after the guards are in effect.
 
     guard_times: the result of _read_guard_times().
 
@@ -195,5 +196,5 @@ def _is_older_than_guard(machine: Machine, state: Health, guard_time: float | No
     """Return True if a process of the service is older than the guard of its unit."""
     if not state.processes or guard_time is None:
         return bool(state.processes)
-    oldest = max(machine.processes.age(process) for process in state.processes)
-    return machine.clock.wall() - oldest < guard_time - CLOCK_TOLERANCE
+    oldest_age = max(machine.processes.age(process) for process in state.processes)
+    return machine.clock.wall() - oldest_age < guard_time - CLOCK_TOLERANCE

@@ -10,7 +10,7 @@
   upgrade or recover a database is allowed the whole timeout, less the time for SIGKILL and
   verification. Only a dead disk shortens that time (disk_hang.py).
 * Success means that no process is left: none in the units' cgroups, and none running one of the
-  programs with the group's configuration. Unit states, records and pid files do not count.
+  programs with the group's configuration. Unit states and files in /run are not taken as proof.
 * The stop reads no configuration and has no preconditions. A failed stop fences the node, so it
   fails only if a process is still running.
 """
@@ -34,39 +34,44 @@ from mailha.services.service import DIRECT, Group, Service
 # Holds a file for each resource, listing the processes that have received SIGTERM.
 SIGNALLED_DIRECTORY = "/run/mailha/told"
 
-# The fraction of the timeout to wait for another start or stop.
+# The fraction of the remaining time to spend waiting for another start or stop to finish.
 SHARE_OF_LOCK = 0.3
 # Timeout for the second attempt to take the lock, after all services have stopped, in seconds.
 SECOND_LOCK_TIMEOUT = 30.0
 
-# Promise: a stop returns within its timeout. This fraction of the timeout is reserved for SIGKILL
-# and verification, with a minimum and a maximum in seconds.
-KILL_SHARE, KILL_MIN, KILL_MAX = 0.15, 1.0, 15.0
+# Guarantee: a stop returns within its timeout. This fraction of the timeout is reserved for SIGKILL
+# and verification.
+KILL_SHARE = 0.15
+# The minimum and the maximum of that reserve, in seconds.
+MIN_KILL_RESERVE, MAX_KILL_RESERVE = 1.0, 15.0
 # Seconds for a master (Service.masters) to exit after its last worker. Up to Cyrus 3.8.4, the
 # master can spin for ever at that point, without writing, if clients connected during the stop
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
-# The time that a service is still allowed, in seconds, if its timeout expired while others were
-# stopping, or if a disk is dead.
-MIN_TIME = 10.0
+# The seconds between SIGTERM and SIGKILL in two cases: a service's timeout has expired while other
+# services were stopping (Service.blocks_others), or a disk is dead.
+MIN_STOP_TIMEOUT = 10.0
 # Seconds between two checks for a hung disk. A normal stop finishes before the first check.
-DISK_PAUSE = 4.0
+DISK_CHECK_INTERVAL = 4.0
 # Seconds that a stop job may stay queued in systemd before the agent sends SIGTERM itself. During a
-# shutdown of the node, the job waits for Pacemaker, and Pacemaker waits for the agent.
+# shutdown of the node, the job waits for Pacemaker and Pacemaker waits for the agent, so the job
+# would never run.
 QUEUE_TIMEOUT = 1.0
-# The timeout for a query to systemd in seconds: normally, and after a query has timed out. The
-# group may have twenty units, and the agent can send SIGTERM without systemd.
-SYSTEMD_TIMEOUT, UNRESPONSIVE_TIMEOUT = 5.0, 0.5
+# The timeout for a query to systemd, in seconds.
+SYSTEMD_TIMEOUT = 5.0
+# Replaces SYSTEMD_TIMEOUT after a query has timed out. Waiting in full for each of twenty units
+# would use up the stop's time, and the agent can send SIGTERM without systemd.
+UNRESPONSIVE_TIMEOUT = 0.5
 
 
 def stop(server: MailServer) -> None:
     """Stop every service and verify the result. Raises errors.Failed if a process is left."""
     call, machine = server.call, server.machine
     records.request_stop(machine, call.resource)
-    lock, busy = _lock(call, machine)
+    lock, lock_is_busy = _lock(call, machine)
     try:
         group = _stop_group(server)
-        if busy:
+        if lock_is_busy:
             # A start that has not aborted may have launched more services. Wait until it has
             # finished, then stop again.
             lock = records.lock(machine, call.resource,
@@ -76,7 +81,7 @@ def stop(server: MailServer) -> None:
             disk_hang.unresponsive_timer(call, machine).reset()
             server.clean_up(group)
         except Exception as error:
-            # No process is left, so no error must make this stop fail, not even MemoryError.
+            # No process is left, so this stop must not fail, not even on a MemoryError.
             call.log.warning(f"all services have stopped, but the cleanup failed: {error}")
     finally:
         records.clear_stop_request(machine, call.resource)
@@ -106,7 +111,8 @@ def _stop_group(server: MailServer) -> Group:
     except errors.MailhaError as error:
         call.log.warning(str(error))
     group = _group_to_stop(server, record)
-    # Remove the record first, so that the guards block any start during the stop.
+    # Remove the record from /run first. Without it, the drop-ins that guard the units block any
+    # start during the stop.
     records.remove_or_warn(call, machine)
     manager = manager_of(machine, group, dict)
     Stop(machine, group, manager, deadline=server.deadline, log=call.log,
@@ -153,14 +159,14 @@ class Stop:
         self._log = log
         self._must_not_interrupt = must_not_interrupt
         self._signalled = _Signalled(machine, group.resource)
-        self._requested: dict[str, float] = {}
+        self._requested_at: dict[str, float] = {}
         self._stopping_since: dict[str, float] = {}
-        self._alone_since: dict[str, float] = {}
-        self._killed: dict[str, float] = {}
+        self._only_master_since: dict[str, float] = {}
+        self._killed_at: dict[str, float] = {}
         self._systemd_unresponsive = False
         self._disks = disk_hang.DiskWatch(machine)
         self._begin = machine.clock.monotonic()
-        self._next_disk_check = self._begin + DISK_PAUSE
+        self._next_disk_check = self._begin + DISK_CHECK_INTERVAL
         self._hanging: set[str] = set()
 
     def run(self) -> None:
@@ -169,25 +175,25 @@ class Stop:
         Raises errors.Failed if a process is still running at the deadline.
         """
         now = self._machine.clock.monotonic()
-        reserve = max(KILL_MIN, min(KILL_MAX, (self._deadline - now) * KILL_SHARE))
+        reserve = max(MIN_KILL_RESERVE, min(MAX_KILL_RESERVE, (self._deadline - now) * KILL_SHARE))
         kill_deadline = self._deadline - reserve
         waves = list(reversed(self._group.waves()))
         self._resume_and_unqueue()
         for number, wave in enumerate(waves):
             now = self._machine.clock.monotonic()
-            more = number + 1 < len(waves)
+            more_waves = number + 1 < len(waves)
             # Each wave gets half of the remaining time, so that hung clients leave time for the
             # server.
-            end = now + max(0.0, kill_deadline - now) * (0.5 if more else 1.0)
-            self._stop_wave(wave, end, end + reserve / 2 if more else self._deadline)
+            end = now + max(0.0, kill_deadline - now) * (0.5 if more_waves else 1.0)
+            self._stop_wave(wave, end, end + reserve / 2 if more_waves else self._deadline)
         self._verify_stopped()
         self._signalled.forget()
 
     def _resume_and_unqueue(self) -> None:
-        """Resume stopped processes, and stop units that have no process but are not inactive.
+        """Resume frozen processes, and stop units without a process that are active or queued.
 
-        Stopping such a unit removes a start job that a killed start has left in systemd's queue.
-        The guard would block that job, but it may have been removed by the time the job runs.
+        Stopping such a unit removes a start job that a killed start action has left in systemd's
+        queue. The unit's guard would block that job, but the guard may be gone when the job runs.
         """
         for state in self._read_health_with_strays(list(self._group.services)):
             self._resume(state)
@@ -195,79 +201,82 @@ class Stop:
                     and state.unit.job in ("start", "restart"):
                 self._stop_unit(state.service)
 
-    def _stop_wave(self, wave: list[Service], end: float, give_up: float) -> None:
-        """Stop the services of one wave, and kill each one that exceeds its timeout.
+    def _stop_wave(self, wave: list[Service], wave_end: float, give_up_at: float) -> None:
+        """Stop one wave (services that do not depend on each other), killing any that is too slow.
 
-        end: when to kill all remaining services.
-        give_up: when to stop waiting for killed processes.
+        wave_end: when to kill all remaining services.
+        give_up_at: when to stop waiting for killed processes.
         """
         begin = self._machine.clock.monotonic()
         has_waited = False
         while True:
             running = self._running(wave)
             now = self._machine.clock.monotonic()
-            if not running or has_waited and now >= give_up:
+            if not running or has_waited and now >= give_up_at:
                 return
             if now >= self._next_disk_check:
                 self._kill_hung()
             for state in running:
                 if state.service.name in self._stopping_since \
-                        and now >= self._kill_time(state, end, now):
+                        and now >= self._kill_time(state, wave_end, now):
                     self._kill(state)
                 else:
                     self._stopping_since.setdefault(state.service.name, now)
                     self._request_stop(state)
             # Do not sleep past the end of the wave, and sleep only briefly after SIGKILL.
             self._machine.clock.sleep(min(health.poll_interval(now - begin),
-                                          max(0.05, end - now) if now < end else 0.25))
+                                          max(0.05, wave_end - now) if now < wave_end else 0.25))
             has_waited = True
 
     def _kill_hung(self) -> None:
         """Kill services that hang on a dead disk. Raises errors.Failed if that has not helped."""
         running = self._running(list(self._group.services))
-        killed, self._hanging = self._hanging, self._disks.hung_services(running)
-        self._next_disk_check = self._machine.clock.monotonic() + DISK_PAUSE
+        already_killed, self._hanging = self._hanging, self._disks.hung_services(running)
+        self._next_disk_check = self._machine.clock.monotonic() + DISK_CHECK_INTERVAL
         stuck = [state for state in running if state.service.name in self._hanging]
-        if any(state.service.name in killed for state in stuck):
-            raise _still_alive(stuck, hangs=True)
+        if any(state.service.name in already_killed for state in stuck):
+            raise _still_running_error(stuck, hangs=True)
         for state in stuck:
             self._kill(state)
 
-    def _kill_time(self, state: Health, end: float, now: float) -> float:
+    def _kill_time(self, state: Health, kill_at: float, now: float) -> float:
         """Return when to kill a service that has been asked to stop.
 
-        This is the end of its wave (see run()), or earlier if the service's own timeout expires or
-        if only its master is left. For example, take Kopano with a stop timeout of 600 s. The
-        spooler is killed after 75 s. The server is killed 65 s after the stop began, or 10 s after
-        the spooler, whichever is later. During a database upgrade it is killed after 525 s.
+        This is `kill_at`, the end of its wave (see run()). It is earlier if the service's own
+        timeout expires, or if only its master process is left.
+
+        For example, take Kopano with a stop action of 600 s. The spooler is killed after its own
+        timeout of 75 s. The server is killed 65 s after the stop began, or 10 s after the spooler,
+        whichever is later. During a database upgrade the server is killed only after 525 s.
         """
         service = state.service
         limit = service.effective_stop_timeout()
         if self._disks.timed_out:
-            limit = min(limit, MIN_TIME)
+            limit = min(limit, MIN_STOP_TIMEOUT)
         if limit and not self._must_not_interrupt(state):
             signalled_at = self._stopping_since[service.name]
-            end = min(end, max(self._begin + limit, signalled_at + MIN_TIME)
-                      if service.blocks_others
-                      else signalled_at + limit)
+            kill_at = min(kill_at, max(self._begin + limit, signalled_at + MIN_STOP_TIMEOUT)
+                          if service.blocks_others
+                          else signalled_at + limit)
         programs = [process.executable.rpartition("/")[2] for process in state.processes]
         if len(programs) == 1 and programs[0] in service.masters:
-            return min(end, self._alone_since.setdefault(service.name, now) + MASTER_TIMEOUT)
-        self._alone_since.pop(service.name, None)
-        return end
+            return min(kill_at, self._only_master_since.setdefault(service.name, now)
+                       + MASTER_TIMEOUT)
+        self._only_master_since.pop(service.name, None)
+        return kill_at
 
     def _request_stop(self, state: Health) -> None:
         """Ask a service to stop. Repeated calls do not send a second request."""
         service, now = state.service, self._machine.clock.monotonic()
         if state.phase != DOWN:
-            if service.name not in self._requested:
-                self._requested[service.name] = now
+            if service.name not in self._requested_at:
+                self._requested_at[service.name] = now
                 self._log.info(f"stopping {service.name}")
                 self._stop_unit(service)
-            elif self._is_queued(state) and now >= self._requested[service.name] + QUEUE_TIMEOUT:
+            elif self._is_queued(state) and now >= self._requested_at[service.name] + QUEUE_TIMEOUT:
                 for process in state.processes:
                     self._terminate(process)
-        for process in self._outside(state):
+        for process in self._processes_to_signal(state):
             self._terminate(process)
         self._resume(state)
 
@@ -297,7 +306,7 @@ class Stop:
         except errors.MailhaError:
             return False
 
-    def _outside(self, state: Health) -> Sequence[Process]:
+    def _processes_to_signal(self, state: Health) -> Sequence[Process]:
         """Return the processes that systemd will not stop.
 
         These are directly managed processes, processes outside their unit, and processes that a
@@ -321,9 +330,9 @@ class Stop:
         self._signalled.add(process)
         self._signal(process, TERM)
 
-    def _signal(self, process: Process, number: int) -> None:
+    def _signal(self, process: Process, signal_number: int) -> None:
         try:
-            self._machine.processes.signal(process, number)
+            self._machine.processes.signal(process, signal_number)
         except errors.MailhaError as error:
             self._log.warning(error.reason)
 
@@ -332,8 +341,8 @@ class Stop:
 
         Only the service's own unit and programs are killed, never the database that it uses.
         """
-        if state.service.name not in self._killed:
-            self._killed[state.service.name] = self._machine.clock.monotonic()
+        if state.service.name not in self._killed_at:
+            self._killed_at[state.service.name] = self._machine.clock.monotonic()
             self._log.warning(f"{state.service.name} did not stop in time; sending SIGKILL: "
                               f"{_format_processes(state.processes) or state.reason}")
         if state.phase != DOWN:
@@ -348,8 +357,8 @@ class Stop:
         """Raise errors.Failed if any process of the group is still running."""
         running = self._running(list(self._group.services))
         if running:
-            raise _still_alive(running, hangs=any(process.state == "D" for state in running
-                                                  for process in state.processes))
+            raise _still_running_error(running, hangs=any(process.state == "D" for state in running
+                                                          for process in state.processes))
         for state in self._read_health(list(self._group.services)):
             if state.unit is not None and state.unit.active == "failed":
                 self._manager.forget_failure(state.service, self._systemd_timeout())
@@ -381,8 +390,8 @@ class Stop:
     def _systemd_timeout(self) -> float:
         """Return the timeout for one query to systemd, in seconds."""
         left = self._deadline - self._machine.clock.monotonic()
-        longest = UNRESPONSIVE_TIMEOUT if self._systemd_unresponsive else SYSTEMD_TIMEOUT
-        return max(0.5, min(longest, left / 5))
+        max_timeout = UNRESPONSIVE_TIMEOUT if self._systemd_unresponsive else SYSTEMD_TIMEOUT
+        return max(0.5, min(max_timeout, left / 5))
 
 
 class _Signalled:
@@ -421,7 +430,7 @@ class _Signalled:
             pass
 
 
-def _still_alive(running: list[Health], *, hangs: bool) -> errors.Failed:
+def _still_running_error(running: list[Health], *, hangs: bool) -> errors.Failed:
     """Return the error for a failed stop. `hangs` is True if a process is in state D."""
     return errors.Failed(
         "still running: " + "; ".join(

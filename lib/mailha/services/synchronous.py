@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Enable synchronous writes in a directory, for mail servers that do not fsync their messages.
 
-Kopano stores the body of every message in a file that it does not sync, whatever
-attachment_files_fsync is set to, whereas its database does commit the message. After a power loss,
-messages from the last 30 seconds are listed but empty (measured: 1,295 of 1,295). BlueMind 5 does
-not sync its message files either. These directories therefore get the 'S' flag of chattr(1). On
-ext4 and XFS, new files inherit the flag and are written synchronously (measured: 100 of 100 were
-intact).
+Kopano stores the body of every message in a file, and does not sync that file even with
+attachment_files_fsync. Its database does commit the message. After a power loss, messages from the
+last 30 seconds are therefore listed but empty (measured: 1,295 of 1,295). BlueMind 5 does not sync
+its message files either.
+
+The directories of these files get the 'S' flag of chattr(1). On ext4 and XFS, new files inherit the
+flag and are written synchronously (measured: 100 of 100 were intact).
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
         if flags is None:
             return False
         if "S" not in flags:
-            # "/." because chattr does not follow links.
+            # The path may be a symbolic link, which chattr does not follow unless "/." is added.
             machine.children.run(["find", f"{path}/.", "-mindepth", "1", "-maxdepth", str(levels),
                                   "-type", "d", "-exec", "chattr", "+S", "{}", "+"],
                                  timeout=timeout / 2)

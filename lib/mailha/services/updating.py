@@ -5,8 +5,8 @@ A package update on the active node stops services, and starts them again after 
 recovery would interfere with the update, and a failover would go to a node with the old version. So
 this state is "degraded", but only for a limited time, because an update may hang at a prompt.
 
-`mailha update` announces its work in a file, and restarts the services itself. Until it has done
-so, no monitor checks them, because updating a library may restart any of them.
+`mailha update` announces its work in a file, and restarts the services itself. Until it has
+finished, no monitor checks the services, because updating a library may restart any of them.
 """
 
 from __future__ import annotations
@@ -26,21 +26,23 @@ LOCKS = ("/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm
 """The files that dpkg, apt and rpm lock (fcntl) while they change packages."""
 
 ANNOUNCEMENT = "/run/mailha/update/in-place"
-"""Written by `mailha update` on the active node. The announcement expires at the file's mtime."""
+"""Written by `mailha update` on the active node. Its mtime is set to the time, in the future,
+at which the announcement expires.
+"""
 
 EXPIRES_AFTER = 600.0
 """If no update has been seen for this many seconds, the next one counts as a new update."""
 
-_COMPLETE = ("installed", "config-files", "not-installed")
-_DPKG = ("dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\\n")
-_RPM = ("rpm", "-qa", "--qf", "%{NAME}\\n")
+_COMPLETE_STATES = ("installed", "config-files", "not-installed")
+_DPKG_QUERY = ("dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\\n")
+_RPM_QUERY = ("rpm", "-qa", "--qf", "%{NAME}\\n")
 
 
 def unless_announced(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
     """Run a monitor, but let it succeed while `mailha update` is restarting the services.
 
-    Reporting "degraded" would send an alert, and would stay visible in crm_mon for minutes after
-    the update.
+    The monitor succeeds rather than reporting "degraded", which would send an alert and stay
+    visible in crm_mon for minutes after the update.
     """
     try:
         if not _is_announced(call, machine):
@@ -54,8 +56,8 @@ def unless_announced(call: Call, machine: Machine, monitor: Callable[[], None]) 
 
 def _is_announced(call: Call, machine: Machine) -> bool:
     try:
-        end = machine.files.modified(ANNOUNCEMENT)
-        return end is not None and machine.clock.wall() < end and not call.is_probe \
+        expires_at = machine.files.modified(ANNOUNCEMENT)
+        return expires_at is not None and machine.clock.wall() < expires_at and not call.is_probe \
             and records.is_active(machine, call.resource)
     except errors.Failed:
         return False
@@ -94,15 +96,15 @@ def incomplete_packages(machine: Machine, packages: Sequence[str], timeout: floa
     """
     incomplete: list[str] = []
     # Exit code 1 means that one of the patterns matches no package.
-    for line in _lines(machine, (*_DPKG, *packages), timeout / 2):
+    for line in _output_lines(machine, (*_DPKG_QUERY, *packages), timeout / 2):
         state, _, name = line.partition(" ")
-        if name and state not in _COMPLETE:
+        if name and state not in _COMPLETE_STATES:
             incomplete.append(name)
-    names = _lines(machine, (*_RPM, *packages), timeout / 2)
+    names = _output_lines(machine, (*_RPM_QUERY, *packages), timeout / 2)
     return incomplete + sorted({name for name in names if names.count(name) > 1})
 
 
-def _lines(machine: Machine, command: tuple[str, ...], timeout: float) -> list[str]:
+def _output_lines(machine: Machine, command: tuple[str, ...], timeout: float) -> list[str]:
     """Return the lines that a command prints, or [] if it fails or is not installed."""
     try:
         finished = machine.children.run(command, timeout=timeout, accept=(0, 1))
@@ -117,9 +119,9 @@ def _update_start_time(machine: Machine, resource: str) -> float:
     now = machine.clock.wall()
     begin = now
     try:
-        first, last = map(float, unpack(machine.files.read(path), end=False))
-        if first <= last <= now and now - last <= EXPIRES_AFTER:
-            begin = first
+        first_seen, last_seen = map(float, unpack(machine.files.read(path), end=False))
+        if first_seen <= last_seen <= now and now - last_seen <= EXPIRES_AFTER:
+            begin = first_seen
     except (OSError, ValueError):
         pass
     machine.files.make_directory(DIRECTORY, 0o755)

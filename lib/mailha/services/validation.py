@@ -68,7 +68,7 @@ class Validation:
         return self.service(name).configuration
 
     def directories(self) -> Iterator[str]:
-        """Yield the directories that must exist. Their mount points alone are not enough."""
+        """Yield the directories that must exist and be on a mounted data disk."""
         yield self.data_directory()
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
@@ -109,10 +109,10 @@ class Validation:
     def software(self) -> Iterator[errors.MailhaError]:
         """Yield an error for each missing unit, or each missing program if units are not used."""
         if self.manager == SYSTEMD and not self._machine.systemd.running():
-            direct = self.without_units()
+            alternative = self.without_units()
             yield errors.NotInstalled(
                 "systemd is not running on this node, but the units need it",
-                remedy=f"{direct}, or boot the node with systemd" if direct
+                remedy=f"{alternative}, or boot the node with systemd" if alternative
                 else "boot the node with systemd")
             return
         if self.manager != SYSTEMD:
@@ -153,8 +153,9 @@ class Validation:
         directory = self.data_directory()
         self.mount_points = []
         try:
-            for required in self.directories():
-                self.mount_points += [mount_point for mount_point in self.mounts_of(required)
+            for required_directory in self.directories():
+                self.mount_points += [mount_point
+                                      for mount_point in self.mounts_of(required_directory)
                                       if mount_point not in self.mount_points]
             for path, source in self.data_paths():
                 self._refuse_root_disk(source, path, directory)
@@ -185,7 +186,7 @@ class Validation:
         if name in self.units:
             service = service.run_by(self.units[name])
             path = self.command(name)[0]
-            # Prefer the program's path in the unit, unless a shell or a wrapper hides it.
+            # Prefer the program's path from ExecStart=, unless the unit runs a shell or a wrapper.
             if path and _basename(path) == _basename(service.program):
                 service = service._replace(program=os.path.realpath(path))
         return service
@@ -199,7 +200,7 @@ class Validation:
         """Return an error if the unit and the agent use different configuration files."""
         command = self.command(name)
         service = self.service(name)
-        # A shell's "-c" option does not specify a configuration file.
+        # Skip a unit that runs a shell or a wrapper: a shell's "-c" is not a configuration file.
         if not service.configuration or _basename(command[0]) != _basename(service.program):
             return None
         actual = configuration_of(command, service.default_configuration)
@@ -215,19 +216,19 @@ class Validation:
             return errors.NotAllowedHere(f"the unit {unit} of service {name} is masked",
                                          remedy=f"systemctl unmask {shlex.quote(unit)}")
         if status.load == "not-found":
-            direct = self.without_units()
+            alternative = self.without_units()
             return errors.NotInstalled(
                 f"the unit {unit} of service {name} does not exist on this node",
                 remedy=f"install {self.package(name)}, " + (
-                    f"remove {name} from the 'services' parameter, or {direct}" if direct
+                    f"remove {name} from the 'services' parameter, or {alternative}" if alternative
                     else f"or remove {name} from the 'services' parameter"))
         if status.load != "loaded":
             return errors.NotAllowedHere(f"systemd cannot load {unit} ({status.load})",
                                          remedy=f"see 'systemctl status {shlex.quote(unit)}'")
         self.units[name] = status
         path = self.command(name)[0]
-        # systemd itself looks up a program given without a directory, as in Debian 13's Postfix
-        # unit.
+        # Only an absolute path can be checked. systemd itself looks up a bare program name, as in
+        # Debian 13's Postfix unit.
         if path.startswith("/") and not self._machine.files.exists(path):
             return errors.NotInstalled(f"{unit} runs {path}, which does not exist",
                                        remedy=f"reinstall {self.package(name)}")

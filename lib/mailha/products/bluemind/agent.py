@@ -16,7 +16,7 @@ from mailha.products.bluemind.validation import findings
 from mailha.services.actions import actions
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
-OPTIONAL = " ".join(name for name, service in SERVICES.items() if service.optional)
+DEFAULT_OPTIONAL_SERVICES = " ".join(name for name, service in SERVICES.items() if service.optional)
 NONE = "none"
 
 PARAMETERS = (
@@ -27,7 +27,8 @@ The services that this resource runs, separated by spaces, in any order: {' '.jo
 By default it runs all services of the installed BlueMind release whose units exist on the node,
 except those disabled with /etc/bm/UNIT.disabled. You can split the services over several resources,
 but two resources must not name the same service."""),
-    Parameter("optional_services", Words(allowed=(*SERVICES, NONE)), default=OPTIONAL,
+    Parameter("optional_services", Words(allowed=(*SERVICES, NONE)),
+              default=DEFAULT_OPTIONAL_SERVICES,
               reloadable=True,
               short="services whose failure only degrades the resource",
               long=f"""\

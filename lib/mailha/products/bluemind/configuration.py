@@ -21,7 +21,7 @@ NAME = "bm.ini"
 ADDRESSES = ("host", "hz-member-address")
 
 _SETTING = re.compile(r"([^\s=:]+)\s*[=:]?\s*(.*)")
-# dpkg writes this file when it has unpacked the package.
+# dpkg writes this file when it has unpacked the package, so its mtime is the time of unpacking.
 _PACKAGE_LIST = f"/var/lib/dpkg/info/{PACKAGE}.list"
 
 

@@ -24,8 +24,9 @@ LMTPD = "lmtpd"
 def bare_group(call: Call, machine: Machine) -> Group:
     """Return the group of all services that can run here, whatever release is installed.
 
-    This is enough for a stop to find the group's processes when there is no record. It includes
-    services that the administrator has disabled, because they may still be running.
+    This is enough for a stop to find the group's processes without the record that the start action
+    writes to /run. The group includes services that the administrator has disabled, because they
+    may still be running.
     """
     return _group(call, machine, profile.SERVICES)
 
@@ -35,15 +36,16 @@ def unrecorded_group(call: Call, machine: Machine) -> Group:
 
     Services that the administrator has disabled are left out, unless they are running.
     """
-    installed = release(call, machine)
-    group = records.without_others(call, machine, _group(call, machine, services(installed)))
+    release_profile = release(call, machine)
+    group = records.without_others(call, machine, _group(call, machine, services(release_profile)))
     if call.parameters["require_mount"]:
-        mounted = units.mounted_here(machine, installed.directories, disk_timeout(call))
-        # Every Debian system has a local Postfix, which cannot access data mounted on the other
-        # node. A probe that reported it would cause a restart of the service on the active node.
+        mounted = units.mounted_here(machine, release_profile.directories, disk_timeout(call))
+        # Count a service as touching the data only if its data is mounted here. Every Debian system
+        # has a local Postfix, and a probe that reported it on the standby would cause a restart of
+        # the service on the active node.
         group = group._replace(services=[
             entry._replace(touches_data=entry.touches_data
-                           and units.may_touch(installed.directories, mounted, entry.name))
+                           and units.may_touch(release_profile.directories, mounted, entry.name))
             for entry in group.services])
     return group._replace(services=[
         entry for entry in group.services if not is_disabled(call, machine, entry.unit)
@@ -76,7 +78,7 @@ def release(call: Call, machine: Machine) -> ReleaseProfile:
     try:
         return profile.of_release(version(call, machine).release)
     except errors.MailhaError:
-        # Only bm-core's ports depend on the release.
+        # The guess does little harm, because only bm-core's ports depend on the release.
         return profile.RELEASES[-1]
 
 
@@ -111,14 +113,15 @@ def is_disabled(call: Call, machine: Machine, unit: str) -> bool:
 
 def _group(call: Call, machine: Machine, available: Mapping[str, Service]) -> Group:
     """Return the group of the available services that exist on this node."""
-    named = call.parameters["services"]
-    selected = {name: available.get(name, profile.SERVICES[name]) for name in named or available}
+    configured_names = call.parameters["services"]
+    selected = {name: available.get(name, profile.SERVICES[name])
+                for name in configured_names or available}
     unit_names: dict[str, str] = {}
     present = set(selected)
     try:
         unit_states = units.find(machine, selected, disk_timeout(call))
         unit_names = {name: unit.name for name, unit in unit_states.items()}
-        if not named:
+        if not configured_names:
             present = {name for name, unit in unit_states.items() if unit.load != "not-found"}
             # Every BlueMind has bm-core, so a probe always checks it.
             present.add(profile.CORE)

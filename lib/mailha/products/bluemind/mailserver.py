@@ -24,13 +24,13 @@ from mailha.services.service import Group, Service
 # Patterns for the services' packages, for both dpkg and rpm.
 _PACKAGES = ("bm-*", "postgresql*", "postfix*", "nginx*")
 _WANTS_DIRECTORY = f"/etc/systemd/system/{profile.TARGET}.wants"
-# Members of the target that run on every node and access no data.
+# Members of bluemind.target that run on every node and access no data.
 _PER_NODE_UNITS = ("bm-pimp.service", "bm-iptables.service")
 # Timeout for bm-pimp, in seconds. It reads the node's memory size and writes a few files.
 _PIMP_TIMEOUT = 60.0
 _PAUSE = 0.1
 # The number of directory levels above a message file in BlueMind 5: by_hash/1/2/FILE.
-_LEVELS = 3
+_MESSAGE_DIRECTORY_LEVELS = 3
 # How many seconds bm-core may spend in the NOT_INSTALLED state while it is starting.
 _NOT_INSTALLED_TIMEOUT = 10.0
 
@@ -41,7 +41,7 @@ class BlueMind(MailServer):
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
         self._version: Version | None = None
-        self._state = ""
+        self._core_state = ""
         self._not_installed_since: float | None = None
 
     # Services
@@ -56,8 +56,8 @@ class BlueMind(MailServer):
 
     def is_complete(self, recorded: set[str]) -> bool:
         """Return True if the record matches the 'services' parameter, or the parameter is unset."""
-        named = self.call.parameters["services"]
-        return not named or recorded == set(named)
+        configured_names = self.call.parameters["services"]
+        return not configured_names or recorded == set(configured_names)
 
     def validate(self) -> Group:
         """Return the group as this node would run it."""
@@ -88,15 +88,16 @@ class BlueMind(MailServer):
         """Keep a power cut from emptying recent messages. A failure is only logged."""
         for path in profile.of_release(self._version.release).unsynced if self._version else ():
             try:
-                synchronous.enable(self.machine, path, _LEVELS, disk_timeout(self.call))
+                synchronous.enable(self.machine, path, _MESSAGE_DIRECTORY_LEVELS,
+                                   disk_timeout(self.call))
             except errors.MailhaError as error:
                 self.call.log.warning(str(error))
 
     def _divide_memory(self) -> None:
         """Run bm-pimp, which divides the memory of this node among the JVMs.
 
-        bluemind.target would have started it. A failure is only logged, because the JVMs have
-        default sizes.
+        Normally bluemind.target starts bm-pimp, but the agent does not use that target. A failure
+        is only logged, because the JVMs have default sizes.
         """
         systemd, clock = self.machine.systemd, self.machine.clock
         timeout = disk_timeout(self.call)
@@ -116,41 +117,43 @@ class BlueMind(MailServer):
     def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet.
 
-        This checks the state of bm-core and the banners of all services. In an administrative
-        state, the protocols that BlueMind refuses are skipped.
+        This checks the state of bm-core and the banners of all services. While an administrator has
+        set bm-core to a state such as MAINTENANCE, the protocols that BlueMind refuses are skipped.
         """
         machine = self.machine
-        without: tuple[str, ...] = ()
+        skipped_protocols: tuple[str, ...] = ()
         if service.name == profile.CORE:
-            self._state = state.query(machine, timeout)
-            if self._state in state.ADMINISTRATIVE:
-                without = monitor.REFUSED_UNLESS_RUNNING
-            elif self._state == state.NOT_INSTALLED:
+            self._core_state = state.query(machine, timeout)
+            if self._core_state in state.ADMINISTRATIVE:
+                skipped_protocols = monitor.REFUSED_UNLESS_RUNNING
+            elif self._core_state == state.NOT_INSTALLED:
                 self._refuse_to_initialise()
-            if self._state not in ("", state.RUNNING, *state.ADMINISTRATIVE):
-                raise errors.Failed(f"bm-core is in the state {self._state}")
-        elif self._state in state.ADMINISTRATIVE:
-            without = monitor.REFUSED_UNLESS_RUNNING
+            if self._core_state not in ("", state.RUNNING, *state.ADMINISTRATIVE):
+                raise errors.Failed(f"bm-core is in the state {self._core_state}")
+        elif self._core_state in state.ADMINISTRATIVE:
+            skipped_protocols = monitor.REFUSED_UNLESS_RUNNING
         try:
-            banners.check(machine, service, timeout, without)
+            banners.check(machine, service, timeout, skipped_protocols)
         except BadBanner:
-            if service.name == profile.CORE or without:
+            if service.name == profile.CORE or skipped_protocols:
                 raise
-            # bm-core may be in another resource, or its state may have changed since it was read.
+            # An administrative state may explain the bad banner. Query the state now: bm-core may
+            # be in another resource, or its state may have changed since it was read.
             try:
                 current = state.query(machine, timeout)
             except state.CoreUnresponsive:
                 current = ""
             if current not in state.ADMINISTRATIVE:
                 raise
-            self._state = current
+            self._core_state = current
             banners.check(machine, service, timeout, monitor.REFUSED_UNLESS_RUNNING)
         state.require_saslauthd(machine, service)
 
     def _refuse_to_initialise(self) -> None:
         """Raise errors.NotAllowedHere once bm-core has been NOT_INSTALLED for a few seconds.
 
-        The start timeout is several minutes, during which any visitor could initialise BlueMind.
+        In this state any visitor can initialise BlueMind, so do not wait for the start timeout of
+        several minutes.
         """
         now = self.machine.clock.monotonic()
         if self._not_installed_since is None:
@@ -187,8 +190,8 @@ class BlueMind(MailServer):
         Also warn of an administrative state, and of unknown members of bluemind.target.
         """
         damaged_mailboxes.start_repair(self.call, self.machine, group)
-        if self._state in state.ADMINISTRATIVE:
-            self.call.log.warning(monitor.administrative(self._state).reason)
+        if self._core_state in state.ADMINISTRATIVE:
+            self.call.log.warning(monitor.administrative(self._core_state).reason)
         if all(service.name != profile.CORE for service in group.services):
             return
         known_units = {name for service in profile.SERVICES.values()

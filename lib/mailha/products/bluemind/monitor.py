@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The monitor for ocf:mailha:bluemind: checks bm-core's state and banners, records the version.
 
-A state that an administrator has set is not a failure, because a restart would stop the wizard that
-ends this state. IMAP, LMTP and the web server refuse connections in such a state, so their banners
-are not checked.
+An administrator's wizard can put bm-core into a state such as UPGRADE or MAINTENANCE. That is not a
+failure, because a restart would stop the wizard, and only the wizard ends the state. IMAP, LMTP and
+the web server refuse connections in such a state, so their banners are not checked.
 """
 
 from __future__ import annotations
@@ -20,14 +20,16 @@ from mailha.services.service import Group, Service
 
 REFUSED_UNLESS_RUNNING = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
 """Protocols that BlueMind refuses or ignores in every state except RUNNING."""
-# Services that keep new connections waiting when they reach their process limit, and the process
-# count at which the limit is assumed to be reached. A flood of spam must not restart everything.
-LIMITED_SERVICES, BUSY_PROCESS_COUNT = ("postfix", "cyrus"), 10
+# Services that keep new connections waiting when they reach their process limit. They then count
+# as busy rather than hung, so that a flood of spam does not restart everything.
+LIMITED_SERVICES = ("postfix", "cyrus")
+# With this many processes, such a service is assumed to have reached its limit.
+BUSY_PROCESS_COUNT = 10
 # The timeout for querying the state of bm-core: in seconds, and as a fraction of the remaining
 # time. A JVM may not respond for a few seconds during garbage collection.
 STATE_TIMEOUT, STATE_SHARE = 20.0, 0.4
-# Promise: bm-core may be in the STARTING state for this many seconds after it was started.
-LONGEST_START = 600.0
+# Guarantee: bm-core may be in the STARTING state for this many seconds after it was started.
+MAX_STARTING_TIME = 600.0
 # The timeout for accessing the version record: in seconds, and as a fraction of the remaining time.
 RECORD_TIMEOUT, RECORD_SHARE = 10.0, 0.15
 
@@ -44,7 +46,7 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
     try:
         core_state = state.query(machine, min(STATE_TIMEOUT, call.time_left() * STATE_SHARE))
     except state.CoreUnresponsive:
-        # If bm-core has exited since its processes were listed, the second attempt fails.
+        # Try once more. If bm-core has exited since its processes were listed, this fails too.
         if call.time_left() < 2.0:
             raise
         machine.clock.sleep(1.0)
@@ -60,7 +62,7 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
         return administrative(core_state)
     if core_state == state.STARTING:
         age = max((machine.processes.age(process) for process in core.processes), default=0.0)
-        if age < LONGEST_START:
+        if age < MAX_STARTING_TIME:
             return errors.Degraded(f"bm-core has been starting for {age:.0f} s (state STARTING)")
     raise errors.Failed(f"bm-core is in the state {core_state}, in which it serves no clients",
                         remedy="see /var/log/bm/core.log")
@@ -81,26 +83,28 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
     """
     report_heap_dumps(call, machine, states)
     core_state = _current_state(machine, call)
-    without = REFUSED_UNLESS_RUNNING if core_state not in ("", state.RUNNING) else ()
+    skipped_protocols = REFUSED_UNLESS_RUNNING if core_state not in ("", state.RUNNING) else ()
     services = [status.service for status in states if status.is_ready]
-    bad = banners.check_all(call, machine, services, without)
-    bad = banners.retry(call, machine, bad, without)
+    failures = banners.check_all(call, machine, services, skipped_protocols)
+    failures = banners.retry(call, machine, failures, skipped_protocols)
     # Record the version before raising any error. After a failed update the other node takes over,
     # and its software may be older.
     record_version(call, machine, states)
-    if bad and not without and _current_state(machine, call) not in ("", state.RUNNING):
+    if failures and not skipped_protocols and _current_state(machine, call) not in ("",
+                                                                                    state.RUNNING):
         # The administrator has changed the state since the first request.
         return
-    _raise_if_busy(bad, {status.service.name: len(status.processes) for status in states})
-    banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, bad, without))
+    _raise_if_busy(failures, {status.service.name: len(status.processes) for status in states})
+    banners.raise_if_bad(group,
+                         restarts.kill_and_retry(call, machine, group, failures, skipped_protocols))
     for service in services:
-        _require_logins(call, machine, service)
+        _wait_for_login_socket(call, machine, service)
     problem = state.health(machine, services, max(1.0, call.time_left() / 4))
     if problem:
         raise errors.Degraded(problem)
 
 
-def _require_logins(call: Call, machine: Machine, service: Service) -> None:
+def _wait_for_login_socket(call: Call, machine: Machine, service: Service) -> None:
     """Raise errors.Failed if bm-ysnp has no login socket, after waiting for a restart."""
     end = machine.clock.monotonic() + min(restarts.RESTART_TIMEOUT, call.time_left() / 3)
     while True:
@@ -112,23 +116,24 @@ def _require_logins(call: Call, machine: Machine, service: Service) -> None:
         machine.clock.sleep(restarts.PAUSE)
 
 
-def _raise_if_busy(bad: BadBanners, processes: dict[str, int]) -> None:
+def _raise_if_busy(failures: BadBanners, process_counts: dict[str, int]) -> None:
     """Raise errors.Degraded if the only fault is one that a restart would make worse.
 
-    processes: the number of processes of each service.
+    process_counts: the number of processes of each service.
     """
-    reasons = [error.reason for service, error in bad]
-    if any(error.cause == "starting" for _, error in bad):
+    reasons = [error.reason for service, error in failures]
+    if any(error.cause == "starting" for _, error in failures):
         # Services that need the database do not respond during its recovery, and a restart would
         # make the recovery start over.
         raise errors.Degraded(f"{'; '.join(reasons)}; this ends by itself when PostgreSQL has "
                               "recovered")
-    if bad and all(service.name in LIMITED_SERVICES and error.cause == "timeout"
-                   and processes.get(service.name, 0) >= BUSY_PROCESS_COUNT
-                   for service, error in bad):
+    if failures and all(service.name in LIMITED_SERVICES and error.cause == "timeout"
+                        and process_counts.get(service.name, 0) >= BUSY_PROCESS_COUNT
+                        for service, error in failures):
         raise errors.Degraded(
             f"{'; '.join(reasons)}: all of its processes may be in use ("
-            + ", ".join(f"{processes[service.name]} of {service.name}" for service, _ in bad)
+            + ", ".join(f"{process_counts[service.name]} of {service.name}"
+                        for service, _ in failures)
             + ")", remedy="check which clients use them; raise default_process_limit or maxchild")
 
 
@@ -148,13 +153,14 @@ def report_heap_dumps(call: Call, machine: Machine, states: list[Health]) -> Non
 
 
 def record_version(call: Call, machine: Machine, states: list[Health]) -> None:
-    """Record the running version of bm-core if the record contains a different one.
+    """Update the version recorded on the data disk if bm-core is running a different one.
 
     Packages are updated on the active node while BlueMind is running. BlueMind's wizard then
-    restarts it, so the agent's start action does not get to record the new version. With the old
-    record, the node with the older software could take over the newer data. The installed version
-    counts only if the running bm-core was started from it. Errors are only logged, because they are
-    not a reason to restart BlueMind.
+    restarts BlueMind, so the agent's start action does not get to record the new version. With the
+    old record, the node with the older software could take over the newer data.
+
+    The installed version is recorded only if bm-core was started after it was installed. Errors are
+    only logged, because they are not a reason to restart BlueMind.
     """
     core = next((status for status in states if status.service.name == CORE and status.is_ready),
                 None)
@@ -176,8 +182,8 @@ def record_version(call: Call, machine: Machine, states: list[Health]) -> None:
             return
         started_at = machine.clock.wall() - max(map(machine.processes.age, core.processes),
                                                 default=0.0)
-        unpacked = configuration.unpacked_at(machine, timeout)
-        if unpacked is not None and started_at < unpacked:
+        unpacked_at = configuration.unpacked_at(machine, timeout)
+        if unpacked_at is not None and started_at < unpacked_at:
             call.log.info(f"bm-core {version} is installed, but an older version is running: "
                           "restart it to apply the update")
             return

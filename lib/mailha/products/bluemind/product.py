@@ -17,7 +17,7 @@ from mailha.products.product import MailboxState, ManagedResource, Primitive, Pr
 
 BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
 
-TIMEOUT = 30.0
+PACKAGE_QUERY_TIMEOUT = 30.0
 """Timeout for querying the package database, in seconds."""
 
 
@@ -54,7 +54,7 @@ class BluemindProduct(Product):
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the BlueMind resource, after cyrus-storage if the release has Cyrus."""
-        release = profile.of_release(self.installed_version(machine, TIMEOUT).release)
+        release = profile.of_release(self.installed_version(machine, PACKAGE_QUERY_TIMEOUT).release)
         storage_profile = "bluemind3" if release.first < (4, 0) else "bluemind4"
         return [*([storage(volumes, {"profile": storage_profile})] if release.first < (5, 0)
                   else []),

@@ -26,7 +26,9 @@ PIMP = "bm-pimp.service"
 CORE = "core"
 STATE_PORT = 8090
 MIN_UPTIME = 2.0
-"""A misconfigured JVM exits within this many seconds."""
+"""Seconds that a service without a banner must run to count as ready. A misconfigured JVM exits
+within that time.
+"""
 
 CONFIGURATION_DIRECTORY = "/etc/bm"
 FILES = ("bm.ini", "bm-core.tok", "mcast.id")
@@ -55,87 +57,92 @@ POSTFIX_PROGRAMS = ("/usr/lib/postfix/sbin/master", "/usr/libexec/postfix/master
 
 # The services
 
-def _on(protocol: str, *ports: int) -> tuple[Listening, ...]:
+def _listening_on(protocol: str, *ports: int) -> tuple[Listening, ...]:
     """Return the given ports of a service, on any address."""
     return tuple(Listening(protocol, ANY_ADDRESS, port) for port in ports)
 
 
 # In BlueMind 5, systemd restarts each service individually (Restart=on-failure), and the services
 # reconnect. So `needs` lists only those services that hold state on behalf of others.
-_CORE = ("core",)
-_BEFORE_CORE = ("postgresql", "locator", "mq", "kafka")
-_SERVE_CORE = ("elasticsearch", "node")
+_NEEDS_CORE = ("core",)
+_NEEDED_BY_CORE = ("postgresql", "locator", "mq", "kafka")
+_STARTED_BEFORE_CORE = ("elasticsearch", "node")
 _CORE_MAIN = "net.bluemind.application.launcher.coreLauncher"
 
 _SERVICES = with_leaves((
     Service("postgresql", "bm-postgresql.service", other_units=("postgresql.service",),
-            touches_data=True, stop_timeout=0, listens=_on("postgresql", 5432)),
-    # It uses TLS and accepts only clients with the node's certificate.
+            touches_data=True, stop_timeout=0, listens=_listening_on("postgresql", 5432)),
+    # bm-node uses TLS and accepts only clients with the node's certificate, so it gets no banner
+    # check.
     Service("node", "bm-node.service", main="net.bluemind.node.server.nodelauncher",
-            listens=_on("tls", 8022)),
-    # Searching and webmail depend on it, and it writes to the shared disk.
+            listens=_listening_on("tls", 8022)),
+    # Elasticsearch is not optional: searching and webmail depend on it. It writes to the data disk.
     Service("elasticsearch", "bm-elasticsearch.service", touches_data=True,
-            main="org.elasticsearch.bootstrap.Elasticsearch", listens=_on("http", 9200)),
+            main="org.elasticsearch.bootstrap.Elasticsearch", listens=_listening_on("http", 9200)),
     Service("locator", "bm-locator.service", until=(5, 0), in_every_build=False,
             needs=("postgresql",), main="net.bluemind.locator.app",
-            listens=_on("http", 8084)),
+            listens=_listening_on("http", 8084)),
     Service("mq", "bm-mq.service", until=(4, 0), in_every_build=False,
             main="net.bluemind.hornetq.mqsrv"),
     Service("tika", "bm-tika.service", optional=True, main="net.bluemind.tika.server.tika",
-            listens=_on("http", 8087)),
+            listens=_listening_on("http", 8087)),
     Service("keydb", "bm-keydb.service", since=(5, 0), optional=True),
     Service("zookeeper", "bm-kafka-zookeeper.service", since=(5, 0), in_every_build=False,
             touches_data=True),
     Service("kafka", "bm-kafka-broker.service", since=(5, 0), in_every_build=False,
             needs=("zookeeper",), touches_data=True),
-    Service(CORE, "bm-core.service", until=(5, 0), needs=_BEFORE_CORE,
-            after=_SERVE_CORE, touches_data=True,
-            stop_timeout=0, main=_CORE_MAIN, listens=_on("http", STATE_PORT)),
-    Service(CORE, "bm-core.service", since=(5, 0), needs=_BEFORE_CORE,
-            after=_SERVE_CORE, touches_data=True,
-            stop_timeout=0, main=_CORE_MAIN, listens=_on("http", STATE_PORT),
-            extra_banners=_on("imap", 1143) + _on("pop3", 1110) + _on("lmtp", 2400)),
-    # It creates the socket that Cyrus and Postfix use to check passwords, in Postfix's own spool.
-    Service("ysnp", "bm-ysnp.service", needs=_CORE, touches_data=True,
-            main="net.bluemind.ysnp.ysnp", listens=_on("connect", 25250)),
+    Service(CORE, "bm-core.service", until=(5, 0), needs=_NEEDED_BY_CORE,
+            after=_STARTED_BEFORE_CORE, touches_data=True,
+            stop_timeout=0, main=_CORE_MAIN, listens=_listening_on("http", STATE_PORT)),
+    Service(CORE, "bm-core.service", since=(5, 0), needs=_NEEDED_BY_CORE,
+            after=_STARTED_BEFORE_CORE, touches_data=True,
+            stop_timeout=0, main=_CORE_MAIN, listens=_listening_on("http", STATE_PORT),
+            extra_banners=_listening_on("imap", 1143) + _listening_on("pop3", 1110)
+            + _listening_on("lmtp", 2400)),
+    # bm-ysnp creates the socket that Cyrus and Postfix use to check passwords. The socket is in
+    # Postfix's spool, so bm-ysnp touches the data.
+    Service("ysnp", "bm-ysnp.service", needs=_NEEDS_CORE, touches_data=True,
+            main="net.bluemind.ysnp.ysnp", listens=_listening_on("connect", 25250)),
     Service("milter", "bm-milter.service", after=("ysnp",),
-            main="net.bluemind.milter.milter", listens=_on("milter", 2500)),
-    Service("cyrus", "bm-cyrus-imapd.service", until=(5, 0), needs=_CORE, after=("ysnp",),
+            main="net.bluemind.milter.milter", listens=_listening_on("milter", 2500)),
+    Service("cyrus", "bm-cyrus-imapd.service", until=(5, 0), needs=_NEEDS_CORE, after=("ysnp",),
             touches_data=True, masters=MASTERS,
-            listens=_on("imap", 1143) + _on("lmtp", 24)),
+            listens=_listening_on("imap", 1143) + _listening_on("lmtp", 24)),
     Service("lmtpd", "bm-lmtpd.service", until=(5, 0), after=("ysnp", "cyrus"),
-            touches_data=True, main="net.bluemind.lmtp.id1", listens=_on("lmtp", 2400)),
+            touches_data=True, main="net.bluemind.lmtp.id1", listens=_listening_on("lmtp", 2400)),
     Service("postfix", "postfix.service", after=("ysnp", "milter", "lmtpd"),
-            touches_data=True, leader="master", listens=_on("smtp", 25)),
-    Service("hps", "bm-hps.service", until=(5, 0), needs=_CORE,
+            touches_data=True, leader="master", listens=_listening_on("smtp", 25)),
+    Service("hps", "bm-hps.service", until=(5, 0), needs=_NEEDS_CORE,
             main="net.bluemind.proxy.http.launcher.hpslauncher",
-            listens=_on("http", 8079)),
-    Service("webserver", "bm-webserver.service", needs=_CORE,
+            listens=_listening_on("http", 8079)),
+    Service("webserver", "bm-webserver.service", needs=_NEEDS_CORE,
             main="net.bluemind.webmodules.launcher.webLauncher",
-            listens=_on("ping", 8080)),
-    Service("eas", "bm-eas.service", optional=True, needs=_CORE,
-            main="net.bluemind.eas.push", listens=_on("http", 8082)),
-    Service("mapi", "bm-mapi.service", since=(4, 0), optional=True, needs=_CORE,
-            touches_data=True, main="exchange.http", listens=_on("tcp", 5001)),
-    Service("xmpp", "bm-xmpp.service", until=(5, 0), optional=True, needs=_CORE,
-            main="net.bluemind.xmpp.server.launcher.tigase", listens=_on("tcp", 5222)),
-    Service("ips", "bm-ips.service", until=(4, 0), optional=True, needs=_CORE,
-            main="net.bluemind.ips.vertx.ips", listens=_on("tcp", 144)),
+            listens=_listening_on("ping", 8080)),
+    Service("eas", "bm-eas.service", optional=True, needs=_NEEDS_CORE,
+            main="net.bluemind.eas.push", listens=_listening_on("http", 8082)),
+    Service("mapi", "bm-mapi.service", since=(4, 0), optional=True, needs=_NEEDS_CORE,
+            touches_data=True, main="exchange.http", listens=_listening_on("tcp", 5001)),
+    Service("xmpp", "bm-xmpp.service", until=(5, 0), optional=True, needs=_NEEDS_CORE,
+            main="net.bluemind.xmpp.server.launcher.tigase", listens=_listening_on("tcp", 5222)),
+    Service("ips", "bm-ips.service", until=(4, 0), optional=True, needs=_NEEDS_CORE,
+            main="net.bluemind.ips.vertx.ips", listens=_listening_on("tcp", 144)),
     Service("sds-proxy", "bm-sds-proxy.service", since=(4, 0), until=(5, 0), optional=True,
-            needs=_CORE, touches_data=True,
-            main="net.bluemind.sds.proxy.launcher.sds-proxy", listens=_on("http", 8091)),
-    # Every web login goes through it (AuthenticationFilter in BlueMind's source).
+            needs=_NEEDS_CORE, touches_data=True,
+            main="net.bluemind.sds.proxy.launcher.sds-proxy", listens=_listening_on("http", 8091)),
+    # Keycloak is not optional: every web login goes through it (AuthenticationFilter in BlueMind's
+    # source).
     Service("keycloak", "bm-keycloak.service", since=(5, 0), needs=("postgresql",),
-            listens=_on("tcp", 8099)),
+            listens=_listening_on("tcp", 8099)),
     Service("xivobridge", "bm-xivobridge.service", since=(4, 0), optional=True,
-            needs=_CORE, main="net.bluemind.xivo"),
-    Service("php-fpm", "bm-php-fpm.service", optional=True, needs=_CORE),
+            needs=_NEEDS_CORE, main="net.bluemind.xivo"),
+    Service("php-fpm", "bm-php-fpm.service", optional=True, needs=_NEEDS_CORE),
     Service("nginx", "bm-nginx.service", other_units=("nginx.service",),
-            after=("webserver", "hps", "cyrus"), listens=_on("http", 443)),
-    # In late 4.x these pass new mail from Cyrus to bm-core, which otherwise shows no new mail.
+            after=("webserver", "hps", "cyrus"), listens=_listening_on("http", 443)),
+    # In late 4.x the sync clients report new mail from Cyrus to bm-core. Without them, bm-core
+    # shows no new mail.
     *(Service(f"syncclient{number}", f"bm-cyrus-syncclient@{number}.service",
               since=(4, 2), until=(5, 0), optional=True, wanted=True, touches_data=True,
-              needs=_CORE, after=("cyrus",)) for number in range(4)),
+              needs=_NEEDS_CORE, after=("cyrus",)) for number in range(4)),
 ))
 """The services, in the order of BlueMind's documentation.
 
@@ -158,7 +165,7 @@ _SHARED: dict[str, tuple[str, ...]] = {
     "/var/lib/postgresql": ("postgresql",)}
 _CYRUS_DIRECTORIES: dict[str, tuple[str, ...]] = {
     CYRUS_SPOOL: ("cyrus",), "/var/spool/sieve": ("cyrus",), "/var/lib/cyrus": ("cyrus",)}
-_SINCE_4: dict[str, tuple[str, ...]] = {
+_DIRECTORIES_SINCE_4: dict[str, tuple[str, ...]] = {
     "/var/spool/bm-hollowed": ("core",), "/var/spool/bm-mapi": ("mapi",)}
 
 
@@ -192,9 +199,10 @@ class ReleaseProfile(NamedTuple):
 
 RELEASES = (
     ReleaseProfile("3.x", (3, 0), {**_SHARED, **_CYRUS_DIRECTORIES}),
-    ReleaseProfile("4.0 and 4.1", (4, 0), {**_SHARED, **_CYRUS_DIRECTORIES, **_SINCE_4}),
-    ReleaseProfile("4.2 to 4.9", (4, 2), {**_SHARED, **_CYRUS_DIRECTORIES, **_SINCE_4}),
-    ReleaseProfile("5.x", (5, 0), {**_SHARED, CYRUS_SPOOL: ("core",), **_SINCE_4},
+    ReleaseProfile("4.0 and 4.1", (4, 0),
+                   {**_SHARED, **_CYRUS_DIRECTORIES, **_DIRECTORIES_SINCE_4}),
+    ReleaseProfile("4.2 to 4.9", (4, 2), {**_SHARED, **_CYRUS_DIRECTORIES, **_DIRECTORIES_SINCE_4}),
+    ReleaseProfile("5.x", (5, 0), {**_SHARED, CYRUS_SPOOL: ("core",), **_DIRECTORIES_SINCE_4},
                    {CYRUS_SPOOL: (f"{CYRUS_SPOOL}/data",)},
                    unsynced=(f"{CYRUS_SPOOL}/data", "/var/spool/bm-hsm/data")),
 )

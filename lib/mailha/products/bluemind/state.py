@@ -28,14 +28,14 @@ ADMINISTRATIVE = ("UPGRADE", "MAINTENANCE", "CLONING", "DEMOTED")
 remaining states, STOPPING and UNKNOWN, are not tolerated.
 """
 
-_STATE = rb"CORE_STATE_([A-Z_]+)"
-_HEALTH = rb'"status"\s*:\s*"(green|yellow|red)'
-_ACCEPT = "Accept: application/json\r\n"
+_STATE_PATTERN = rb"CORE_STATE_([A-Z_]+)"
+_HEALTH_PATTERN = rb'"status"\s*:\s*"(green|yellow|red)'
+_ACCEPT_HEADER = "Accept: application/json\r\n"
 
 _SASLAUTHD_SOCKET = "/saslauthd/mux"
 
 _LOGS = "/var/log"
-_BEGIN, _END = "java_pid", ".hprof"
+_DUMP_PREFIX, _DUMP_SUFFIX = "java_pid", ".hprof"
 REPORTED_DIRECTORY = "/run/mailha/heap-dumps"
 FORMAT = 1
 
@@ -50,10 +50,10 @@ def query(machine: Machine, timeout: float) -> str:
     """Return the state of bm-core without "CORE_STATE_", or "" if its response has none.
 
     bm-core reports its state to any local client (IInstallation.getSystemState). This is the best
-    single check, because its port is open and its unit is active before it is ready
+    single check, because bm-core's port is open and its unit is active before it is ready
     (ApplicationLauncher notifies systemd first). In every state except RUNNING, its IMAP server
-    accepts connections but sends nothing. Only the state names are known for certain, so the rest
-    of the response is ignored.
+    accepts connections but sends nothing. The format of the response is undocumented, so it is
+    only searched for a state name.
 
     The timeout is in seconds.
 
@@ -64,7 +64,7 @@ def query(machine: Machine, timeout: float) -> str:
     try:
         status, body = http_request.send(
             machine, (host, STATE_PORT), "GET /api/system/installation/state", timeout,
-            headers=_ACCEPT)
+            headers=_ACCEPT_HEADER)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
         raise CoreUnresponsive(f"cannot query the state of {name}: {error.reason}") from None
     state = parse(body)
@@ -75,7 +75,7 @@ def query(machine: Machine, timeout: float) -> str:
 
 def parse(body: bytes) -> str:
     """Return the state in a response body, or ""."""
-    match = re.search(_STATE, body)
+    match = re.search(_STATE_PATTERN, body)
     return match[1].decode("ascii") if match else ""
 
 
@@ -112,7 +112,7 @@ def health(machine: Machine, services: list[Service], timeout: float) -> str:
     try:
         host = reachable_address(machine, listening.host, listening.port)
         _, body = http_request.send(machine, (host, listening.port), "GET /_cluster/health",
-                                    timeout, headers=_ACCEPT)
+                                    timeout, headers=_ACCEPT_HEADER)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
         return f"Elasticsearch does not report its health: {error.reason}"
     status = parse_health(body)
@@ -124,7 +124,7 @@ def health(machine: Machine, services: list[Service], timeout: float) -> str:
 
 def parse_health(body: bytes) -> str:
     """Return the value of "status" in a response body, or "" if it is not a known one."""
-    match = re.search(_HEALTH, body)
+    match = re.search(_HEALTH_PATTERN, body)
     return match[1].decode("ascii") if match else ""
 
 
@@ -136,8 +136,7 @@ def new_heap_dumps(machine: Machine, resource: str, states: list[Health], timeou
 
     A JVM that runs out of memory writes /var/log/java_pidNUMBER.hprof and keeps running, but does
     not work properly. The dump can be matched to a service only while the process is running, so it
-    is reported at once, and only once. Errors are ignored, because an unreadable directory is not a
-    finding.
+    is reported at once, and only once. If the log directory cannot be read, nothing is reported.
 
     timeout: the timeout for reading the log directory, in seconds.
     """
@@ -157,17 +156,18 @@ def new_heap_dumps(machine: Machine, resource: str, states: list[Health], timeou
                                                  for _, _, process in processes])
     except (errors.MailhaError, ChildFailed, OSError):
         return []
-    return [f"service {name} ran out of memory: {_LOGS}/{_BEGIN}{process.pid}{_END} is the "
-            f"heap dump of its running process {process.pid}; keep the file for BlueMind's "
+    return [f"service {name} ran out of memory: {_LOGS}/{_DUMP_PREFIX}{process.pid}{_DUMP_SUFFIX} "
+            f"is the heap dump of its running process {process.pid}; keep the file for BlueMind's "
             f"support, restart {unit} at a quiet time, give it more memory in /etc/bm/local, and "
             f"check that {_LOGS} is not full" for name, unit, process in unreported]
 
 
 def heap_dump_pids(names: list[str]) -> set[int]:
     """Return the pids of the heap dumps among these file names."""
-    return {int(name[len(_BEGIN):-len(_END)]) for name in names
-            if name.startswith(_BEGIN) and name.endswith(_END)
-            and name[len(_BEGIN):-len(_END)].isascii() and name[len(_BEGIN):-len(_END)].isdigit()
+    return {int(name[len(_DUMP_PREFIX):-len(_DUMP_SUFFIX)]) for name in names
+            if name.startswith(_DUMP_PREFIX) and name.endswith(_DUMP_SUFFIX)
+            and name[len(_DUMP_PREFIX):-len(_DUMP_SUFFIX)].isascii()
+            and name[len(_DUMP_PREFIX):-len(_DUMP_SUFFIX)].isdigit()
             and len(name) < 40}
 
 

@@ -100,8 +100,8 @@ def _choose(names: list[str], units: dict[str, Unit]) -> Unit:
     for unit in present:
         if "@" not in unit.name:
             return unit
-        # An instance of a template exists under every name; it counts only if the plain unit runs
-        # nothing.
+        # systemd reports an instance of a template as loaded under any name. So choose the instance
+        # only if the unit without "@" is missing or is a wrapper that runs nothing.
         plain = next((candidate for candidate in present if candidate.name
                       == unit.name.partition("@")[0] + ".service"), None)
         if plain is None or plain.is_wrapper:
@@ -139,8 +139,8 @@ def mounted_here(machine: Machine, directories: Mapping[str, Sequence[str]],
     cannot access the data.
 
     A directory that cannot be checked counts as mounted, because overlooking a process that writes
-    to the data is worse than a false alarm. Once one disk has timed out, the others are not
-    checked, because a probe has only one minute.
+    to the data is worse than a false alarm. Once one disk has timed out, the others count as
+    mounted without a check, because a probe has only one minute.
 
     timeout: the total time for all directories, in seconds.
     """

@@ -22,10 +22,10 @@ from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.service import Group, Service
 from mailha.services.validation import Validation
 
-LOCATION = "server.uid"
-POSTUPGRADE = "pg.need.postupgrade"
-CLONE = "continuous.clone"
-_LARGEST = 1 << 16
+SERVER_UID_FILE = "server.uid"
+POSTUPGRADE_MARKER = "pg.need.postupgrade"
+CLONE_MARKER = "continuous.clone"
+_MAX_FILE_SIZE = 1 << 16
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
@@ -86,17 +86,17 @@ class BlueMindValidation(Validation):
             yield error
             return
         self._available = services(self.release)
-        named = call.parameters["services"]
-        unknown = [name for name in named if name not in self._available]
+        configured_names = call.parameters["services"]
+        unknown = [name for name in configured_names if name not in self._available]
         if unknown:
-            yield from self._check_unknown(unknown)
-        selected = {name: self._profile(name) for name in named or self._available}
+            yield from self._reject_unknown_services(unknown)
+        selected = {name: self._profile(name) for name in configured_names or self._available}
         self._units = units.find(machine, selected, disk_timeout(call))
-        self.names = [name for name in selected if named or name == profile.CORE
+        self.names = [name for name in selected if configured_names or name == profile.CORE
                       or self._units[name].load != "not-found"]
         self._all = tuple(self.names)
-        if not named:
-            self._warn_of_absent()
+        if not configured_names:
+            self._warn_of_missing_units()
         yield from self._skip_disabled()
         yield from super().software()
 
@@ -106,16 +106,16 @@ class BlueMindValidation(Validation):
             return
         for name in profile.FILES:
             yield from self._check_file(name)
-        location = f"{self._directory}/{LOCATION}"
+        location = f"{self._config_directory}/{SERVER_UID_FILE}"
         if self.release.first >= (4, 0) and not self._machine.files.exists(location):
             self._call.log.warning(f"{location} does not exist, so BlueMind calls this server "
                                    "'unknown'; copy it from the last active node if it has one")
-        upgrade = f"{self._directory}/{POSTUPGRADE}"
+        upgrade = f"{self._config_directory}/{POSTUPGRADE_MARKER}"
         if self._machine.files.exists(upgrade):
             self._call.log.warning(
                 f"{upgrade} exists: BlueMind will upgrade PostgreSQL's data during this start, "
                 "which takes time and disk space and cannot be undone")
-        clone = f"{self._directory}/{CLONE}"
+        clone = f"{self._config_directory}/{CLONE_MARKER}"
         if self._machine.files.exists(clone):
             yield errors.NotAllowedHere(
                 f"{clone} exists: this node is a clone in BlueMind's own replication, and would "
@@ -126,16 +126,16 @@ class BlueMindValidation(Validation):
     def addresses(self) -> Iterator[errors.MailhaError]:
         """Yield an error for each address in bm.ini that is not on this node.
 
-        bm-core binds to these addresses, so the floating address must be up. Other machines in the
-        installation have the same addresses in their bm.ini, so the addresses are checked only
-        where bm-core runs.
+        bm-core binds to these addresses, so the floating address must be up. The addresses are
+        checked only where bm-core runs: other machines of a BlueMind installation also list
+        bm-core's addresses in their bm.ini.
         """
         yield from super().addresses()
         if profile.CORE not in self.names:
             return
         local_addresses = self._machine.sockets.local_addresses()
         for key, value in self._settings.addresses():
-            path = f"{self._directory}/{NAME}"
+            path = f"{self._config_directory}/{NAME}"
             try:
                 problem = absent_address(self._machine, key, value, local_addresses,
                                          disk_timeout(self._call))
@@ -160,7 +160,7 @@ class BlueMindValidation(Validation):
             yield self._call.parameters["data_dir"]
 
     def mounts_of(self, directory: str) -> list[str]:
-        """Return the mount points of a directory: its own, or those of its parts."""
+        """Return the mount point of a directory, or those of its subdirectories if it has none."""
         parts = self.release.parts.get(directory, ())
         try:
             return super().mounts_of(directory)
@@ -186,7 +186,7 @@ class BlueMindValidation(Validation):
                 self._call.log.warning(str(error))
 
     @property
-    def _directory(self) -> str:
+    def _config_directory(self) -> str:
         directory: str = self._call.parameters["config_dir"]
         return directory
 
@@ -198,7 +198,7 @@ class BlueMindValidation(Validation):
         return any(self._profile(name).unit.startswith("bm-") and self._profile(name).main
                    for name in self.names)
 
-    def _warn_of_absent(self) -> None:
+    def _warn_of_missing_units(self) -> None:
         """Warn of services in the release that have no unit here, as a package may be missing."""
         absent = [name for name, service in self.release.services.items() if service.in_every_build
                   and name not in self.names and name not in optional_services(self._call)]
@@ -207,7 +207,7 @@ class BlueMindValidation(Validation):
                 f"this node has no units for {', '.join(absent)} of BlueMind {self.version}: the "
                 "mail service runs without them, unless another resource or machine runs them")
 
-    def _check_unknown(self, names: list[str]) -> Iterator[errors.MailhaError]:
+    def _reject_unknown_services(self, names: list[str]) -> Iterator[errors.MailhaError]:
         """Yield an error for each service that the installed release does not have."""
         for name in names:
             finding = errors.NotAllowedHere(
@@ -238,9 +238,9 @@ class BlueMindValidation(Validation):
 
     def _check_file(self, name: str) -> Iterator[errors.MailhaError]:
         """Yield an error if a configuration file is missing or empty."""
-        path = f"{self._directory}/{name}"
+        path = f"{self._config_directory}/{name}"
         try:
-            content = self._machine.files.read(path, _LARGEST)
+            content = self._machine.files.read(path, _MAX_FILE_SIZE)
         except OSError as error:
             # Validation may be run by a user other than root who is not allowed to read the file.
             if not isinstance(error, PermissionError) or os.geteuid() == 0:

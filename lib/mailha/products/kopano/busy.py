@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find out whether an unresponsive kopano-dagent is busy, or has leaked its threads.
 
-The dagent serves up to lmtp_max_threads sessions. When Postfix flushes its queue, it opens that
-many and keeps them open, so the next client gets no banner until a session ends. Restarting the
-dagent at that moment would cause all mail to be refused, and make the next burst larger.
+The dagent is Kopano's LMTP server, and serves up to lmtp_max_threads sessions. When Postfix flushes
+its queue, it opens that many sessions and keeps them open, so the next client gets no banner until
+one ends. Restarting the dagent at that moment would cause all mail to be refused, and make the next
+burst larger.
 
 With process_model = thread, the default since 9.0, a thread that has replied 421 counts as busy for
 ever (HandlerLMTP in DAgent.cpp; measured on 8.7.25). Clients then have to wait even though the
@@ -30,15 +31,15 @@ MAX_THREADS = 20
 DIRECTORY = "/run/mailha/kopano-busy"
 """Holds a file for each resource with a busy dagent: when it became busy, and its sessions."""
 
-# Promise: a busy dagent counts as hung if no session has ended for this many seconds.
+# Guarantee: a busy dagent counts as hung if no session has ended for this many seconds.
 HUNG_AFTER = 600.0
 
-_TABLES = ("/proc/net/tcp", "/proc/net/tcp6")
-_LARGEST_TABLE = 1 << 26
+_TCP_TABLES = ("/proc/net/tcp", "/proc/net/tcp6")
+_MAX_TABLE_SIZE = 1 << 26
 # The states ESTABLISHED and CLOSE_WAIT (tcp_states.h).
-_OPEN = ("01", "08")
+_OPEN_STATES = ("01", "08")
 # The inode shown for every connection that is still waiting in the kernel's accept queue.
-_WAITING = "0"
+_QUEUED_INODE = "0"
 
 
 def describe_overload(call: Call, machine: Machine, bad: BadBanners) -> str:
@@ -52,7 +53,7 @@ def describe_overload(call: Call, machine: Machine, bad: BadBanners) -> str:
         return ""
     with _log_errors(call):
         threads = _max_threads(call, machine)
-        sessions = _connections(machine, dagent) - {_WAITING}
+        sessions = _connections(machine, dagent) - {_QUEUED_INODE}
         if len(sessions) >= threads \
                 and _seconds_without_progress(call, machine, sessions, threads) < HUNG_AFTER:
             return (f"dagent is busy: {len(sessions)} LMTP sessions are open, and it serves "
@@ -66,16 +67,16 @@ def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[st
         ports = {listening.port for listening in dagent.listens}
         if any(listener.waiting and listener.port in ports
                for listener in machine.sockets.listeners()):
-            sessions = _connections(machine, dagent) - {_WAITING}
+            sessions = _connections(machine, dagent) - {_QUEUED_INODE}
             if len(sessions) < _max_threads(call, machine):
                 return sessions
     return None
 
 
-def has_accepted(call: Call, machine: Machine, dagent: Service, before: set[str]) -> bool:
+def has_accepted(call: Call, machine: Machine, dagent: Service, earlier_sessions: set[str]) -> bool:
     """Return True if the dagent has accepted a new session, or if that is unknown."""
     with _log_errors(call):
-        return bool(_connections(machine, dagent) - {_WAITING} - before)
+        return bool(_connections(machine, dagent) - {_QUEUED_INODE} - earlier_sessions)
     return True
 
 
@@ -99,26 +100,26 @@ def _max_threads(call: Call, machine: Machine) -> int:
 
 
 def _connections(machine: Machine, dagent: Service) -> set[str]:
-    """Return the inodes of the open connections to the dagent, plus _WAITING if any are queued."""
+    """Return the inodes of the open connections to the dagent, and _QUEUED_INODE if any wait."""
     ports = {f"{listening.port:04X}" for listening in dagent.listens}
     inodes = set()
-    for table in _TABLES:
+    for table in _TCP_TABLES:
         if machine.files.exists(table):
-            for line in machine.files.read(table, _LARGEST_TABLE).decode("ascii").splitlines()[1:]:
+            for line in machine.files.read(table, _MAX_TABLE_SIZE).decode("ascii").splitlines()[1:]:
                 fields = line.split()
-                if fields[1].rpartition(":")[2] in ports and fields[3] in _OPEN:
+                if fields[1].rpartition(":")[2] in ports and fields[3] in _OPEN_STATES:
                     inodes.add(fields[9])
     return inodes
 
 
 def _seconds_without_progress(call: Call, machine: Machine, sessions: set[str],
                               threads: int) -> float:
-    """Return how many seconds have passed without a monitor seeing a thread become free."""
+    """Return for how many seconds the monitors have seen the same sessions occupy all threads."""
     path, now = resource_path(DIRECTORY, call.resource), machine.clock.monotonic()
     try:
-        since, before = unpack(machine.files.read(path))
+        since, earlier_sessions = unpack(machine.files.read(path))
         duration = now - float(since)
-        if duration >= 0 and len(sessions.intersection(before.split())) >= threads:
+        if duration >= 0 and len(sessions.intersection(earlier_sessions.split())) >= threads:
             return duration
     except (OSError, ValueError, errors.MailhaError):
         pass

@@ -57,8 +57,8 @@ def read(machine: Machine, path: str, *, indented_comments: bool = False) -> Cfg
     The rules are those of Kopano's parser (ECConfigImpl.cpp). A line is "key = value", and the last
     assignment of a key wins. Whitespace around key and value is removed, but quotes are part of the
     value. A comment must have its "#" in the first column. "!include FILE" reads another file at
-    that point, relative to the including file with links resolved. Each file is read only once.
-    Other directives and lines without "=" are skipped.
+    that point; see _included_path() for a relative FILE. Each file is read only once. Other
+    directives and lines without "=" are skipped.
 
     indented_comments: allow whitespace before "#", as the services written in Python do.
 
@@ -71,24 +71,24 @@ def read(machine: Machine, path: str, *, indented_comments: bool = False) -> Cfg
 
 
 def _add_file(machine: Machine, path: str, settings: CfgSettings, indented_comments: bool,
-              included: set[str], include: str = "") -> None:
+              seen_files: set[str], included_from: str = "") -> None:
     """Add the content of one file to settings.
 
-    include: the location of the !include line that refers to this file, or "".
+    included_from: the location of the !include line that refers to this file, or "".
     """
-    for number, line in _lines(_read_file(machine, path, include), path, indented_comments):
+    for number, line in _lines(_read_file(machine, path, included_from), path, indented_comments):
         if line.startswith("!"):
             directive, _, argument = line[1:].replace("\t", " ").partition(" ")
             if directive == "include":
                 target = _included_path(machine, path, argument.strip(_BLANKS),
                                         f"{path} line {number}")
-                if target not in included:
-                    included.add(target)
-                    if len(included) > _MAX_FILES:
+                if target not in seen_files:
+                    seen_files.add(target)
+                    if len(seen_files) > _MAX_FILES:
                         raise errors.NotAllowedHere(
                             f"{path} line {number}: more than {_MAX_FILES} files are included",
                             remedy="check whether files include each other under different names")
-                    _add_file(machine, target, settings, indented_comments, included,
+                    _add_file(machine, target, settings, indented_comments, seen_files,
                               f"{path} line {number}")
             continue
         key, separator, value = line.partition("=")
@@ -122,13 +122,13 @@ def _lines(content: bytes, path: str, indented_comments: bool) -> Iterator[tuple
         yield number, line.decode("utf-8", "surrogateescape")
 
 
-def _read_file(machine: Machine, path: str, include: str) -> bytes:
+def _read_file(machine: Machine, path: str, included_from: str) -> bytes:
     """Return the content of a file.
 
     An included file is read in a child process with a timeout, because it may be on any disk.
     """
     try:
-        if not include:
+        if not included_from:
             return machine.files.read(path, LARGEST)
 
         def read_included() -> bytes:
@@ -144,8 +144,8 @@ def _read_file(machine: Machine, path: str, include: str) -> bytes:
     except errors.MailhaError as error:
         text = error.reason
     raise errors.NotAllowedHere(
-        f"cannot read {path}{f', included in {include}' if include else ''}: {text}",
-        remedy="Kopano would not start without it" if include
+        f"cannot read {path}{f', included in {included_from}' if included_from else ''}: {text}",
+        remedy="Kopano would not start without it" if included_from
         else "make it readable, or restore it")
 
 
@@ -240,7 +240,7 @@ def parse_bind_address(text: str) -> str:
 
 
 def parse_old_port(text: str) -> int:
-    """Return the port in a key such as imap_port. Raises Invalid."""
+    """Return the port in an old-style key (before 8.7), such as imap_port. Raises Invalid."""
     return _parse_port(f":{text}", text, 0)
 
 

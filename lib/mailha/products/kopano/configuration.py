@@ -106,27 +106,31 @@ class ServiceConfiguration:
                           for listener in self._parse_listeners(key, built_in, 0)]
         if self.service == "presence":
             listeners.append(("http", Listener(
-                self._old_address("127.0.0.1"), self._old_port("server_port", "1234"), "")))
+                self._bind_address("127.0.0.1"), self._port_value("server_port", "1234"), "")))
         return listeners
 
     def _listeners_of(self, protocol: options.Protocol) -> list[Listener]:
-        """Return the addresses of one protocol, from the keys that this version reads."""
-        reads_new = options.has_listen(self.service, self.version)
-        reads_old = options.has_bind(self.version)
+        """Return the addresses of one protocol, from the keys that this version reads.
+
+        Later releases use keys such as "imap_listen = ADDRESS:PORT". Earlier ones use server_bind
+        with keys such as imap_port and imap_enable.
+        """
+        reads_listen_keys = options.has_listen(self.service, self.version)
+        reads_bind_keys = options.has_bind(self.version)
         listeners = []
-        if reads_new:
+        if reads_listen_keys:
             # In 8.5 and 8.6 the server reads both styles of keys, but uses the old ones only if
-            # they are enabled. By default it listens on no TCP port (ECServer.cpp).
+            # they are enabled. By default those versions listen on no TCP port (ECServer.cpp).
             built_in = f"*:{protocol.default_port}" \
-                if protocol.enabled_by_default and not reads_old else ""
+                if protocol.enabled_by_default and not reads_bind_keys else ""
             # Only the server falls back to a default port if none is specified.
             default_port = protocol.default_port if self.service == "server" else 0
             listeners += self._parse_listeners(protocol.listen, built_in, default_port)
-        if reads_old and (self._assigned.get(protocol.enable) == "yes" if reads_new
-                          else options.is_enabled(protocol, self._assigned)):
+        if reads_bind_keys and (self._assigned.get(protocol.enable) == "yes" if reads_listen_keys
+                                else options.is_enabled(protocol, self._assigned)):
             listeners.append(Listener(
-                self._old_address(""),
-                self._old_port(protocol.port, str(protocol.default_port)), ""))
+                self._bind_address(""),
+                self._port_value(protocol.port, str(protocol.default_port)), ""))
         return listeners
 
     def _parse_listeners(self, key: str, built_in: str, default_port: int) -> list[Listener]:
@@ -134,18 +138,18 @@ class ServiceConfiguration:
             listeners = cfg.parse_listeners(self.value(key, built_in), default_port)
         except Invalid as error:
             raise self._invalid_value(key, error) from None
-        self._require_address(key, listeners)
+        self._reject_localhost(key, listeners)
         return listeners
 
-    def _old_address(self, built_in: str) -> str:
+    def _bind_address(self, built_in: str) -> str:
         try:
             host = cfg.parse_bind_address(self.value("server_bind", built_in))
         except Invalid as error:
             raise self._invalid_value("server_bind", error) from None
-        self._require_address("server_bind", [Listener(host, 0, "")])
+        self._reject_localhost("server_bind", [Listener(host, 0, "")])
         return host
 
-    def _old_port(self, key: str, built_in: str) -> int:
+    def _port_value(self, key: str, built_in: str) -> int:
         try:
             return cfg.parse_old_port(self.value(key, built_in))
         except Invalid as error:
@@ -155,7 +159,7 @@ class ServiceConfiguration:
         problem, _, remedy = str(error).partition("; ")
         return self.key_error(key, problem, remedy)
 
-    def _require_address(self, key: str, listeners: list[Listener]) -> None:
+    def _reject_localhost(self, key: str, listeners: list[Listener]) -> None:
         """Reject "localhost", which only servers before 8.7 and the Python services resolve."""
         if any(listener.host == "localhost" for listener in listeners) \
                 and self.service not in options.IN_PYTHON \
@@ -240,7 +244,7 @@ class ServiceConfiguration:
 
     def _database(self) -> DatabaseAddress:
         # MySQL's client library treats 0 and an empty value as the default port.
-        port = self._old_port("mysql_port", "3306") \
+        port = self._port_value("mysql_port", "3306") \
             if self.value("mysql_port", "").strip("0") else 3306
         return DatabaseAddress(self.value("mysql_host", "localhost") or "localhost", port,
                                self.value("mysql_socket", ""), self.value("mysql_user", "root"),
@@ -260,7 +264,7 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
     try:
         settings = cfg.read(machine, path, indented_comments=service in options.IN_PYTHON)
     except FileNotFoundError:
-        return _without_file(service, path, version)
+        return _built_in_configuration(service, path, version)
     warnings = [f"{file} line {number}: the line has no '=', so Kopano skips it"
                 for file, number in settings.skipped]
     if settings.skipped and not settings.assigned:
@@ -275,20 +279,20 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
                 remedy="correct the line; a comment must begin with '#' in the first column")
         warnings.append(problem)
     if service == "server" and not settings.assigned:
-        # An editor can leave a file empty on a full disk. A file with CR line endings also looks
-        # empty.
+        # Do not accept a file without settings. An editor can leave a file empty on a full disk,
+        # and a file with CR line endings also looks empty.
         raise errors.NotAllowedHere(
             f"{path} sets nothing: {_DEFAULT_DATABASE}",
             remedy="restore it from the other node, or write 'mysql_host = localhost' if you want "
                    "that database")
-    warnings += _unknown_keys(service, settings, version)
+    warnings += _check_unknown_keys(service, settings, version)
     configuration = ServiceConfiguration(service, path, settings, version)
     for text in warnings:
         configuration.warn(text)
     return configuration
 
 
-def _without_file(service: str, path: str, version: Version) -> ServiceConfiguration:
+def _built_in_configuration(service: str, path: str, version: Version) -> ServiceConfiguration:
     """Return the built-in configuration of a service whose configuration file is missing.
 
     Raises errors.NotAllowedHere if the service would not start, or would use the wrong database.
@@ -306,7 +310,7 @@ def _without_file(service: str, path: str, version: Version) -> ServiceConfigura
     return configuration
 
 
-def _unknown_keys(service: str, settings: CfgSettings, version: Version) -> list[str]:
+def _check_unknown_keys(service: str, settings: CfgSettings, version: Version) -> list[str]:
     """Return warnings for keys that this version does not have.
 
     Raises errors.NotAllowedHere if they keep the service from starting. The error names all of
@@ -315,13 +319,13 @@ def _unknown_keys(service: str, settings: CfgSettings, version: Version) -> list
     name = f"kopano-{service} {version}"
     unknown = {key: options.why_no_such_address_key(service, key, version)
                or options.why_missing(service, key, version) for key in settings.assigned}
-    unlisted = [f"{assignment.path} line {assignment.line}: '{key}' is not a known option of "
-                f"{name}, which does not start with an unknown option"
-                for key, assignment in settings.assigned.items()
-                if not unknown[key] and options.is_in_no_release(service, key, version)]
+    unlisted_warnings = [f"{assignment.path} line {assignment.line}: '{key}' is not a known option "
+                         f"of {name}, which does not start with an unknown option"
+                         for key, assignment in settings.assigned.items()
+                         if not unknown[key] and options.is_in_no_release(service, key, version)]
     unknown = {key: reason for key, reason in unknown.items() if reason}
     if not unknown:
-        return unlisted if service not in options.IGNORING_UNKNOWN else []
+        return unlisted_warnings if service not in options.IGNORING_UNKNOWN else []
     first = settings.assigned[next(iter(unknown))]
     values = settings.values()
     lines = dict.fromkeys(line for key, reason in unknown.items()
@@ -334,8 +338,8 @@ def _unknown_keys(service: str, settings: CfgSettings, version: Version) -> list
     reason = next(iter(unknown.values()))
     if service not in options.IGNORING_UNKNOWN:
         raise errors.NotAllowedHere(f"{where}: {reason}, so {name} would not start", remedy=remedy)
-    listens = "lmtp_listen" if options.has_listen(service, version) else "server_bind"
-    all_addresses_note = "" if listens in settings.assigned else " and listens on every address"
+    address_key = "lmtp_listen" if options.has_listen(service, version) else "server_bind"
+    all_addresses_note = "" if address_key in settings.assigned else " and listens on every address"
     return [f"{where}: {reason}, so {name} silently ignores it{all_addresses_note}; {remedy}"]
 
 

@@ -48,18 +48,18 @@ def clear(machine: Machine, services: Iterable[Service], *, timeout: float = _TI
     with_program = [service for service in services if service.program]
     running = machine.processes.find_each({service.program for service in with_program})
     sockets = {run_path(path) for path in machine.sockets.unix_listeners()}
-    removed = []
+    stale_paths = []
     for service in with_program:
         processes = [process for process in running[service.program] if service.claims(process)]
         if service.pid_file and _is_stale(machine, service, processes, deadline):
-            removed.append(service.pid_file)
+            stale_paths.append(service.pid_file)
         if processes:
             continue
-        removed += [path for path in service.pipes
-                    if run_path(path) not in sockets and _is_socket(machine, path, deadline)]
+        stale_paths += [path for path in service.pipes
+                        if run_path(path) not in sockets and _is_socket(machine, path, deadline)]
         if service.name == "server" and not running[service.program]:
-            removed.append(UPGRADE_LOCK)
-    return [path for path in removed if machine.files.remove(path)]
+            stale_paths.append(UPGRADE_LOCK)
+    return [path for path in stale_paths if machine.files.remove(path)]
 
 
 def make_run_directory(machine: Machine) -> None:
@@ -107,9 +107,9 @@ def _is_stale(machine: Machine, service: Service, processes: list[Process],
               deadline: float) -> bool:
     """Return True if the pid file of a service does not name one of its running processes.
 
-    Kopano itself compares the command line, which is empty for a zombie or a kernel thread. Kopano
-    then treats the process as its own (measured with pid 2). This function compares the program
-    instead.
+    Kopano's own check compares the command line, which is empty for a zombie or a kernel thread, so
+    Kopano mistakes such a process for a running instance (measured with pid 2). This function
+    compares the program instead.
     """
     content = _read_small_file(machine, service.pid_file, _MAX_PID_FILE_SIZE, deadline)
     if content is None:
@@ -132,7 +132,8 @@ def _read_small_file(machine: Machine, path: str, limit: int, deadline: float) -
     name a path on the shared disk.
     """
     def read_leftover() -> bytes:
-        # "pid_file = /dev/null" disables the pid file, and would look like an empty one.
+        # The result is "+" and the content, or "-" for a file that must be left alone.
+        # "pid_file = /dev/null" disables the pid file, so do not mistake a device for an empty one.
         if machine.files.is_device(path):
             return b"-"
         try:

@@ -35,7 +35,8 @@ def installed_version(machine: Machine, timeout: float, path: str = SERVER) -> V
     version = None
     if path == f"{PROGRAM_DIRECTORY}/{package}":
         try:
-            version = packages.version(machine, package, _timeout(machine, deadline, 3) * 2)
+            version = packages.version(machine, package,
+                                       _share_of_time_left(machine, deadline, 3) * 2)
         except packages.PackageQueryFailed:
             pass
     if version is not None:
@@ -46,7 +47,8 @@ def installed_version(machine: Machine, timeout: float, path: str = SERVER) -> V
             remedy="install the version that the other node has, or set binary_dir")
     try:
         # Some builds exit with a non-zero code after -V, so only the output counts.
-        output = machine.children.run([path, "-V"], timeout=_timeout(machine, deadline, 1),
+        output = machine.children.run([path, "-V"],
+                                      timeout=_share_of_time_left(machine, deadline, 1),
                                       accept=range(256)).stdout
     except ChildFailed as error:
         raise errors.Failed(f"cannot get the version from '{path} -V': {error.reason}",
@@ -67,6 +69,6 @@ def _parse(text: str, path: str) -> Version:
                         remedy="check that this program is really Kopano")
 
 
-def _timeout(machine: Machine, deadline: float, queries: int) -> float:
+def _share_of_time_left(machine: Machine, deadline: float, queries: int) -> float:
     """Return the timeout for the next of several queries that share one deadline."""
     return max(0.1, (deadline - machine.clock.monotonic()) / queries)

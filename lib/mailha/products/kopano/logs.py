@@ -19,16 +19,16 @@ from mailha.services.service import Service
 NEWER_DATA = "is newer than the server version"
 """kopano-server logs this when it refuses a database from a later version."""
 
-_TAIL = 64 << 10
+_TAIL_SIZE = 64 << 10
 _TIMEOUT = 5.0
 # "2026-11-21T06:40:01.123456: [error  ] text"; before 8.7 "Sat Nov 21 06:40:01 2026: [error  ] t"
 _LINE = (
     r"(?:(?P<iso>\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d)(?:[.,]\d+)?(?:[+-]\d\d:?\d\d|Z)?:?\s*"
     r"|(?P<c>[A-Z][a-z]{2} [A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d \d{4}):?\s*)?"
     r"(?:\[(?P<level>[a-z]+) *\]\s*|\[=*\]\s*)?(?P<text>.*)")
-_SERIOUS = ("crit", "fatal", "error", "warning")
-# Lines that only report that there was an error, or that advise forcing a start on newer data. The
-# line about MySQL comes after ten lines that give the reason.
+_SERIOUS_LEVELS = ("crit", "fatal", "error", "warning")
+# Lines that are never quoted: they only report that there was an error, or advise forcing a start
+# on newer data. "MYSQL not initialized" would hide the ten lines before it, which give the reason.
 _UNINFORMATIVE = ("Server shutdown complete", "An error occurred", "You can force the server",
                   "Please check logfile", "Please wait", "MYSQL not initialized")
 # The server's messages for a user plugin that is missing or from another release
@@ -92,7 +92,7 @@ def choose(lines: list[str], since: float) -> tuple[int, str]:
     for level, text in _lines_since(lines, since):
         if any(part in text for part in _UNINFORMATIVE):
             continue
-        serious = level in _SERIOUS or text.startswith(("Config error", "Fatal"))
+        serious = level in _SERIOUS_LEVELS or text.startswith(("Config error", "Fatal"))
         rank = 3 if newer_data(text) else 2 if serious else 1
         if rank >= best[0]:
             best = (rank, text)
@@ -146,8 +146,8 @@ def _tail(machine: Machine, path: str, since: float) -> list[str]:
             status = os.fstat(file)
             if status.st_mtime < int(since):
                 return b""
-            skipped = max(0, status.st_size - _TAIL)
-            content = os.pread(file, _TAIL, skipped)
+            skipped = max(0, status.st_size - _TAIL_SIZE)
+            content = os.pread(file, _TAIL_SIZE, skipped)
             return content.partition(b"\n")[2] if skipped else content
         finally:
             os.close(file)

@@ -21,11 +21,11 @@ from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import DIRECT, Group, Service
 
-# Seconds between attempts to connect to an unreachable database. MySQL blocks a host after too many
-# failed connections (max_connect_errors).
+# Seconds between attempts to connect to an unreachable database. The pause grows, because MySQL
+# blocks a host after too many failed connections (max_connect_errors).
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 5.0
 # Seconds that one connection needs. No further attempt is made if less time is left.
-MIN_FOR_DATABASE = 1.0
+MIN_CONNECT_TIME = 1.0
 # The fraction of the remaining time for setting the flags on the attachment directories. The
 # "files" storage has 211 directories, and "files_v2" up to 65,793. Setting the flags on 25,857
 # directories took 7 s on a busy machine.
@@ -47,7 +47,7 @@ class Kopano(MailServer):
         return self._group({})
 
     def unrecorded_group(self) -> Group:
-        """Return the group on the standby, or when the record is lost.
+        """Return the group on the standby, or when the start action's record in /run is lost.
 
         A probe needs only the programs. A recurring monitor also checks the addresses. If it cannot
         read them from the configuration files, it checks only the processes, because a broken file
@@ -131,8 +131,9 @@ class Kopano(MailServer):
     def wait_for_dependencies(self, group: Group) -> bool:
         """Wait until the server's database responds. Return True if a retry was needed.
 
-        A server that starts without its database gives up after 90 s. While it waits it has open
-        ports and no pid file, and SIGTERM ends it without a log message.
+        The agent waits rather than the server, which gives up on its database after 90 s. A waiting
+        server is also hard to manage: it has open ports and no pid file, and SIGTERM ends it
+        without a log message.
 
         Raises errors.ActionTimedOut at the deadline, or errors.Failed if a stop is requested.
         """
@@ -147,10 +148,10 @@ class Kopano(MailServer):
         while True:
             left = self.deadline - machine.clock.monotonic()
             try:
-                database.probe(machine, address, max(MIN_FOR_DATABASE, min(10.0, left)))
+                database.probe(machine, address, max(MIN_CONNECT_TIME, min(10.0, left)))
                 return pause > FIRST_PAUSE
             except database.DatabaseUnreachable as error:
-                if machine.clock.monotonic() + pause + MIN_FOR_DATABASE >= self.deadline:
+                if machine.clock.monotonic() + pause + MIN_CONNECT_TIME >= self.deadline:
                     waited = machine.clock.monotonic() - begin
                     raise errors.ActionTimedOut(f"{error.reason} (waited {waited:.0f} s for it)",
                                                 remedy=error.remedy) from None
@@ -183,8 +184,8 @@ class Kopano(MailServer):
             if message:
                 raise errors.Failed(f"{error.reason}: {message}", remedy=error.remedy) from None
         except errors.Failed:
-            # The server has sent its banner, which is enough here. The dagent's banner, which is
-            # checked later, is a stronger test.
+            # Ignore other errors, because the server has sent its banner. The dagent's banner is
+            # checked later, and proves that the server can open a session.
             pass
 
     def _log_arguments(self, service: Service) -> dict[str, Any]:
@@ -215,7 +216,7 @@ class Kopano(MailServer):
     # Monitor and stop
 
     def check_state(self, group: Group, states: list[Health]) -> errors.Degraded | None:
-        """At depth 0, look for signs of a fault that cannot wait for the next deep monitor."""
+        """At depth 0, look for signs of a fault that cannot wait for the monitor at depth 10."""
         if self.call.check_level < 10:
             monitor.shallow_check(self.call, self.machine, group, states)
         return None

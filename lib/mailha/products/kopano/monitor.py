@@ -3,8 +3,8 @@
 
 The dagent sends "220" only after it has opened a session with the server, which queries the
 database. The banners of IMAP, POP3 and CalDAV prove only that their own service works. Each server
-thread has its own database connection, so one good reply proves only one connection. The server is
-therefore checked with a sample of calls.
+thread has its own database connection, so one good reply proves only one connection. The monitor
+therefore makes a series of calls (a sample), which is likely to reach every thread.
 
 The result depends on the cause. While the database is unreachable, a restart of Kopano would fail
 and ban it from this node, so that state is "degraded". Kopano has failed only if the database
@@ -34,16 +34,21 @@ from mailha.services.service import Group, Service
 # random sample misses it 2% of the time, so two clean samples are needed to leave the "database
 # unusable" state.
 SAMPLE_SIZE = 30
-# The timeout for one sample, and the time that the monitor must have left to take one, in seconds.
-SAMPLE_TIMEOUT, MIN_FOR_SAMPLE = 5.0, 3.0
+# The timeout for one sample, in seconds.
+SAMPLE_TIMEOUT = 5.0
+# The seconds that the monitor must have left to take a sample.
+MIN_TIME_FOR_SAMPLE = 3.0
 # Services that do not respond, or refuse clients, when the database is down.
-BEHIND_DATABASE = ("server", "dagent")
+SERVICES_NEEDING_DATABASE = ("server", "dagent")
 # Holds a file for each resource whose server cannot use its database even though the database
-# responds, recording when that began. A file older than EXPIRES_AFTER is ignored, because monitors
-# pause while a resource is in maintenance mode.
+# responds, recording when that began.
 UNUSABLE_DIRECTORY = "/run/mailha/kopano-database"
-# Promise: in that state Kopano is restarted after UNUSABLE_FOR seconds, and not earlier.
-UNUSABLE_FOR, EXPIRES_AFTER = 60.0, 3600.0
+# Guarantee: Kopano is restarted when its server has been unable to use a responding database for
+# this many seconds, and not earlier.
+UNUSABLE_TIMEOUT = 60.0
+# Seconds after which such a file is ignored. Maintenance mode pauses the monitors, so the file may
+# have outlived the fault.
+EXPIRES_AFTER = 3600.0
 
 
 def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
@@ -79,37 +84,38 @@ def shallow_check(call: Call, machine: Machine, group: Group, states: list[Healt
 
 def _check_services(call: Call, machine: Machine, group: Group, services: list[Service]) -> None:
     """Check that all banners are valid and every sampled server thread can use the database."""
-    bad = banners.check_all(call, machine, services)
+    failures = banners.check_all(call, machine, services)
     # Sample before any banner is retried, because each 421 may leak a thread of the dagent.
     _sample_server(call, machine, services)
-    database_responds = _needs_database(bad) and _check_database(call, machine)
-    overload = busy.describe_overload(call, machine, bad)
-    bad = banners.retry(call, machine, _without_dagent(bad) if overload else bad)
-    # The first count may have been taken just between two sessions, so count again.
-    overload = overload or busy.describe_overload(call, machine, bad)
-    bad = restarts.kill_and_retry(call, machine, group, _without_dagent(bad) if overload else bad)
+    database_responds = _needs_database(failures) and _check_database(call, machine)
+    overload = busy.describe_overload(call, machine, failures)
+    failures = banners.retry(call, machine, _without_dagent(failures) if overload else failures)
+    # The dagent's sessions may have been counted just after one had ended, so count them again.
+    overload = overload or busy.describe_overload(call, machine, failures)
+    failures = restarts.kill_and_retry(call, machine, group, _without_dagent(failures) if overload
+                                       else failures)
 
     def explain(text: str) -> str:
-        if database_responds and _needs_database(bad):
+        if database_responds and _needs_database(failures):
             _sample_server(call, machine, services)
             text += "; the database responds"
         return text
 
-    banners.raise_if_bad(group, bad, explain)
+    banners.raise_if_bad(group, failures, explain)
     if overload:
         raise errors.Degraded(
             overload, remedy="other clients must wait; to keep sessions free, set "
                              "'lmtp_destination_concurrency_limit = 8' in Postfix")
 
 
-def _needs_database(bad: BadBanners) -> bool:
+def _needs_database(failures: BadBanners) -> bool:
     """Return True if an unreachable database could explain one of the bad banners."""
-    return any(service.name in BEHIND_DATABASE for service, _ in bad)
+    return any(service.name in SERVICES_NEEDING_DATABASE for service, _ in failures)
 
 
-def _without_dagent(bad: BadBanners) -> BadBanners:
+def _without_dagent(failures: BadBanners) -> BadBanners:
     """Return the failed banner checks of all services except the dagent."""
-    return [(service, error) for service, error in bad if service.name != DAGENT]
+    return [(service, error) for service, error in failures if service.name != DAGENT]
 
 
 def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Service,
@@ -120,27 +126,28 @@ def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Se
 
     sessions: the dagent's sessions before this check.
     """
-    bad = banners.check_all(call, machine, [dagent])
-    if not bad or bad[0][1].cause != "timeout":
+    failures = banners.check_all(call, machine, [dagent])
+    if not failures or failures[0][1].cause != "timeout":
         return
-    bad = banners.retry(call, machine, bad)
-    if bad and not busy.has_accepted(call, machine, dagent, sessions):
-        # Without the database a new dagent would leak its threads too.
+    failures = banners.retry(call, machine, failures)
+    if failures and not busy.has_accepted(call, machine, dagent, sessions):
+        # Without the database a new dagent would leak its threads too, so report "degraded"
+        # instead of killing this one.
         _check_database(call, machine)
-        banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, bad))
+        banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, failures))
 
 
 def _sample_server(call: Call, machine: Machine, services: list[Service]) -> None:
-    """Raise soap.DatabaseUnusable if a server thread reports it. Otherwise reset the timer.
+    """Raise soap.DatabaseUnusable if a server thread reports it; else reset unusable_timer().
 
     A timeout or any other error is inconclusive and is ignored: the server may simply be busy.
     """
-    pipe = _pipe(services)
-    if pipe is None or call.time_left() < MIN_FOR_SAMPLE:
+    pipe = _server_socket(services)
+    if pipe is None or call.time_left() < MIN_TIME_FOR_SAMPLE:
         return
-    state = unusable_timer(call, machine)
+    timer = unusable_timer(call, machine)
     try:
-        for _ in range(2 if state.is_running() else 1):
+        for _ in range(2 if timer.is_running() else 1):
             soap.sample_threads(machine, pipe, min(SAMPLE_TIMEOUT, call.time_left() / 8),
                                 SAMPLE_SIZE)
     except soap.DatabaseUnusable:
@@ -151,7 +158,7 @@ def _sample_server(call: Call, machine: Machine, services: list[Service]) -> Non
     except errors.Failed as error:
         call.log.debug(f"the sample of the server's threads is incomplete: {error.reason}")
     else:
-        state.reset()
+        timer.reset()
 
 
 @contextmanager
@@ -160,24 +167,24 @@ def _handle_unusable_database(call: Call, machine: Machine) -> Iterator[None]:
 
     A server thread reconnects after a lost connection. After any other error, such as "Too many
     connections", it never tries again, and Kopano must be restarted (measured on 8.7.25). Before
-    8.7.13, 9.0.7 and 10.0.5 this happens after every database outage. The database may just be
-    coming back, so it must have responded for the whole minute.
+    8.7.13, 9.0.7 and 10.0.5, threads give up after every database outage. The database may just be
+    coming back, so the monitor fails only if the database has responded for the whole minute.
     """
     try:
         yield
     except soap.DatabaseUnusable as error:
-        address = _database(call, machine)
+        address = _database_address(call, machine)
         if address is None:
             raise errors.Degraded(error.reason,
                                   remedy="see the logs of Kopano and the database") from None
-        _reach(call, machine, address)
+        _require_reachable(call, machine, address)
         reason = f"kopano-server responds, but cannot use {database.name_of(address)}"
-        state = unusable_timer(call, machine)
-        duration = state.seconds()
-        if duration < UNUSABLE_FOR:
+        timer = unusable_timer(call, machine)
+        duration = timer.seconds()
+        if duration < UNUSABLE_TIMEOUT:
             raise errors.Degraded(
                 f"{reason}, which is reachable; Kopano is restarted if this continues") from None
-        state.reset()
+        timer.reset()
         raise errors.Failed(
             f"{reason}, which has been reachable for {duration:.0f} s",
             remedy="Pacemaker restarts Kopano, which fixes this") from None
@@ -191,16 +198,16 @@ def unusable_timer(call: Call, machine: Machine) -> FaultTimer:
 def _check_database(call: Call, machine: Machine) -> bool:
     """Return True if the database responds, or False if its address is unknown.
 
-    Raises the same errors as _reach().
+    Raises the same errors as _require_reachable().
     """
-    address = _database(call, machine)
+    address = _database_address(call, machine)
     if address is not None:
-        _reach(call, machine, address)
+        _require_reachable(call, machine, address)
     return address is not None
 
 
-def _reach(call: Call, machine: Machine, address: DatabaseAddress) -> None:
-    """Raise errors.Degraded, and reset the timer, if the database is unreachable.
+def _require_reachable(call: Call, machine: Machine, address: DatabaseAddress) -> None:
+    """Raise errors.Degraded, and reset unusable_timer(), if the database is unreachable.
 
     Each call leaves a line in the database's log.
     """
@@ -214,30 +221,31 @@ def _reach(call: Call, machine: Machine, address: DatabaseAddress) -> None:
 
 def _open_store(call: Call, machine: Machine, services: list[Service]) -> None:
     """Log on to the server and open a store. Raises errors.Degraded or errors.Failed."""
-    pipe = _pipe(services)
+    pipe = _server_socket(services)
     if pipe is None:
         return
     try:
         soap.log_on(machine, pipe, min(15.0, max(1.0, call.time_left() / 2)))
     except (soap.UserPluginFailed, soap.UnexpectedSoapError) as error:
-        # The server does respond. If a directory server is down, it is also down for the other
-        # node, and an unknown error may have been caused by this request.
+        # The server does respond, so a recovery would not help. A directory server that is down is
+        # down for the other node too, and an unknown error may have been caused by this request.
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     except soap.LogonRefused:
         pass        # already logged by _sample_server()
     except soap.ServerUnresponsive:
-        # The server also stops responding if the database host drops every packet.
+        # The server also stops responding if the database host drops every packet. That is not
+        # Kopano's fault, so report "degraded" in that case.
         _check_database(call, machine)
         raise
 
 
-def _pipe(services: list[Service]) -> str | None:
+def _server_socket(services: list[Service]) -> str | None:
     """Return the server's unix socket, None if it has none or is not among the services."""
     return next((service.pipes[0] for service in services
                  if service.name == "server" and service.pipes), None)
 
 
-def _database(call: Call, machine: Machine) -> DatabaseAddress | None:
+def _database_address(call: Call, machine: Machine) -> DatabaseAddress | None:
     """Return the address of the server's database, or None if the configuration is unreadable."""
     server = configuration_for_monitor(call, machine, "server")
     return None if server is None else server.database

@@ -2,8 +2,8 @@
 """The configuration options of each Kopano release, from the sources of 8.0.0 to 11.0.2.
 
 Most services exit at once on an unknown option (measured: server, gateway and ical of 8.7.25 with
-server_bind). Without this check, a file from another release or a typo would be noticed only when
-the other node must take over.
+server_bind). The agent therefore checks the options against these lists. Otherwise a typo, or a
+file from another release, would be noticed only when the other node must take over.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ IN_PYTHON = frozenset(("search", "presence", "spamd"))
 """Services written in Python, which use a different configuration parser."""
 IGNORING_UNKNOWN = frozenset(("dagent",)) | IN_PYTHON
 """Services that start despite an unknown key. The dagent does so unless its file was specified with
--c. When it ignores an address key, it listens on port 2003 on every address (measured).
+-c. If the unknown key was meant to set its address, the dagent listens on port 2003 on every
+address (measured).
 """
 FIRST_UNLISTED = Version("11.1")
 """The first release whose options are not listed here."""
@@ -274,7 +275,7 @@ def why_missing(service: str, key: str, version: Version) -> str:
 
 
 def is_in_no_release(service: str, key: str, version: Version) -> bool:
-    """Return True if this version is a listed release, and no listed release has the option."""
+    """Return True if no release in OPTIONS has the key, and OPTIONS covers this version."""
     return service in OPTIONS and version.older(FIRST_UNLISTED) \
         and not any(key in names.split() for _, _, names in OPTIONS[service])
 

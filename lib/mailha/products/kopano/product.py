@@ -18,7 +18,7 @@ from mailha.products.product import Accounts, Primitive, Product, Volume
 
 SERVER_CFG = f"{CONFIGURATION_DIRECTORY}/server.cfg"
 
-LOCAL = ("", "localhost", "127.0.0.1", "::1")
+LOCAL_HOSTS = ("", "localhost", "127.0.0.1", "::1")
 
 POSTCONF_TIMEOUT = 2.0
 """Timeout for postconf, in seconds."""
@@ -40,14 +40,17 @@ class KopanoProduct(Product):
         return False
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return []. Raises errors.Failed unless the database is on this machine."""
+        """Raise errors.Failed unless the database is on this machine.
+
+        Return no directories, because the MariaDB product reports those of the database.
+        """
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:
             raise errors.Failed(f"{SERVER_CFG} does not exist",
                                 remedy="install Kopano's server") from None
         database = settings.get("mysql_host", "")
-        if database not in LOCAL:
+        if database not in LOCAL_HOSTS:
             raise errors.Failed(
                 f"{SERVER_CFG} uses a database at {database}",
                 remedy="write 'mysql_host = localhost' if that is this machine; otherwise see "
@@ -63,7 +66,10 @@ class KopanoProduct(Product):
                                else {"services": " ".join(names)})]
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Report whether Kopano uses system accounts; if so, it deletes users who lose theirs."""
+        """Report whether Kopano's users are system accounts (user_plugin = unix).
+
+        In that case Kopano deletes a user whose system account is missing.
+        """
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:

@@ -14,38 +14,42 @@ PROGRAM_DIRECTORY = "/usr/sbin"
 DATA_DIRECTORY = "/var/lib/kopano"
 SOFTWARE = "kopano"
 
-_SERVER = ("server",)
+_NEEDS_SERVER = ("server",)
 
 # Each of these services has a program and a configuration file named after it.
 _CORE = (
-    # Kopano's unit allows 60 s. The server cannot exit while its database hangs. During a database
-    # upgrade it is allowed the full timeout of the stop action (Kopano.must_not_interrupt).
+    # Kopano's own unit allows 60 s for a stop. The server cannot exit while its database hangs.
+    # During a database upgrade it is allowed the full timeout of the stop action
+    # (Kopano.must_not_interrupt).
     Service("server", "kopano-server.service", touches_data=True, stop_timeout=65,
             blocks_others=True),
     # The index is on the data disk, and two writers corrupt it. With "--reindex" the program only
     # sends a request to the running daemon.
-    Service("search", "kopano-search.service", _SERVER, touches_data=True,
+    Service("search", "kopano-search.service", _NEEDS_SERVER, touches_data=True,
             tool_options=("-r", "--reindex")),
-    # It waits up to 60 s for messages that are being sent (ProcessQueue in Spooler.cpp).
-    Service("spooler", "kopano-spooler.service", _SERVER, stop_timeout=75),
-    # "-l" is LMTP in the foreground; "-F" means something else to the dagent, and without "-l" or
-    # "-d" it delivers one message. With process_model = thread it waits 30 s for idle sessions and
-    # for leaked threads (busy.py). Postfix retries a delivery that got no reply.
-    Service("dagent", "kopano-dagent.service", _SERVER, stop_timeout=5, arguments=("-l",),
+    # At a stop, the spooler waits up to 60 s for messages that are being sent (ProcessQueue in
+    # Spooler.cpp).
+    Service("spooler", "kopano-spooler.service", _NEEDS_SERVER, stop_timeout=75),
+    # "-l" runs the dagent as an LMTP server in the foreground; its "-F" means something else.
+    # Without "-l" or "-d" it delivers one message and exits.
+    # At a stop, with process_model = thread, it waits 30 s for idle sessions and leaked threads
+    # (busy.py). Killing it earlier is safe, because Postfix retries a delivery that got no reply.
+    Service("dagent", "kopano-dagent.service", _NEEDS_SERVER, stop_timeout=5, arguments=("-l",),
             daemon_options=("-l", "--listen", "-d", "--daemonize")),
-    Service("monitor", "kopano-monitor.service", _SERVER),
-    # It disconnects its clients at once, and then waits 10 s without doing anything (measured).
-    Service("gateway", "kopano-gateway.service", _SERVER, stop_timeout=3),
-    Service("ical", "kopano-ical.service", _SERVER),
-    Service("presence", "kopano-presence.service", _SERVER),
-    Service("spamd", "kopano-spamd.service", _SERVER),
+    Service("monitor", "kopano-monitor.service", _NEEDS_SERVER),
+    # At a stop, the gateway disconnects its clients at once and then idles for 10 s (measured), so
+    # it can be killed early.
+    Service("gateway", "kopano-gateway.service", _NEEDS_SERVER, stop_timeout=3),
+    Service("ical", "kopano-ical.service", _NEEDS_SERVER),
+    Service("presence", "kopano-presence.service", _NEEDS_SERVER),
+    Service("spamd", "kopano-spamd.service", _NEEDS_SERVER),
 )
 # These services come from separate repositories, and the agent runs them only as units.
-_UNITS = (
+_UNIT_ONLY = (
     Service("statsd", "kopano-statsd.service"),
-    Service("grapi", "kopano-grapi.service", _SERVER),
-    Service("kapid", "kopano-kapid.service", _SERVER),
-    Service("konnect", "kopano-konnectd.service", _SERVER),
+    Service("grapi", "kopano-grapi.service", _NEEDS_SERVER),
+    Service("kapid", "kopano-kapid.service", _NEEDS_SERVER),
+    Service("konnect", "kopano-konnectd.service", _NEEDS_SERVER),
 )
 
 SERVICES = {service.name: service for service in with_leaves((
@@ -53,7 +57,7 @@ SERVICES = {service.name: service for service in with_leaves((
                        arguments=service.arguments or ("-F",),
                        configuration=f"{CONFIGURATION_DIRECTORY}/{service.name}.cfg",
                        default_configuration=f"{CONFIGURATION_DIRECTORY}/{service.name}.cfg")
-      for service in _CORE), *_UNITS))}
+      for service in _CORE), *_UNIT_ONLY))}
 """Every service, as its package installs it."""
 
 DEFAULT_SERVICES = ("server", "spooler", "dagent", "monitor", "gateway", "ical")

@@ -2,9 +2,9 @@
 """The deep check of kopano-server: log on, open a store and log off, over its unix socket.
 
 The logon alone proves little, because it succeeds from the cache when the database is down. Opening
-the store queries the database (measured: error 0x80000007 without it). The third call requests the
-groups of the SYSTEM user. These are built in, so the server does not query a directory server, but
-it first loads the plugin that handles all other users (ECUserManagement.cpp).
+the store queries the database (measured: error 0x80000007 without it). A third call tests the user
+plugin by requesting the groups of the SYSTEM user. The server loads the plugin for this call, but
+does not query a directory server, because these groups are built in (ECUserManagement.cpp).
 
 The check needs no client library and no password. The server gets the client's uid from the kernel,
 and root is a local administrator unless server.cfg changes that.
@@ -28,9 +28,9 @@ DATABASE_ERROR = 0x80000007
 LOGON_FAILED = 0x80000009
 
 # The ID of the SYSTEM user (ECUserManagement.h).
-_SYSTEM = "2"
+_SYSTEM_USER_ID = "2"
 # KOPANO_CAP_UNICODE. Since 9.0.1 the server refuses a client without it.
-_UNICODE = "512"
+_CAPABILITY_UNICODE = "512"
 # The version that this client claims to be. Servers from 8.0 to 11.0 refuse only clients older than
 # version 6 (logon in cmd.cpp).
 _CLIENT_VERSION = "8,7,25,0"
@@ -79,7 +79,7 @@ def log_on(machine: Machine, pipe_path: str, timeout: float) -> None:
     UnexpectedSoapError. Raises errors.Failed for a reply that is not from Kopano.
     """
     with _session(machine, pipe_path, timeout) as (server, session):
-        _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
+        _raise_on_error(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
         _require_users(server, session)
 
 
@@ -87,12 +87,14 @@ def sample_threads(machine: Machine, pipe_path: str, timeout: float, count: int)
     """Open a store `count` times. If a call fails, raise the same errors as log_on().
 
     Each server thread has its own database connection, and idle threads take calls in turn
-    (ECThreadPool.cpp). The calls therefore share one session and are made back to back. If the four
-    calls in log_on() ran in a loop, the same two threads out of eight would open every store.
+    (ECThreadPool.cpp). Making the same call back to back in one session therefore reaches every
+    thread. Repeating log_on() would not: with its four calls per round, the same two threads out
+    of eight would open every store.
     """
     with _session(machine, pipe_path, timeout) as (server, session):
         for _ in range(count):
-            _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
+            _raise_on_error(pipe_path, "getStore",
+                            server.call("getStore", (("ulSessionId", session),)))
 
 
 @contextmanager
@@ -103,10 +105,10 @@ def _session(machine: Machine, pipe_path: str, timeout: float) -> Iterator[tuple
     # returns 0x80000009).
     body = server.call("logon", (
         ("szUsername", "SYSTEM"), ("szPassword", ""), ("szImpersonateUser", ""),
-        ("szVersion", _CLIENT_VERSION), ("ulCapabilities", _UNICODE), ("ulFlags", "0"),
+        ("szVersion", _CLIENT_VERSION), ("ulCapabilities", _CAPABILITY_UNICODE), ("ulFlags", "0"),
         ("sLicenseReq", ""), ("ullSessionGroup", "0"), ("szClientApp", "mailha"),
         ("szClientAppVersion", "1"), ("szClientAppMisc", "")))
-    _check(pipe_path, "logon", body)
+    _raise_on_error(pipe_path, "logon", body)
     session = element(body, "ulSessionId")
     if not session.isdigit():
         raise errors.Failed(f"kopano-server at {pipe_path} returned no session at logon")
@@ -126,7 +128,7 @@ def element(body: bytes, name: str) -> str:
     return match.group(1).decode("utf-8", "replace").strip() if match else ""
 
 
-def _check(pipe_path: str, call: str, body: bytes) -> None:
+def _raise_on_error(pipe_path: str, call: str, body: bytes) -> None:
     """Raise the error in the reply to a call, if there is one."""
     number = _error_number(body)
     if number == NO_ERROR:
@@ -147,7 +149,8 @@ def _check(pipe_path: str, call: str, body: bytes) -> None:
 def _require_users(server: _Server, session: str) -> None:
     """Raise UserPluginFailed unless the server has loaded its user plugin."""
     try:
-        body = server.call("getGroupListOfUser", (("ulSessionId", session), ("ulUserId", _SYSTEM)))
+        body = server.call("getGroupListOfUser",
+                           (("ulSessionId", session), ("ulUserId", _SYSTEM_USER_ID)))
     except ServerUnresponsive:
         # The server has just opened the store, so it must be stuck in the plugin, perhaps waiting
         # for a directory server.

@@ -72,7 +72,7 @@ class KopanoValidation(Validation):
             return
         self.configurations, failures = configurations(self._call, self._machine, version,
                                                        self.names)
-        unreadable = self._unreadable()
+        unreadable = self._find_unreadable_files()
         for name in list(self.names):
             yield from self.unless_optional(name, failures.get(name) or self.wrong_file(name)
                                             or unreadable.get(name))
@@ -84,7 +84,7 @@ class KopanoValidation(Validation):
             for warning in configuration.warnings:
                 self._call.log.warning(warning)
 
-    def _unreadable(self) -> dict[str, errors.MailhaError]:
+    def _find_unreadable_files(self) -> dict[str, errors.MailhaError]:
         """Return an error for each service whose user cannot read one of its files.
 
         The service would exit with "Permission denied", or run without TLS. The files are tested by

@@ -4,7 +4,8 @@
 Pacemaker's systemd:mariadb checks only that the unit is active, but the unit stays active when the
 server hangs. This agent also reads the server's banner on its local socket. Any reply means that
 the server is working, because a restart would not fix "Too many connections". Only a timeout counts
-as a failure. A missing socket, or one without a listener, may just mean a different configuration.
+as a failure. A missing socket, or one without a listener, is only "degraded", because the server
+may be configured with a different socket.
 """
 
 from __future__ import annotations
@@ -31,8 +32,8 @@ from mailha.services.stop import stop
 
 USER = b"root"
 """The user for the check. MariaDB's packages accept root on the local socket without a password
-(unix_socket). Any other method fills the log: MariaDB 10.11 logs a warning for each refused user,
-and for each connection that is closed without a login.
+(unix_socket). A check that does not log in would fill the log: MariaDB 10.11 logs a warning for
+each refused user, and for each connection that is closed without a login.
 """
 
 SERVICE = Service("mariadb", "mariadb.service", touches_data=True, stop_timeout=0, min_uptime=0.0)
@@ -73,7 +74,8 @@ def _start(call: Call, machine: Machine) -> None:
                                       remedy="install MariaDB, or correct the 'unit' parameter")
         _unresponsive_timer(call, machine).reset()
         FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
-        # Use the unit's real name instead of an alias, so that systemd finds its guard.
+        # Use the unit's real name instead of an alias. The drop-in that keeps the unit from
+        # starting outside the cluster is written under this name, and systemd must find it.
         group = _group(call, machine, unit.name)
         manager = SystemdManager(machine, group)
         begin = machine.clock.wall()
@@ -162,10 +164,10 @@ def _check(call: Call, machine: Machine) -> None:
         raise errors.Failed(state.reason)
     # The server's working directory is its data directory.
     directories = {process.directory() for process in state.processes} - {"", "/"}
-    full = disk_hang.check(call, machine, sorted(directories))
+    disk_full = disk_hang.check(call, machine, sorted(directories))
     _check_banner(call, machine)
-    if full is not None:
-        raise full
+    if disk_full is not None:
+        raise disk_full
     if call.in_cluster:
         _check_settings(call, machine)
 
@@ -214,6 +216,7 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     dangers: list[Danger] = []
     try:
         settings = durability.running(machine, _socket(call, machine), call.time_left() / 4)
+        # Passing "/" accepts every directory, so this finds dangerous values without the CIB.
         dangers = durability.find_dangers(machine, settings, ["/"])
         if not dangers:
             shared = durability.cluster_directories(machine,

@@ -120,8 +120,8 @@ def _endpoints(machine: Machine, database: DatabaseAddress, timeout: float) -> l
             return [database.socket]
         sockets: list[Endpoint] = [path for path in SOCKETS if machine.files.exists(path)]
         if not sockets:
-            raise _unreachable(database, "no MySQL socket exists at any of the usual paths",
-                               "start it, or set mysql_host or mysql_socket in server.cfg")
+            raise _unreachable_error(database, "no MySQL socket exists at any of the usual paths",
+                                     "start it, or set mysql_host or mysql_socket in server.cfg")
         return sockets
     if canonical(database.host):
         return [(database.host, database.port)]
@@ -129,46 +129,49 @@ def _endpoints(machine: Machine, database: DatabaseAddress, timeout: float) -> l
         return [(address, database.port) for address in addresses_of(
             machine.children, database.host, max(0.1, timeout / 2))]
     except errors.Failed as error:
-        raise _unreachable(database, f"its host name cannot be resolved ({error.reason})",
-                           "set mysql_host in server.cfg to its address") from None
+        raise _unreachable_error(database, f"its host name cannot be resolved ({error.reason})",
+                                 "set mysql_host in server.cfg to its address") from None
 
 
 def _handshake(machine: Machine, database: DatabaseAddress, endpoint: Endpoint, deadline: float,
-               user: bytes, *, first: bool = True) -> None:
+               user: bytes, *, connect_twice: bool = True) -> None:
     """Read the banner, and close the connection in a way that MySQL does not count as an error.
 
-    When all max_connections are in use, MySQL still accepts one more for an administrator, and
-    checks the user only at the login. So a second connection is opened while the first is open. A
-    full server refuses that connection (measured on MariaDB 10.11).
+    connect_twice: also open a second connection while this one is open. When all
+        max_connections are in use, MySQL still accepts one more for an administrator, and checks
+        the user only at the login. So a full server sends a banner on the first connection, and
+        refuses only the second (measured on MariaDB 10.11).
     """
     try:
         with machine.sockets.connect(endpoint, _time_left(machine, deadline)) as connection:
             packets = _Packets(machine, connection, deadline)
             banner = packets.receive()
             if banner[:1] == bytes([_ERROR]):
-                number, text = _error(banner)
-                raise _unreachable(database, f"it replies '{text}'", _REMEDIES.get(number, ""))
+                number, text = _parse_error(banner)
+                raise _unreachable_error(database, f"it replies '{text}'",
+                                         _REMEDIES.get(number, ""))
             if banner[:1] != bytes([_PROTOCOL_10]):
-                raise _unreachable(database, "the service at that address is not MySQL",
-                                   "correct mysql_host and mysql_port in server.cfg")
-            if first:
-                _handshake(machine, database, endpoint, deadline, user, first=False)
+                raise _unreachable_error(database, "the service at that address is not MySQL",
+                                         "correct mysql_host and mysql_port in server.cfg")
+            if connect_twice:
+                _handshake(machine, database, endpoint, deadline, user,
+                           connect_twice=False)
             _log_in_and_quit(packets, banner, user)
     except ConnectionFailed as error:
         problem, remedy = (f"timed out ({error.reason})", "check its node and its disk") \
             if error.cause == "timeout" else (error.reason, "check that it is running")
-        unreachable = _unreachable(database, problem, remedy)
+        unreachable = _unreachable_error(database, problem, remedy)
         unreachable.cause = error.cause
         raise unreachable from None
 
 
 def _log_in_and_quit(packets: _Packets, banner: bytes, user: bytes) -> None:
-    """End the handshake with a login that fails; see USER.
+    """End the handshake with a login without a password. USER explains why this is needed.
 
     The banner was valid, so errors are ignored from here on.
     """
     try:
-        packets.send(_login(banner, user))
+        packets.send(_login_packet(banner, user))
         for _ in range(_MAX_ROUNDS):
             reply = packets.receive()
             if reply[:1] == bytes([_OK]):
@@ -182,10 +185,11 @@ def _log_in_and_quit(packets: _Packets, banner: bytes, user: bytes) -> None:
         pass
 
 
-def _login(banner: bytes, user: bytes) -> bytes:
+def _login_packet(banner: bytes, user: bytes) -> bytes:
     """Return the login packet: the user, no password, the server's default plugin."""
-    # version\0, thread 4, salt 8, 0, capabilities 2, character set 1, status 2, capabilities 2,
-    # length of salt 1, reserved 10, rest of salt (at least 13), plugin\0
+    # The fields of the banner, with their sizes in bytes: version\0, thread 4, salt 8, filler 1,
+    # capabilities 2, character set 1, status 2, capabilities 2, length of salt 1, reserved 10,
+    # rest of salt (at least 13), plugin\0
     _, _, rest = banner[1:].partition(b"\0")
     capabilities = _CLIENT_LONG_PASSWORD | _CLIENT_PROTOCOL_41 | _CLIENT_SECURE_CONNECTION
     plugin = b""
@@ -197,7 +201,7 @@ def _login(banner: bytes, user: bytes) -> bytes:
     return struct.pack("<IIB23x", capabilities, 1 << 24, _UTF8) + user + b"\0\0" + plugin
 
 
-def _error(packet: bytes) -> tuple[int, str]:
+def _parse_error(packet: bytes) -> tuple[int, str]:
     """Return the number and text of an error packet."""
     number = int.from_bytes(packet[1:3], "little")
     text = packet[9:] if packet[3:4] == b"#" else packet[3:]
@@ -245,5 +249,5 @@ def _time_left(machine: Machine, deadline: float) -> float:
     return max(0.05, deadline - machine.clock.monotonic())
 
 
-def _unreachable(database: DatabaseAddress, problem: str, remedy: str) -> DatabaseUnreachable:
+def _unreachable_error(database: DatabaseAddress, problem: str, remedy: str) -> DatabaseUnreachable:
     return DatabaseUnreachable(f"{name_of(database)} cannot be reached: {problem}", remedy=remedy)

@@ -23,43 +23,47 @@ from mailha.services import contents
 DATA = "/var/lib/mysql"
 """The default of datadir."""
 
-PLACES = {"log_bin": "the binary log", "innodb_log_group_home_dir": "the redo log",
-          "innodb_undo_directory": "the undo log", "innodb_data_home_dir": "a part of the data"}
+DIRECTORY_SETTINGS = {"log_bin": "the binary log", "innodb_log_group_home_dir": "the redo log",
+                      "innodb_undo_directory": "the undo log",
+                      "innodb_data_home_dir": "a part of the data"}
 """The settings that specify a directory, and what it holds. All must fail over with the data."""
 
-VALUES = {
-    # 0 and 2 write the log once a second; 3 syncs it even more often than 1.
+DANGEROUS_VALUES = {
+    # 0 and 2 sync the log only once a second. 1 syncs it at every commit, and 3 even more often.
     "innodb_flush_log_at_trx_commit": ("0|2", "1"),
-    # With a binary log, a commit syncs only that log.
+    # With a binary log, a commit depends on that log alone, so it must be synced every time.
     "sync_binlog": ("(?!1$).*", "1"),
     "innodb_doublewrite": ("0|off|false", "1"),
     "innodb_flush_method": ("nosync", "fsync"),
 }
 """For each setting, a pattern that matches the dangerous values, and a safe value."""
 
-LOST = "a power cut loses acknowledged mail"
-BEHIND = "after a failover acknowledged mail is missing, or the database does not start"
+POWER_CUT_DAMAGE = "a power cut loses acknowledged mail"
+FAILOVER_DAMAGE = "after a failover acknowledged mail is missing, or the database does not start"
 
-MARIADB = "/usr/bin/mariadb"
-"""MariaDB's client. MySQL's client is named mysql, and some MariaDB packages lack that name."""
+MARIADB_CLIENT = "/usr/bin/mariadb"
+"""MariaDB's client; if it exists, the server is MariaDB. Otherwise MySQL's client, mysql, is
+used. Some MariaDB packages do not provide that name.
+"""
 
 ZFS = "/sys/module/zfs"
-"""Exists if ZFS is in use. ZFS writes each page atomically."""
+"""Exists if ZFS is in use. ZFS writes each page atomically, so innodb_doublewrite may be off."""
 
-FILESYSTEM = "ocf:heartbeat:Filesystem"
+FILESYSTEM_AGENT = "ocf:heartbeat:Filesystem"
 
 FILES = ("/etc/my.cnf", "/etc/mysql/my.cnf")
 """The configuration files, in the order in which they are read. They include others."""
 
 QUERY = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})".format(", ".join(
-    f"'{name}'" for name in ("datadir", "log_bin_basename", *PLACES, *VALUES)))
+    f"'{name}'"
+    for name in ("datadir", "log_bin_basename", *DIRECTORY_SETTINGS, *DANGEROUS_VALUES)))
 
 TIMEOUT = 10.0
 """Timeout for a program that prints settings, in seconds. It normally takes less than 0.1 s."""
 
 
 class Danger(NamedTuple):
-    """A dangerous setting: the setting with its location, the damage, and the remedy."""
+    """A dangerous setting: its text with file and line, the damage it can do, and the remedy."""
 
     setting: str
     damage: str
@@ -71,13 +75,13 @@ class Danger(NamedTuple):
 def configured(machine: Machine) -> dict[str, str]:
     """Return the server's settings from the configuration files. Raises errors.Failed."""
     output = machine.children.run(["my_print_defaults", "--mysqld"], timeout=TIMEOUT).stdout
-    return dict(_option(line[2:]) for line in output.decode("utf-8", "replace").splitlines()
+    return dict(_parse_option(line[2:]) for line in output.decode("utf-8", "replace").splitlines()
                 if line.startswith("--"))
 
 
 def running(machine: Machine, socket: str, timeout: float) -> dict[str, str]:
     """Query the settings of the running server on this socket, as root. Raises errors.Failed."""
-    client = "mariadb" if machine.files.exists(MARIADB) else "mysql"
+    client = "mariadb" if machine.files.exists(MARIADB_CLIENT) else "mysql"
     output = machine.children.run(
         [client, "--no-defaults", "--batch", "--skip-column-names", "--user=root",
          f"--socket={socket}", f"--execute={QUERY}"], timeout=timeout).stdout
@@ -88,7 +92,7 @@ def running(machine: Machine, socket: str, timeout: float) -> dict[str, str]:
     return settings
 
 
-def _option(text: str) -> tuple[str, str]:
+def _parse_option(text: str) -> tuple[str, str]:
     """Return the name and value of an option. The name may be written with "-" or "_"."""
     name, _, value = text.partition("=")
     name = name.strip().replace("-", "_").removeprefix("loose_")
@@ -105,50 +109,51 @@ def find_dangers(machine: Machine, settings: Mapping[str, str],
 
     shared: the directories that fail over with the data. They need not be mounted here.
     """
-    data = settings.get("datadir", DATA).rstrip("/")
+    data_directory = settings.get("datadir", DATA).rstrip("/")
     dangers = []
-    for name, content in PLACES.items():
+    for name, content in DIRECTORY_SETTINGS.items():
         path = settings.get(name, "")
-        if path.startswith("/") and not _is_in(machine, path, [data, *shared]):
+        if path.startswith("/") and not _is_in(machine, path, [data_directory, *shared]):
             dangers.append(Danger(
                 _format_setting(machine, name, path),
-                f"{content} does not move with the data, so {BEHIND}",
+                f"{content} does not move with the data, so {FAILOVER_DAMAGE}",
                 "write 'log_bin = mysql-bin', which is in the data directory, and restart the "
                 "database" if name == "log_bin" else "stop the database, move these files to "
-                f"{data}, remove the line, and start the database"))
-    for name, (dangerous, safe) in VALUES.items():
+                f"{data_directory}, remove the line, and start the database"))
+    for name, (dangerous, safe) in DANGEROUS_VALUES.items():
         # Unlike MySQL, MariaDB does not sync the binary log by default.
-        unset = "0" if name == "sync_binlog" and machine.files.exists(MARIADB) else safe
-        value = settings.get(name, unset)
+        default = "0" if name == "sync_binlog" and machine.files.exists(MARIADB_CLIENT) else safe
+        value = settings.get(name, default)
         if re.fullmatch(dangerous, value, re.IGNORECASE) and not (
                 name == "sync_binlog" and settings.get("log_bin", "OFF") == "OFF"
                 or name == "innodb_doublewrite" and machine.files.exists(ZFS)):
             dangers.append(Danger(
-                _format_setting(machine, name, value), LOST,
+                _format_setting(machine, name, value), POWER_CUT_DAMAGE,
                 f"write '{name} = {safe}' in the [mysqld] section, and restart the database"))
     return dangers
 
 
 def cluster_directories(machine: Machine, cib: Cib) -> list[str]:
     """Return the directories that the cluster mounts, on any node."""
-    return [*(directory for resource in all_resources(cib) if resource.agent == FILESYSTEM
+    return [*(directory for resource in all_resources(cib) if resource.agent == FILESYSTEM_AGENT
               for directory in resource.values("directory") if directory),
             *contents.directories(machine)]
 
 
 def outside_directories(machine: Machine, settings: Mapping[str, str]) -> list[str]:
-    """Return the directories set by the PLACES settings that are outside the data directory."""
+    """Return the configured directories (DIRECTORY_SETTINGS) outside the data directory."""
     directories = [os.path.dirname(settings[name]) if name == "log_bin"
                    else settings[name].rstrip("/")
-                   for name in PLACES if settings.get(name, "").startswith("/")]
+                   for name in DIRECTORY_SETTINGS if settings.get(name, "").startswith("/")]
     return [directory for directory in dict.fromkeys(directories)
             if not _is_in(machine, directory, [settings.get("datadir", DATA)])]
 
 
-def tables_elsewhere(machine: Machine, data: str) -> list[str]:
+def tables_elsewhere(machine: Machine, data_directory: str) -> list[str]:
     """Return the tables with a DATA DIRECTORY. Each has an .isl file in the data directory."""
-    return [f"{database}.{name[:-len('.isl')]}" for database in machine.files.names(data)
-            for name in machine.files.names(f"{data}/{database}") if name.endswith(".isl")]
+    return [f"{database}.{name[:-len('.isl')]}" for database in machine.files.names(data_directory)
+            for name in machine.files.names(f"{data_directory}/{database}")
+            if name.endswith(".isl")]
 
 
 def _is_in(machine: Machine, path: str, directories: Sequence[str]) -> bool:
@@ -170,7 +175,7 @@ def _format_setting(machine: Machine, name: str, value: str) -> str:
     """Format a setting, with the file and line that set it if there is one."""
     where = ""
     for path, number, line in _lines(machine, FILES, set()):
-        option, configured_value = _option(line.partition("#")[0])
+        option, configured_value = _parse_option(line.partition("#")[0])
         if option == name:
             where = f" ({path}:{number})" if _normalize(configured_value) == _normalize(value) \
                 else ""

@@ -50,7 +50,8 @@ class MariadbProduct(Product):
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[Danger]:
         """Return the settings in its configuration files that could lose acknowledged mail."""
         settings = self._settings(machine)
-        # Without a cluster it is not known yet which directories will fail over.
+        # Without a cluster it is not known yet which directories will fail over, so pass "/" to
+        # accept all of them.
         return durability.find_dangers(machine, settings,
                                        durability.cluster_directories(machine, cib) if cib
                                        else ["/"])
