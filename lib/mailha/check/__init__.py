@@ -11,7 +11,7 @@ sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 nodes, site, companions, postfix    differences between the nodes
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
-flow, watch_settings                the last mail flow probe; the timer's settings
+flow, watch_settings                the last mail flow probe; the settings of mailha-watch.timer
 faults          the effect of the next fault, simulated by mailha.prove
 
 A rule reports only what is certain, because administrators ignore a tool that raises false alarms.

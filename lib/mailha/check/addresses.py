@@ -21,9 +21,9 @@ from mailha.node.sockets import canonical
 AGENTS = ("ocf:heartbeat:IPaddr2", "ocf:heartbeat:IPaddr", "ocf:heartbeat:IPv6addr")
 
 ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
-"""The iputils version of arping. Normally no machine replies, so it waits for one second."""
+"""The iputils version of arping. It waits one second for a reply, which normally never comes."""
 
-TIMEOUT = 1.5
+COMMAND_TIMEOUT = 1.5
 
 
 def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str]:
@@ -31,15 +31,15 @@ def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str
     def query_arp(address: str) -> str:
         try:
             interface = machine.children.run(["ip", "-o", "-4", "address", "show", "to", address],
-                                             timeout=TIMEOUT).stdout.decode().split()[1:2]
-            output = machine.children.run([*ARPING, *interface, address], timeout=TIMEOUT,
+                                             timeout=COMMAND_TIMEOUT).stdout.decode().split()[1:2]
+            output = machine.children.run([*ARPING, *interface, address], timeout=COMMAND_TIMEOUT,
                                           accept=range(256)).stdout.decode("utf-8", "replace")
         except errors.MailhaError:
             return ""           # arping might not be installed
         match = re.search(r"reply from \S+ +\[([0-9A-Fa-f:]+)\]", output)
         return match[1].lower() if match else ""
 
-    local = [address for name, address in _floating(situation) if ":" not in address
+    local = [address for name, address in _floating_addresses(situation) if ":" not in address
              and situation.here in situation.status.places.get(name, ())
              and address in situation.facts[situation.here].addresses]
     if not local:
@@ -66,7 +66,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
     """Yield addresses that are not on the mail server's node and belong to no other service."""
     active = situation.service and situation.service.node(situation.status)
-    floating = dict(_floating(situation))
+    floating = dict(_floating_addresses(situation))
     for name, address in floating.items() if active and not situation.status.changing else ():
         places = situation.status.places.get(name, set())
         if places and places.isdisjoint(active_nodes(situation)) \
@@ -80,11 +80,11 @@ def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
 
 
 def _duplicates(situation: Situation) -> Iterator[Finding]:
-    """Yield the addresses that are configured on two machines, or on the wrong node.
+    """Yield the addresses that a second machine also has, or that a node has outside the cluster.
 
-    Pacemaker would notice this only when a node boots and is probed.
+    Pacemaker would notice such an address only when it probes a node after a boot.
     """
-    for name, address in _floating(situation):
+    for name, address in _floating_addresses(situation):
         places = situation.status.places.get(name, set())
         holders = {node for node, facts in situation.facts.items() if address in facts.addresses}
         if situation.status.changing if not places else (places - holders) & set(situation.facts):
@@ -105,7 +105,7 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
                 "configuration", node)
 
 
-def _floating(situation: Situation) -> Iterator[tuple[str, str]]:
+def _floating_addresses(situation: Situation) -> Iterator[tuple[str, str]]:
     """Yield the resource name and the address of each floating address."""
     for resource in all_resources(situation.cib):
         address = canonical(resource.value("ip") or resource.value("ipv6addr"))

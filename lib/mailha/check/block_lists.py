@@ -9,12 +9,12 @@ from mailha.check.finding import CRITICAL, Finding
 from mailha.products.postfix.settings import MAIN_CF
 
 
-def find_problems(lists: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
+def find_problems(lists_by_node: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
     """Yield a finding for each node on which Postfix rejects all mail.
 
-    lists: the names of the offending block lists, by node.
+    lists_by_node: for each node, the block lists that report every sender as listed.
     """
-    for node, names in lists.items():
+    for node, names in lists_by_node.items():
         if names:
             yield Finding(
                 "block-list", CRITICAL,

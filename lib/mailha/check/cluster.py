@@ -18,7 +18,7 @@ from mailha.node.machine import Machine
 from mailha.site import service
 from mailha.site.service import MailService
 
-LINKS = ("/usr/sbin/corosync-cfgtool", "-s")
+LINK_STATUS_COMMAND = ("/usr/sbin/corosync-cfgtool", "-s")
 
 
 @dataclass
@@ -29,12 +29,14 @@ class Situation:
     facts: the facts of each node that could be queried, by name.
     unresponsive: the nodes that were expected to answer and did not.
     links: the output of corosync-cfgtool.
-    fencing: the verdict that the fencing guard would give now.
+    corosync: the contents of corosync.conf.
+    fencing: the verdict that the fencing-guard resource would give now on whether fencing works.
     foreign_owners: for each floating address on this node, the MAC address of any other machine
         that also answers for it.
     tested_devices: the contents of the file mailha.check.fencing.TESTED_DEVICES.
     power: the power states that the fencing devices report.
-    ballot: the current votes; None if there is neither a witness nor an sbd disk.
+    ballot: the votes that Corosync counts now; None if the cluster has neither a witness (a
+        quorum device) nor an sbd disk.
     """
 
     here: str
@@ -57,7 +59,7 @@ class Situation:
 
     @property
     def is_pair(self) -> bool:
-        """True if the cluster has two nodes and a mail server, as the pair commands require."""
+        """True if the cluster has two nodes and a mail server, as tasks like a takeover require."""
         return self.service is not None and len(self.status.nodes) == 2
 
     @property
@@ -73,7 +75,7 @@ def is_on(cib: Cib, name: str) -> bool:
 
 def links(machine: Machine, timeout: float) -> str:
     """Return the link status that Corosync prints. Raises errors.Failed."""
-    result = machine.children.run(LINKS, timeout=timeout, accept=(0, 1))
+    result = machine.children.run(LINK_STATUS_COMMAND, timeout=timeout, accept=(0, 1))
     return result.stdout.decode("utf-8", "replace")
 
 

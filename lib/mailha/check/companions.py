@@ -30,7 +30,7 @@ TIMEOUT = 10.0
 LIST_ACTIVE = ("systemctl", "list-units", "--plain", "--no-legend", "--full",
                "--type=service,timer", "--state=active")
 
-ENABLED = ("/etc/systemd/system", "/run/systemd/generator.late")
+BOOT_LINK_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/generator.late")
 """The directories with links to the units that start at boot. The second is for init scripts."""
 
 SYSTEM_UNITS = """
@@ -64,9 +64,10 @@ under systemd, where a timer is used instead.
 CRON = "/etc/cron.d"
 CRONTABS = ("/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron")
 """The directories for user crontabs. Each distribution uses one of them."""
-SCRIPTS = ("/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly")
+CRON_SCRIPT_DIRECTORIES = ("/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly",
+                           "/etc/cron.monthly")
 
-SMTP = 25
+SMTP_PORT = 25
 LOOPBACK = ("127.0.0.1", "::1")
 """The loopback addresses: only local programs can reach a service there."""
 
@@ -77,7 +78,7 @@ BY_HAND = ("start it on that node too, or let the cluster run it; if it should r
 
 BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it should run on "
                  f"one node only, add its name to {ONE_NODE_FILE} on both nodes")
-"""The remedy for a pair that was built by setup but does not yet fail over the whole site."""
+"""The remedy for a pair from an earlier setup, in which only the mail server fails over."""
 
 _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have jobs"}
 
@@ -89,7 +90,7 @@ class CompanionFacts:
     runs: it is running now.
     at_boot: it starts at boot.
     listens: its ports and sockets.
-    jobs: a digest of each crontab line, because a line may contain a password.
+    jobs: a digest of each crontab line. The line itself is not kept: it may contain a password.
     on_demand: the cluster starts it on this node when the mail server needs it.
     takes_letters: it accepts mail from other machines.
     """
@@ -107,9 +108,9 @@ def collect(machine: Machine, cib: Cib) -> dict[str, CompanionFacts]:
 
     Raises errors.Failed.
     """
-    started = [unit for resource in all_resources(cib) for product in PRODUCTS
-               if resource.agent == product.type for unit in product.starts]
-    companions = dict(_units(machine, _managed_units(cib), started))
+    on_demand_units = [unit for resource in all_resources(cib) for product in PRODUCTS
+                       if resource.agent == product.type for unit in product.starts]
+    companions = dict(_units(machine, _managed_units(cib), on_demand_units))
     _add_listeners(machine, companions)
     companions.update(_cron(machine))
     return companions
@@ -181,31 +182,34 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
     return any(fnmatch(name, pattern) for pattern in patterns)
 
 
-def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
+def _units(machine: Machine, managed_patterns: Sequence[str], on_demand_units: Sequence[str]
            ) -> Iterator[tuple[str, CompanionFacts]]:
     """Yield services and timers that are running, start at boot, or are started by the cluster.
 
-    managed: patterns for the units that the cluster manages.
-    started: the units that an agent starts on demand.
+    managed_patterns: patterns for the units that the cluster manages, which are left out.
+    on_demand_units: the units that an agent starts when it needs them.
     """
     output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
     active = {line.split()[0] for line in output.splitlines() if line.strip()}
-    # list-unit-files would read every unit file, which takes seconds on a busy node.
-    enabled = {name for directory in ENABLED for wants in machine.files.names(directory)
+    # Read the links directly: 'systemctl list-unit-files' takes seconds on a busy node.
+    enabled = {name for directory in BOOT_LINK_DIRECTORIES
+               for wants in machine.files.names(directory)
                if wants.endswith((".wants", ".requires"))
                for name in machine.files.names(f"{directory}/{wants}")}
-    names = [name for name in sorted({*active, *enabled, *started})
+    names = [name for name in sorted({*active, *enabled, *on_demand_units})
              if name.endswith((".service", ".timer")) and "@." not in name
-             and not _matches(name, managed)
+             and not _matches(name, managed_patterns)
              and not _matches(name.rpartition(".")[0], SYSTEM_UNITS)]
     units = machine.systemd.units(names, timeout=TIMEOUT) if names else {}
     for name in names:
         at_boot = name in enabled
-        # A unit that cannot be enabled runs only because another unit has started it.
+        # A unit that cannot be enabled runs only because another unit has started it, so it does
+        # not count as a service of its own.
         is_standalone = name in active \
             and units[name].enabled not in ("static", "alias", "transient")
-        if units[name].load != "not-found" and (at_boot or is_standalone or name in started):
-            yield name, CompanionFacts(name in active, at_boot, on_demand=name in started)
+        if units[name].load != "not-found" and (at_boot or is_standalone
+                                                or name in on_demand_units):
+            yield name, CompanionFacts(name in active, at_boot, on_demand=name in on_demand_units)
 
 
 def _add_listeners(machine: Machine, companions: Mapping[str, CompanionFacts]) -> None:
@@ -215,24 +219,24 @@ def _add_listeners(machine: Machine, companions: Mapping[str, CompanionFacts]) -
     endpoints.update((inode, path) for path, inodes in machine.sockets.unix_listeners().items()
                      for inode in inodes)
     smtp_inodes = {listener.inode for listener in listeners
-                   if listener.port == SMTP and listener.address not in LOOPBACK}
+                   if listener.port == SMTP_PORT and listener.address not in LOOPBACK}
     for name, companion in companions.items():
         if companion.runs and name.endswith(".service"):
-            held = {inode for pid in machine.cgroups.processes(default_path(name))
-                    for inode in machine.sockets.owned_inodes(pid) if inode in endpoints}
-            companion.listens = sorted({endpoints[inode] for inode in held})
-            companion.takes_letters = not held.isdisjoint(smtp_inodes)
+            open_inodes = {inode for pid in machine.cgroups.processes(default_path(name))
+                           for inode in machine.sockets.owned_inodes(pid) if inode in endpoints}
+            companion.listens = sorted({endpoints[inode] for inode in open_inodes})
+            companion.takes_letters = not open_inodes.isdisjoint(smtp_inodes)
 
 
 def _cron(machine: Machine) -> Iterator[tuple[str, CompanionFacts]]:
     """Yield the files that contain cron jobs."""
-    for directory in (CRON, *SCRIPTS, *CRONTABS):
+    for directory in (CRON, *CRON_SCRIPT_DIRECTORIES, *CRONTABS):
         for name in machine.files.names(directory):
             path = f"{directory}/{name}"
             # Except for crontabs, cron ignores files with a dot in their name.
             if directory not in CRONTABS and ("." in name or _matches(name, SYSTEM_CRON_FILES)):
                 continue
-            if directory in SCRIPTS:
+            if directory in CRON_SCRIPT_DIRECTORIES:
                 yield path, CompanionFacts(True, True)
                 continue
             jobs = [hashlib.sha256(line.encode("utf-8", "replace")).hexdigest()[:16]

@@ -18,7 +18,7 @@ from mailha.products.catalog import in_cluster, of_resource
 
 GUARD = "ocf:mailha:fencing-guard"
 
-DESTROYED = "Two nodes that mount the same disk silently destroy the file system."
+DOUBLE_MOUNT_HARM = "Two nodes that mount the same disk silently destroy the file system."
 
 _WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem", "ocf:heartbeat:IPaddr2")
 """Agents that create no block device. Any other agent might make a disk appear when it starts."""
@@ -29,8 +29,8 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     yield from _mounted_elsewhere(situation)
     yield from _named_twice(situation)
     yield from _per_node_problems(situation)
-    yield from _mirrors(situation)
-    yield from _order(situation)
+    yield from _mirrors_out_of_sync(situation)
+    yield from _start_order_problems(situation)
 
 
 def _mounted_elsewhere(situation: Situation) -> Iterator[Finding]:
@@ -53,7 +53,7 @@ def _mounted_elsewhere(situation: Situation) -> Iterator[Finding]:
             yield Finding(
                 "disk-mounted", CRITICAL,
                 f"{disk.device} is mounted on {node} at {', '.join(disk.mounted)}{where}",
-                DESTROYED, f"umount {namespace}{shlex.quote(mount[0])}", node)
+                DOUBLE_MOUNT_HARM, f"umount {namespace}{shlex.quote(mount[0])}", node)
 
 
 def _named_twice(situation: Situation) -> Iterator[Finding]:
@@ -73,7 +73,7 @@ def _named_twice(situation: Situation) -> Iterator[Finding]:
                 yield Finding(
                     "disk-named-twice", CRITICAL,
                     f"'{first.identifier}' and '{second.identifier}' mount the same disk, "
-                    f"{first.value('device')}", DESTROYED,
+                    f"{first.value('device')}", DOUBLE_MOUNT_HARM,
                     f"stop and delete the wrong resource: crm_resource -r {second.identifier} "
                     "--set-parameter target-role --meta --parameter-value Stopped")
 
@@ -87,7 +87,8 @@ def _per_node_problems(situation: Situation) -> Iterator[Finding]:
                 yield Finding(
                     "disk-in-fstab", CRITICAL,
                     f"{disk.device} is in /etc/fstab on {node}, and '{name}' also mounts it",
-                    f"When {node} boots, it mounts a disk that another node is using. {DESTROYED}",
+                    f"When {node} boots, it mounts a disk that another node is using. "
+                    f"{DOUBLE_MOUNT_HARM}",
                     f"remove this line from /etc/fstab: {disk.at_boot}", node)
             if not disk.present and name in resources \
                     and not _needs_other_resource(situation, resources[name]):
@@ -105,11 +106,12 @@ def _per_node_problems(situation: Situation) -> Iterator[Finding]:
                     f"e2fsck -f {shlex.quote(disk.device)}", node)
 
 
-def _mirrors(situation: Situation) -> Iterator[Finding]:
-    """Yield the DRBD resources that are not in sync. Each node also knows its peer's state."""
+def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
+    """Yield the DRBD resources that are not in sync. The facts of one node cover both disks."""
     if not set(situation.status.nodes) <= set(situation.status.online):
         return          # the offline node is reported; DRBD resyncs when it is back
-        # StandAlone may show on just one of the nodes. Prefer that reason: it is more specific.
+    # A node may report StandAlone while its peer gives a vaguer reason. Sort StandAlone last, so
+    # that dict() keeps it.
     reasons = sorted(((name, reason) for facts in situation.facts.values()
                       for name, reason in facts.mirrors.items() if reason),
                      key=lambda item: item[1].endswith(drbd.STAND_ALONE))
@@ -139,8 +141,8 @@ def _needs_other_resource(situation: Situation, disk: Resource) -> bool:
                and of_resource(resource) is None)
 
 
-def _order(situation: Situation) -> Iterator[Finding]:
-    """Yield the services that may start without their disk, and the disks without a guard."""
+def _start_order_problems(situation: Situation) -> Iterator[Finding]:
+    """Yield services that may start before their disk, and disks without a fencing-guard."""
     filesystems = [resource
                    for resource in disks.filesystems(situation.cib) if not resource.is_stopped]
     for name, product in in_cluster(situation.cib).items():
@@ -149,7 +151,8 @@ def _order(situation: Situation) -> Iterator[Finding]:
                       if _contains(resource.value("directory"), product.directories)]
         needed = [resource for resource in data_disks if resource.identifier in colocated]
         if data_disks and not needed and not product.has_instances:
-            # With several instances, that disk could belong to another instance.
+            # None of its data disks is colocated with it, so report the first one. A product
+            # with several instances is exempt: the disk could belong to another instance.
             needed = data_disks[:1]
         for disk in needed:
             if name not in started_after(situation.cib, disk.identifier) \
@@ -163,10 +166,10 @@ def _order(situation: Situation) -> Iterator[Finding]:
               for resource in all_resources(situation.cib) if resource.agent == GUARD]
     guarded = {name for guard in guards for name in started_after(situation.cib, guard)
                if name in on_same_node(situation.cib, guard)}
-    served = {member for name in in_cluster(situation.cib)
-              for member in on_same_node(situation.cib, name)}
+    with_a_product = {member for name in in_cluster(situation.cib)
+                      for member in on_same_node(situation.cib, name)}
     unguarded = [resource.identifier for resource in local_disks(situation.cib)
-                 if resource.identifier in served - guarded]
+                 if resource.identifier in with_a_product - guarded]
     if unguarded:
         yield Finding(
             "no-guard", WARNING if guards else NOTE,
@@ -175,7 +178,7 @@ def _order(situation: Situation) -> Iterator[Finding]:
             "still uses it.", "put a fencing-guard first in the group; that restarts the group")
 
 
-def _contains(directory: str, places: Iterable[str]) -> bool:
-    """Return True if one of the places is at or below a mount point."""
-    return bool(directory) and any(f"{place}/".startswith(f"{directory.rstrip('/')}/")
-                                   for place in places)
+def _contains(mount_point: str, paths: Iterable[str]) -> bool:
+    """Return True if one of the paths is at or below a mount point."""
+    return bool(mount_point) and any(f"{place}/".startswith(f"{mount_point.rstrip('/')}/")
+                                     for place in paths)

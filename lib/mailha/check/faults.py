@@ -13,7 +13,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.prove import proof, reading, verdict
 
-TIMEOUT = 20.0
+SIMULATION_TIMEOUT = 20.0
 """Time limit for the simulation, in seconds. A pair with one mail server needs two seconds."""
 
 _RULES_BY_CAUSE = {
@@ -22,8 +22,8 @@ _RULES_BY_CAUSE = {
     verdict.WATCHDOG: ("fencing", "watchdog-two-node"),
     verdict.MANUAL: ("manual-changeover",),
     verdict.QUORUM: ("two-node",), verdict.ONE_NODE: ("move-left-behind",)}
-"""The rules that detect each cause without a simulation. A cause that one of them has already
-reported is not reported again.
+"""For each cause that the simulation can find, the rules that find it without a simulation. If one
+of those rules has reported the cause, the simulation does not report it again.
 """
 
 
@@ -31,7 +31,8 @@ def add_to(machine: Machine, report: SafetyReport) -> None:
     """Add the findings of the simulation to a report about a running cluster."""
     if report.situation:
         report.findings += find_problems(machine, report.situation,
-                                         {finding.check for finding in report.findings}, TIMEOUT)
+                                         {finding.check for finding in report.findings},
+                                         SIMULATION_TIMEOUT)
         report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
 
 
@@ -44,7 +45,7 @@ def find_problems(machine: Machine, situation: Situation, reported: set[str], se
     """
     try:
         cib = reading.read_running(machine.children)
-        # The search for remedies may take as long as the simulation itself.
+        # The search for remedies may take as long as the simulation, so allow each half the time.
         report = proof.prove(cib, quorum.parse(situation.corosync), limit=seconds / 2)
     except errors.MailhaError as error:
         yield _not_simulated(f"no failure was simulated: {error.reason}")

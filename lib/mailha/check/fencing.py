@@ -16,28 +16,28 @@ TESTED_DEVICES = "/var/lib/mailha/setup/proved"
 the form "NODE ADDRESS PLUG".
 """
 
-_DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
+_DELAY_PARAMETERS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield findings about fencing."""
-    yield from _verdict(situation)
+    yield from _fencing_guard_verdict(situation)
     yield from _failed_devices(situation)
-    yield from _names(situation)
+    yield from _wrong_node_names(situation)
     yield from _shared_address(situation)
-    yield from _race(situation)
+    yield from _fence_race(situation)
     yield from _without_fencing(situation)
     yield from _never_fenced(situation)
 
 
-def _verdict(situation: Situation) -> Iterator[Finding]:
-    """Yield the problem that would make the fencing guard refuse a start or log a warning."""
+def _fencing_guard_verdict(situation: Situation) -> Iterator[Finding]:
+    """Yield the problem that would make fencing-guard refuse a start or log a warning."""
     verdict = situation.fencing
-    manual = next((resource.value("manual_node") for resource in all_resources(situation.cib)
-                   if resource.value("manual_node")), "")
-    if verdict.reason and manual:
+    manual_node = next((resource.value("manual_node") for resource in all_resources(situation.cib)
+                        if resource.value("manual_node")), "")
+    if verdict.reason and manual_node:
         yield Finding("manual-changeover", NOTE,
-                      f"only '{manual}' is allowed to run the mail service (manual_node)",
+                      f"only '{manual_node}' is allowed to run the mail service (manual_node)",
                       "If it fails, no node takes over until an administrator intervenes.",
                       "give each node a fencing device, if there is any way to power it off")
     elif verdict.reason:
@@ -45,7 +45,7 @@ def _verdict(situation: Situation) -> Iterator[Finding]:
                       "If that node fails, no other node can take over, and users get no mail.",
                       verdict.remedy)
     elif verdict.warning is not None \
-            and "can fence nothing" not in verdict.warning.reason:      # see _names
+            and "can fence nothing" not in verdict.warning.reason:      # see _wrong_node_names()
         yield Finding("fencing", WARNING, verdict.warning.reason,
                       "A running node could be treated as off, or a dead node as running.",
                       verdict.warning.remedy)
@@ -54,7 +54,8 @@ def _verdict(situation: Situation) -> Iterator[Finding]:
 def _failed_devices(situation: Situation) -> Iterator[Finding]:
     """Yield the failed devices, except those that have just answered this node.
 
-    Pacemaker shows a failure for minutes after the device has recovered, and still uses the device.
+    Pacemaker shows a failure for minutes after the device has recovered, and uses the device all
+    the same. A device that answers now is therefore no problem.
     """
     answering = {reading.device for reading in situation.power if not reading.failure
                  and reading.node != situation.here}
@@ -68,7 +69,7 @@ def _failed_devices(situation: Situation) -> Iterator[Finding]:
                 f"journalctl -t {device.agent} shows why; then: crm_resource --cleanup -r {name}")
 
 
-def _names(situation: Situation) -> Iterator[Finding]:
+def _wrong_node_names(situation: Situation) -> Iterator[Finding]:
     """Yield the devices that are configured for no node, or for two different nodes."""
     for warning in unknown_node_warnings(situation.cib):
         yield Finding("fence-device-name", CRITICAL, warning.reason,
@@ -95,7 +96,7 @@ def _shared_address(situation: Situation) -> Iterator[Finding]:
             "node shows it")
 
 
-def _race(situation: Situation) -> Iterator[Finding]:
+def _fence_race(situation: Situation) -> Iterator[Finding]:
     """Yield a finding if two nodes that lose contact would fence each other at the same time."""
     configured = devices(situation.cib)
     if len(situation.cib.members()) != 2 or len(configured) < 2 or situation.votes.device_votes \
@@ -105,7 +106,7 @@ def _race(situation: Situation) -> Iterator[Finding]:
     if any(value and not is_zero(value) for value in delay) or any(
             resource.value(name) and not is_zero(resource.value(name))
             for resource in all_resources(situation.cib) if resource.identifier in configured
-            for name in _DELAYS):
+            for name in _DELAY_PARAMETERS):
         return
     yield Finding(
         "fence-race", WARNING, "no fencing delay is configured for either node",
@@ -133,13 +134,13 @@ def _tested_nodes(situation: Situation) -> set[str]:
     configured = devices(situation.cib)
     nodes = set()
     for line in situation.tested_devices.lower().splitlines():
-        node, *tried = line.split()
+        node, *tested_words = line.split()
         required = {word for resource in all_resources(situation.cib)
                     if resource.identifier in configured
                     and configured[resource.identifier].may_fence(node)
                     for word in (resource.value("ip").lower(), hosts_of_map(
                         resource.value("pcmk_host_map").lower()).get(node, ""))}
-        if required - {""} and required <= {"", *tried}:
+        if required - {""} and required <= {"", *tested_words}:
             nodes.add(node)
     return nodes
 
@@ -147,8 +148,8 @@ def _tested_nodes(situation: Situation) -> set[str]:
 def _never_fenced(situation: Situation) -> Iterator[Finding]:
     """Yield the nodes for which Pacemaker's history shows no successful fencing.
 
-    The history is lost when all nodes restart. Devices that setup has tested are skipped, and
-    nothing is reported if there is already a finding about fencing.
+    The history is lost when all nodes restart, so a node that setup has fenced with the current
+    devices also counts as fenced. Nothing is reported if fencing cannot work anyway.
     """
     if situation.fencing.reason:
         return

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Rules about the last mail flow probe, which shows whether mail is refused or stuck.
 
-A single failure is not reported, because a service may just be restarting.
+mailha-watch.timer runs the probe every minute. A test that has failed only once is not reported,
+because a service may just be restarting.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from mailha.site.watch_settings import TIMER
 MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
 
 FIRST_PROBE_LIMIT = 300.0
-"""The timer must probe the mail server within this many seconds of the server's start."""
+"""A missing probe is reported only after the mail server has run for this many seconds."""
 
 ENABLE = f"systemctl enable --now {TIMER}"
 
@@ -35,7 +36,7 @@ def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
-    """Yield a finding for each test that keeps failing, or one that explains a missing probe."""
+    """Yield a finding for each test that keeps failing, and a finding if no probes are run."""
     service = situation.service
     active = service.node(situation.status) if service else None
     if service is None or active is None or active not in situation.facts:

@@ -15,7 +15,7 @@ from mailha.products.cyrus import saslauthd
 from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
 
-TIMEOUT = 2.0
+SASLDB_TIMEOUT = 2.0
 """Timeout for listing the entries in sasldb2, in seconds."""
 
 
@@ -28,7 +28,7 @@ class Logins:
     on_demand: the cluster starts saslauthd when this node becomes active.
     users: the system accounts that have a password, each with a digest of the password hash and the
         day it was last changed; None if the mail server does not use system accounts.
-    numbers: the uids of those accounts, if they own the mail on the disk.
+    numbers: the uid of each of those accounts, if the accounts own the mail on the disk.
     sasldb: Cyrus's password file.
     realm: the realm that Cyrus uses in that file.
     unread: a newer password file that no program reads.
@@ -70,7 +70,8 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
         if source.unread and (machine.files.modified(source.unread) or 0) > modified:
             facts.unread = source.unread
         if source.realm:
-            facts.strange = cyrus.only_in_host_realm(machine, source.sasldb, source.realm, TIMEOUT)
+            facts.strange = cyrus.only_in_host_realm(machine, source.sasldb, source.realm,
+                                                     SASLDB_TIMEOUT)
     return facts
 
 
@@ -115,7 +116,8 @@ def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                 f"useradd -M -s /usr/sbin/nologin {first}; passwd {first}", node)
     all_users = sorted({name for names in users_by_node.values() for name in names})
     differing = [name for name in all_users
-                 if _differ([names[name] for names in users_by_node.values() if name in names])]
+                 if _changed_on_one_node([names[name]
+                                          for names in users_by_node.values() if name in names])]
     if differing:
         yield Finding(
             "user-password", NOTE,
@@ -138,10 +140,11 @@ def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                       "shows on the active node")
 
 
-def _differ(passwords: list[list[str]]) -> bool:
+def _changed_on_one_node(passwords: list[list[str]]) -> bool:
     """Return True if a user's password was changed on one node only.
 
-    Setting the same password on both nodes gives different hashes, but the same change date.
+    Setting the same password on both nodes gives different hashes, but normally the same change
+    date. A password therefore counts as different only if both the hashes and the dates differ.
     """
     return len({digest for digest, _ in passwords}) > 1 and len({day for _, day in passwords}) > 1
 
@@ -157,8 +160,8 @@ def _system_users(machine: Machine) -> dict[str, list[str]]:
     """Return the users with a password, each with a digest of the hash and its change date.
 
     The digest does not reveal the password, because the hash is salted. root is skipped, because
-    each node may have its own root password. Service accounts have no password, except for the
-    'cyrus' account, which is used to create mailboxes.
+    each node may have its own root password. Service accounts are left out because they have no
+    password. The exception is 'cyrus', which logs in to create mailboxes and so is included.
     """
     return {fields[0]: [hashlib.sha256(fields[1].encode()).hexdigest()[:16], fields[2]]
             for fields in (line.split(":") for line in

@@ -31,21 +31,21 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             yield Finding("node-standby", WARNING, f"{node} is in maintenance",
                           "Pacemaker does not recover resources on that node.",
                           f"crm_attribute --node {shlex.quote(node)} --name maintenance --delete")
-    is_global = is_on(situation.cib, MODE)
-    if is_global:
+    is_cluster_wide = is_on(situation.cib, MODE)
+    if is_cluster_wide:
         yield Finding(MODE, WARNING, f"{MODE} is on, so Pacemaker does not recover resources",
                       "A service that fails now stays down.",
                       _end_maintenance(_offline(situation),
                                        f"crm_attribute --name {MODE} --delete"))
     managed = in_cluster(situation.cib)
     for resource in all_resources(situation.cib):
-        name, settings = resource.identifier, _settings(resource)
+        name, settings = resource.identifier, _unmanaging_attributes(resource)
         if name not in managed:
             continue
         if settings:
             remedy = _end_maintenance(unseen(situation, name), "; ".join(
                 delete_command(situation.cib, resource, setting) for setting in settings))
-        elif name in status.unmanaged and not is_global \
+        elif name in status.unmanaged and not is_cluster_wide \
                 and status.places[name] <= set(status.watched):
             # Pacemaker itself has made it unmanaged, for example after a failed stop.
             remedy = f"after fixing the cause: crm_resource --cleanup -r {name}"
@@ -63,7 +63,7 @@ def unseen(situation: Situation, name: str) -> list[str]:
     status, resource = situation.status, find(situation.cib, name)
     if status.places.get(name, set()).intersection(status.online):
         return []
-    is_unmanaged = resource is not None and bool(_settings(resource))
+    is_unmanaged = resource is not None and bool(_unmanaging_attributes(resource))
     return [node for node in _offline(situation) if is_on(situation.cib, MODE)
             or node not in status.watched
             or (is_unmanaged and node in status.occupied)]
@@ -84,7 +84,7 @@ def _end_maintenance(offline: list[str], command: str) -> str:
         else command
 
 
-def _settings(resource: Resource) -> list[str]:
+def _unmanaging_attributes(resource: Resource) -> list[str]:
     """Return the meta-attributes that make a resource unmanaged, or could do so through a rule."""
     return [name for name, expected in _UNMANAGED_BY.items()
             if any(value and boolean(value) is expected for value in resource.meta(name))]

@@ -55,7 +55,7 @@ busy node several seconds.
 FSTAB = "/etc/fstab"
 
 _NEEDS_MOUNT = re.compile(rb"^(Assert|Condition)PathIsMountPoint=\s*/", re.MULTILINE)
-_DEVICES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L")
+_DEVICE_PREFIXES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L")
 
 
 @dataclass
@@ -94,7 +94,8 @@ class UnitFacts:
 class Passwords:
     """Cyrus's password file.
 
-    own: the number of passwords that are valid only on this node.
+    users: the number of passwords in the file.
+    own: the number of those that are valid only on this node, because their realm is its name.
     """
 
     file: str
@@ -108,22 +109,24 @@ class Facts:
     """The facts about one node.
 
     disks, units: by resource.
-    versions, users: by name.
+    versions: the installed version of each product, by name.
+    users: the "uid:gid" of each user who owns data, by name.
     groups: the groups of each user.
     files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
     addresses: all addresses of the node.
-    neighbours: the companion services, None if unknown.
+    neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
     one_node: the companion services that are meant to run on one node only.
     dangers: see mailha.check.settings.
     certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
     old_addresses: for each file, an address that setup wrote there and the cluster no longer uses.
     boot_delay: Corosync's start is delayed after a boot; None if the release has no such delay.
     has_timer: mailha-watch.timer is enabled; None if the release has no such timer.
-    probe: the last probe.
-    space: the mail file systems that are mounted here.
-    own_space: the local file systems.
+    probe: the last mail flow probe.
+    space: the usage of the mail file systems that are mounted here.
+    own_space: the usage of the node's local file systems.
     sbd: the facts about sbd; None if the release does not report them.
+    unknown: the checks that could not be done.
     """
 
     node: str
@@ -223,36 +226,40 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
     products = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
     parts: list[Callable[[], None]] = [
-        lambda: _versions(machine, products, facts), lambda: _users(machine, products, facts),
-        lambda: _files(machine, products, facts), lambda: _passwords(machine, cib, products, facts),
+        lambda: _add_versions(machine, products, facts),
+        lambda: _add_users(machine, products, facts),
+        lambda: _add_file_digests(machine, products, facts),
+        lambda: _add_passwords(machine, cib, products, facts),
         lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
         lambda: facts.block_lists.extend(block_lists.rejecting_all(machine)),
         lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
-        lambda: _logins(machine, cib, products, facts), lambda: _watch(machine, facts),
-        lambda: _sbd(machine, facts)]
+        lambda: _add_logins(machine, cib, products, facts),
+        lambda: _add_watch_settings(machine, facts),
+        lambda: _add_sbd(machine, facts)]
     if cib is not None:
         cluster = cib
-        parts += [lambda: _disks(machine, cluster, facts), lambda: _units(machine, cluster, facts),
-                  lambda: (_site if site.has_site(cluster) else _companions)(
+        parts += [lambda: _add_disks(machine, cluster, facts),
+                  lambda: _add_units(machine, cluster, facts),
+                  lambda: (_add_site if site.has_site(cluster) else _add_companions)(
                       machine, cluster, facts),
-                  lambda: _old_addresses(machine, cluster, facts),
+                  lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]
-    return _fill(facts, parts)
+    return _run_collectors(facts, parts)
 
 
 def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
     """Return the facts that change from minute to minute and are quick to read."""
     facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
                   probe=result.read(machine))
-    parts: list[Callable[[], None]] = [lambda: _space(machine, cib, facts)]
+    parts: list[Callable[[], None]] = [lambda: _add_space(machine, cib, facts)]
     if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
-        parts.append(lambda: _mirrors(machine, facts))
-    return _fill(facts, parts)
+        parts.append(lambda: _add_mirrors(machine, facts))
+    return _run_collectors(facts, parts)
 
 
-def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
+def _run_collectors(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
     """Run each collector, record its error if it fails, and return the facts."""
     for part in parts:
         try:
@@ -262,24 +269,24 @@ def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
     return facts
 
 
-def _watch(machine: Machine, facts: Facts) -> None:
-    """Add the facts about the timer, including any settings that cannot work."""
+def _add_watch_settings(machine: Machine, facts: Facts) -> None:
+    """Add the facts about mailha-watch.timer, including any settings that cannot work."""
     facts.watch = watch_settings.collect(machine)
 
 
-def _sbd(machine: Machine, facts: Facts) -> None:
+def _add_sbd(machine: Machine, facts: Facts) -> None:
     facts.sbd = sbd.collect(machine)
 
 
 # Disks
 
-def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
+def _add_space(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the disk usage, if the cluster has a mail server."""
     mail = service.find(cib)
     if mail is None:
         return
     table = mounts.mounts(machine)
-    # For a disk that is not mounted, the directory would show the root file system.
+    # Skip a disk that is not mounted: its directory would show the usage of the root file system.
     mounted = [directory for directory in mail.directories if directory.startswith("/")
                and table.find(directory).device != table.find("/").device]
     for measured in space.measure(machine, [*mounted, *LOCAL_DIRECTORIES], TIMEOUT):
@@ -289,38 +296,39 @@ def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
 def local_disks(cib: Cib) -> list[Resource]:
     """Return the Filesystem resources for block devices that only one node at a time may mount."""
     return [resource for resource in disks.filesystems(cib)
-            if resource.value("device").startswith(_DEVICES)
+            if resource.value("device").startswith(_DEVICE_PREFIXES)
             and "bind" not in resource.value("options").split(",")]
 
 
-def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
+def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the mount points of the cluster's disks, and any fstab lines that mount them at boot."""
-    numbers = {}
+    device_numbers = {}
     for resource in local_disks(cib):
         device = resource.value("device")
         number = disks.device_number(machine, device)
         facts.disks[resource.identifier] = Disk(device, present=bool(number))
         if number:
-            numbers[resource.identifier] = number
-    if not numbers:
+            device_numbers[resource.identifier] = number
+    if not device_numbers:
         return
-    held = disks.mounts_of(machine, set(numbers.values()))
+    holders = disks.mounts_of(machine, set(device_numbers.values()))
     table = _fstab(machine)
-    for name, number in numbers.items():
+    for name, number in device_numbers.items():
         disk = facts.disks[name]
-        for holder in held:
-            # A service with its own mount namespace also sees our mounts, until we unmount them.
+        for holder in holders:
+            # A service with its own mount namespace has a copy of this node's mounts. List such
+            # a mount point only once.
             if (holder.mount.device == number or holder.mount.source == disk.device) \
                     and holder.mount.mount_point not in disk.mounted:
                 suffix = "" if holder.process == "self" else f" (process {holder.process})"
                 disk.mounted.append(f"{holder.mount.mount_point}{suffix}")
         disk.at_boot = next((line for device, line in table if device == disk.device
                              or disks.device_number(machine, device) == number), "")
-        kernel = name_of(machine, number)
-        disk.errors = error_count(machine, kernel)
+        kernel_name = name_of(machine, number)
+        disk.errors = error_count(machine, kernel_name)
 
 
-def _mirrors(machine: Machine, facts: Facts) -> None:
+def _add_mirrors(machine: Machine, facts: Facts) -> None:
     """Add the sync state of each DRBD resource."""
     facts.mirrors = {name: drbd.describe_problem(machine, mirror)
                      for name, mirror in drbd.status(machine, TIMEOUT).items()}
@@ -331,7 +339,7 @@ def _fstab(machine: Machine) -> list[tuple[str, str]]:
     entries = []
     for line in read_text(machine, FSTAB).splitlines():
         fields = line.partition("#")[0].split()
-        if len(fields) >= 3 and fields[0].startswith(_DEVICES) and fields[2] != "swap" \
+        if len(fields) >= 3 and fields[0].startswith(_DEVICE_PREFIXES) and fields[2] != "swap" \
                 and fields[1] != "/" and "noauto" not in "".join(fields[3:4]).split(","):
             entries.append((fields[0].replace('"', ""), " ".join(fields)))
     return entries
@@ -339,7 +347,7 @@ def _fstab(machine: Machine) -> list[tuple[str, str]]:
 
 # Units
 
-def _units(machine: Machine, cib: Cib, facts: Facts) -> None:
+def _add_units(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Record whether each managed unit is running, starts at boot, or can be started by hand."""
     managed = in_cluster(cib)
     for resource in all_resources(cib):
@@ -369,18 +377,18 @@ def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
         _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
 
 
-def _companions(machine: Machine, cib: Cib, facts: Facts) -> None:
+def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the companion services, and those that the administrator wants on one node only."""
     facts.one_node = companions.read_one_node_list(machine)
     facts.neighbours = companions.collect(machine, cib)
 
 
-def _site(machine: Machine, cib: Cib, facts: Facts) -> None:
+def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the parts of the site that do not move with the mail."""
     facts.site = site.collect(machine, cib, facts.node)
 
 
-def _old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
+def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the files that still contain a previous floating address."""
     mail = service.find(cib)
     if mail and mail.address and len(cib.members()) == 2:
@@ -391,7 +399,7 @@ def _old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 # Facts that must be equal on all nodes
 
-def _versions(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+def _add_versions(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
     """Add the installed version of each mail server and database."""
     for product in products:
         try:
@@ -403,7 +411,7 @@ def _versions(machine: Machine, products: Iterable[Product], facts: Facts) -> No
             facts.unknown.append(str(error))
 
 
-def _users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+def _add_users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
     """Add the uid, gid and groups of the users who own the data. The disk stores only the ids."""
     owners = {user for product in products for user in product.users}
     with_fixed_id = {user for product in products if not product.any_uid
@@ -422,7 +430,7 @@ def _users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
     facts.groups = {user: " ".join(sorted(names)) for user, names in memberships.items()}
 
 
-def _files(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+def _add_file_digests(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
     """Add a digest of each configuration file."""
     own_names = _own_names(machine, facts.node)
     for pattern in (stonith.COROSYNC, *(file for product in products for file in product.files)):
@@ -434,7 +442,8 @@ def _files(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
                     content = machine.files.read(path)
                 except OSError:
                     continue
-                # A file may contain the name of its own node, or the same node name everywhere.
+                # A file may name its own node, or name the same node on both. The nodes' files
+                # therefore count as equal if either of these two digests matches.
                 facts.files[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
 
 
@@ -470,7 +479,8 @@ def _digest(content: bytes, own_names: Iterable[str]) -> str:
 
 # Passwords
 
-def _logins(machine: Machine, cib: Cib | None, products: Iterable[Product], facts: Facts) -> None:
+def _add_logins(machine: Machine, cib: Cib | None, products: Iterable[Product],
+                facts: Facts) -> None:
     """Add the facts that determine whether users can log in on this node."""
     facts.logins = logins.collect(machine,
                                   [product.accounts(machine, TIMEOUT) for product in products])
@@ -481,16 +491,16 @@ def _logins(machine: Machine, cib: Cib | None, products: Iterable[Product], fact
             records.is_active(machine, name) for name in starting)
 
 
-def _passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
-               facts: Facts) -> None:
+def _add_passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
+                   facts: Facts) -> None:
     """Add a summary of the password file, if it is on a local disk instead of the mail disk."""
-    shared = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
+    mail_disks = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
     file = next(filter(None, (product.accounts(machine, TIMEOUT).sasldb for product in products)),
                 "")
     if cib is not None and site.has_site(cib):
         return          # config-sync copies the file, and setup has set a fixed realm
     if not file or any(file.startswith(f"{directory.rstrip('/')}/")
-                       for directory in shared if directory) \
+                       for directory in mail_disks if directory) \
             or not machine.files.exists(file):
         return
     entries = cyrus.list_sasldb(machine, file, TIMEOUT)

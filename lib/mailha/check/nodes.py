@@ -23,14 +23,14 @@ SAME_RELEASE = "install the same release, first on the standby"
 
 RUNBOOKS = "/usr/share/doc/mailha/docs/runbooks.md"
 
-CLOCKS_APART = 10.0
-"""The clock difference to tolerate, in seconds. A smaller one may be caused by a slow login."""
+MAX_CLOCK_DIFFERENCE = 10.0
+"""The clock difference to tolerate, in seconds. A slow SSH login can look like a smaller one."""
 
 
-def find_problems(situation: Situation, moments: Mapping[str, float]) -> Iterator[Finding]:
+def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> Iterator[Finding]:
     """Yield the differences between the nodes of a cluster.
 
-    moments: the time on this node's clock when each other node reported its own time.
+    answer_times: the time on this node's clock when each other node reported its own time.
     """
     yield from differences(situation.facts, _how_to_update(situation))
     yield from site.find_problems({node: facts.site for node, facts in situation.facts.items()})
@@ -43,11 +43,12 @@ def find_problems(situation: Situation, moments: Mapping[str, float]) -> Iterato
     yield from companions.find_problems(
         by_node, one_node, active_nodes(situation),
         companions.BY_SETUP if _is_set_up(situation) else companions.BY_HAND)
-    for node, moment in moments.items():
-        apart = abs(situation.facts[node].time - moment)
-        if apart > CLOCKS_APART:
+    for node, answer_time in answer_times.items():
+        difference = abs(situation.facts[node].time - answer_time)
+        if difference > MAX_CLOCK_DIFFERENCE:
             yield Finding("clock", WARNING, f"the clocks of {situation.here} and {node} are "
-                          f"{apart:.0f} s apart", "Kerberos logins fail after a failover, and mail "
+                          f"{difference:.0f} s apart",
+                          "Kerberos logins fail after a failover, and mail "
                           "gets wrong timestamps.",
                           "synchronise both clocks, for example with chrony")
     yield from settings.find_problems({node: facts.dangers
@@ -87,13 +88,14 @@ def _how_to_update(situation: Situation) -> str:
     return f"mailha update; for a new release or distribution see {RUNBOOKS}"
 
 
-def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Iterator[Finding]:
+def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -> Iterator[Finding]:
     """Yield the differences between nodes, which do not need to be in a cluster yet.
 
-    update: the remedy for different versions.
+    update_remedy: the remedy for different versions.
     """
     yield from _differing(facts, "version", lambda node_facts: node_facts.versions, "is {} on {}",
-                          "An older release cannot open data written by a newer one.", update)
+                          "An older release cannot open data written by a newer one.",
+                          update_remedy)
     yield from _differing(facts, "user", lambda node_facts: node_facts.users,
                           "has uid:gid {} on {}",
                           "On the other node, the files on the mail disk belong to a different "
@@ -113,8 +115,8 @@ def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Itera
                     f"{node}", "After a failover, a service may be unable to open the socket or "
                     "files of another service, so mail or logins are refused.",
                     shlex.join(["usermod", "-aG", ",".join(missing), user]), node)
-    yield from _files(facts)
-    yield from _passwords(facts)
+    yield from _differing_files(facts)
+    yield from _local_passwords(facts)
     yield from certificates.find_problems({node: node_facts.certificates
                                            for node, node_facts in facts.items()},
                                           max(node_facts.time for node_facts in facts.values()))
@@ -142,8 +144,8 @@ def _differing(facts: Mapping[str, Facts], check: str, select: Callable[[Facts],
             yield Finding(f"{check}-differs", WARNING, f"{name} {text}", why, remedy)
 
 
-def _files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
-    """Yield the files whose settings differ."""
+def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
+    """Yield the files that differ both with the nodes' own names masked and with them left in."""
     paths = {path for node_facts in facts.values() for path in node_facts.files}
     differing = sorted(path for path in paths if all(
         len({node_facts.files.get(path, " ").split(" ")[index]
@@ -165,7 +167,7 @@ def _files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                       "'mailha sync status'")
 
 
-def _passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
+def _local_passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     """Yield the passwords that are valid on one node only."""
     digests = {node_facts.passwords.digest if node_facts.passwords else ""
                for node_facts in facts.values()}

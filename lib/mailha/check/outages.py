@@ -25,7 +25,7 @@ from mailha.site import backup
 HARD = ("2", "3", "4", "5")
 """The exit codes after which Pacemaker no longer starts a resource on that node."""
 
-FATAL = "6"
+FATAL_EXIT_CODE = "6"
 """The exit code after which Pacemaker no longer starts a resource on any node."""
 
 RESUME = "crm_attribute --name stop-all-resources --delete"
@@ -83,7 +83,7 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
     """Return the reason why a resource is down ("" if unknown) and the remedy.
 
     needed: the resource, followed by all the resources that it depends on.
-    disabled: the resources with target-role=Stopped.
+    disabled: those of the needed resources that have target-role=Stopped.
     """
     status = situation.status
     usable = [node for node in status.online if node not in status.standby]
@@ -101,7 +101,7 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
                  for resource in needed if not status.places.get(resource.identifier)):
         bans = {failure.node: failure.reason for failure in status.failures
                 if failure.resource == name and failure.code not in DEGRADED
-                and (failure.code == FATAL or failure.node in usable and (
+                and (failure.code == FATAL_EXIT_CODE or failure.node in usable and (
                     failure.action == "start" or failure.code in HARD
                     or (name, failure.node) in status.at_threshold))}
         if bans:

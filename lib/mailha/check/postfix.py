@@ -49,19 +49,20 @@ def place(cib: Cib) -> PostfixPlace | None:
             or product is None or POSTFIX.name in product.contains:
         return None
     disks = {disk.identifier for disk in node.local_disks(cib)}
-    nearby = [resource for resource in resources if resource.identifier in colocated]
-    addresses = _nearest(servers[0], [resource for resource in nearby if resource.agent == ADDRESS])
-    filesystems = _nearest(servers[0], [resource for resource in nearby
-                                        if resource.identifier in disks])
+    colocated_resources = [resource for resource in resources if resource.identifier in colocated]
+    addresses = _prefer_same_group(servers[0], [resource for resource in colocated_resources
+                                                if resource.agent == ADDRESS])
+    filesystems = _prefer_same_group(servers[0], [resource for resource in colocated_resources
+                                                  if resource.identifier in disks])
     if not addresses or not filesystems:
         return None
     return PostfixPlace(servers[0], addresses[0], filesystems)
 
 
-def _nearest(server: Resource, candidates: list[Resource]) -> list[Resource]:
+def _prefer_same_group(server: Resource, candidates: list[Resource]) -> list[Resource]:
     """Return the candidates that are in the mail server's group, or all of them if none is.
 
-    A database with its own disk and address may be colocated with the mail server.
+    This avoids choosing the disk or address of a database that is colocated with the mail server.
     """
     return [resource
             for resource in candidates if resource.containers == server.containers] or candidates

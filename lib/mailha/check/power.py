@@ -27,7 +27,9 @@ just died, and Corosync needs this long to notice.
 
 
 OWN_DEVICE_TIMEOUT = 3.0
-"""Timeout for this node's own device, in seconds. The node may be unable to reach it."""
+"""Timeout for the device that fences this node, in seconds. It is short because a node often cannot
+reach its own BMC.
+"""
 
 
 class PowerReading(NamedTuple):

@@ -16,16 +16,17 @@ from mailha.cluster.devices import devices
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems that can occur when a fenced node is powered on again."""
-    yield from _too_early(situation)
-    yield from _resumed(situation)
+    yield from _missing_boot_delay(situation)
+    yield from _resuming_devices(situation)
 
 
-def _too_early(situation: Situation) -> Iterator[Finding]:
+def _missing_boot_delay(situation: Situation) -> Iterator[Finding]:
     """Yield the nodes without a boot delay. Skip clusters without fencing, and older releases.
 
-    Normally this is only a note: most servers boot slowly enough, and a node that stays out of the
-    cluster causes its own warning. With a watchdog it is a warning, because most servers finish
-    booting while Pacemaker is still waiting for the watchdog timeout.
+    Without the delay, a fenced node may be back before its fencing has been reported, and Pacemaker
+    then stops on that node. Normally this is only a note: most servers boot slowly enough, and the
+    offline node would get a warning of its own. With diskless sbd it is a warning, because most
+    servers finish booting while Pacemaker is still waiting for the watchdog timeout.
     """
     is_diskless = watchdog.is_diskless(situation.cib)
     if not devices(situation.cib) and not is_diskless:
@@ -43,8 +44,8 @@ def _too_early(situation: Situation) -> Iterator[Finding]:
                           node)
 
 
-def _resumed(situation: Situation) -> Iterator[Finding]:
-    """Yield the devices that resume a suspended virtual machine, unless they leave it off."""
+def _resuming_devices(situation: Situation) -> Iterator[Finding]:
+    """Yield the devices whose reboot resumes a suspended VM, unless fenced nodes are left off."""
     configured = devices(situation.cib)
     is_left_off = any(action in ("off", "poweroff") for name in ("stonith-action", "fencing-action")
                       for action in property_values(situation.cib, name))

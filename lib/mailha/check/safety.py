@@ -22,11 +22,13 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import link, peers, ssh
 
-QUERY_TIMEOUT, NAGIOS_QUERY_TIMEOUT = 5.0, 4.0
-"""Timeouts for one Pacemaker or Corosync query, in seconds: the normal one, and the one for Nagios.
-An idle node needs a few hundredths of a second, and a very busy node several seconds. Reading the
-CIB may take twice as long, and a hung Pacemaker must be reported to Nagios within ten seconds.
+QUERY_TIMEOUT = 5.0
+"""Timeout for one Pacemaker or Corosync query, in seconds. An idle node needs a few hundredths of a
+second, and a very busy node several seconds. Reading the CIB is allowed twice this time.
 """
+
+NAGIOS_QUERY_TIMEOUT = 4.0
+"""Replaces QUERY_TIMEOUT with --nagios, so that a hung Pacemaker is reported within ten seconds."""
 
 FACTS_TIMEOUT = 15.0
 """Timeout for fetching the other nodes' facts in parallel, in seconds. An idle node needs one
@@ -42,6 +44,7 @@ seconds."""
 class SafetyReport:
     """All findings, most severe first.
 
+    compared: the other nodes whose facts were compared with this node's.
     unknown: the checks that could not be done.
     has_mail: the cluster has a mail server.
     probe: the verdict of the last mail flow probe, in words; "" if there is no probe.
@@ -94,12 +97,12 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
     with ThreadPoolExecutor(2) as executor:
         readings = executor.submit(power.read, machine, cib, situation.here, situation.status,
                                    FACTS_TIMEOUT if login else NAGIOS_POWER_TIMEOUT)
-        strangers = executor.submit(addresses.find_foreign_owners, machine,
-                                    replace(situation, facts=dict(situation.facts)))
-        moments = _add_other_nodes(machine, situation, report) if login else {}
-    situation.foreign_owners = strangers.result()
+        foreign_owners = executor.submit(addresses.find_foreign_owners, machine,
+                                         replace(situation, facts=dict(situation.facts)))
+        answer_times = _add_other_nodes(machine, situation, report) if login else {}
+    situation.foreign_owners = foreign_owners.result()
     situation.power = readings.result()
-    _apply_rules(situation, moments, report)
+    _apply_rules(situation, answer_times, report)
     report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
     return report
 
@@ -120,16 +123,17 @@ def cluster_findings(situation: Situation) -> list[Finding]:
 
 
 def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
-    """Return the findings that the quick check omits because they need each node's full facts.
+    """Return the findings that need each node's full facts, which `mailha status` has no time for.
 
     No BMC is queried and no fault is simulated. Raises errors.Failed.
     """
     situation = _situation(machine, read(machine, 2 * QUERY_TIMEOUT), QUERY_TIMEOUT, quick=False)
     report = SafetyReport(situation.here)
     _apply_rules(situation, _add_other_nodes(machine, situation, report), report)
-    quick = cluster_findings(replace(situation, facts={node: facts.quick_part()
-                                                       for node, facts in situation.facts.items()}))
-    report.findings = [finding for finding in report.findings if finding not in quick]
+    quick_findings = cluster_findings(replace(situation, facts={node: facts.quick_part()
+                                                                for node,
+                                                                facts in situation.facts.items()}))
+    report.findings = [finding for finding in report.findings if finding not in quick_findings]
     return report, situation
 
 
@@ -173,26 +177,27 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Si
 def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport
                      ) -> dict[str, float]:
     """Add the facts from the nodes that answer. Return the local time at which each answered."""
-    moments = {}
+    answer_times = {}
     others = [node for node in situation.status.online if node not in situation.facts]
     for node, facts in _query_nodes(machine, others).items():
         if isinstance(facts, Facts):
             situation.facts[facts.node] = facts
-            moments[facts.node] = machine.clock.wall()
+            answer_times[facts.node] = machine.clock.wall()
         elif facts:
             report.unknown.append(f"the facts of {node}: {facts}")
             situation.unresponsive.append(node)
-    return moments
+    return answer_times
 
 
-def _apply_rules(situation: Situation, moments: dict[str, float], report: SafetyReport) -> None:
+def _apply_rules(situation: Situation, answer_times: dict[str, float],
+                 report: SafetyReport) -> None:
     """Apply all rules, and complete the report."""
     report.situation = situation
     report.compared = [node for node in situation.facts if node != situation.here]
     report.unknown = [*situation.facts[situation.here].unknown, *report.unknown,
                       *(f"on {node}: {reason}" for node in report.compared
                         for reason in situation.facts[node].unknown)]
-    report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, moments),
+    report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, answer_times),
                        *addresses.find_problems(situation),
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
@@ -215,7 +220,8 @@ def _query_nodes(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
 def _facts_of(machine: Machine, node: str) -> Facts | str:
     """Return the facts of another node, or the reason why they are missing.
 
-    The reason is "" if no answer is expected: the node is not paired, and root has no key for it.
+    The reason is "" if no answer is expected: the node is not paired with this one for config-sync,
+    and root cannot log in there with an SSH key.
     """
     reason = ""
     try:

@@ -71,7 +71,7 @@ def is_running(machine: Machine) -> bool:
 
 
 def _read_header(machine: Machine, facts: SbdFacts) -> None:
-    """Add the timeouts from the first disk. sbd refuses disks whose headers differ."""
+    """Add the timeouts from the first disk. One is enough: sbd refuses disks that differ."""
     dump = machine.children.run(["sbd", "-d", facts.disks[0], "dump"], timeout=TIMEOUT).stdout
     timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", text_files.decode(dump)))
     facts.timeout = int(timeouts.get("watchdog", facts.timeout))

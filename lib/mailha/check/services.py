@@ -17,18 +17,18 @@ from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
 
-BOUNCES = "The server has no mailboxes on that node, and bounces all mail that reaches it."
+BOUNCES_MAIL = "The server has no mailboxes on that node, and bounces all mail that reaches it."
 
 NO_TAKEOVER = "If the active node fails, no node takes over."
 
-LONG_START = 60.0
+LONG_START_SECONDS = 60.0
 """A start that takes this many seconds causes a warning. Shorter starts are normal in a
 failover."""
 
 _ONLY_FOR_FAILOVER = ("ocf:mailha:fencing-guard", "ocf:mailha:config-sync")
 """Agents that matter only for a failover. If any other agent is degraded, users may be affected."""
 
-_BANNED, _BOUND = "cli-ban-", "cli-prefer-"
+_BAN_PREFIX, _PREFER_PREFIX = "cli-ban-", "cli-prefer-"
 """The prefixes of the constraints that 'crm_resource --ban' and '--move' leave behind."""
 
 
@@ -109,7 +109,7 @@ def _resources(situation: Situation) -> Iterator[Finding]:
     for resource in all_resources(situation.cib):
         name = resource.identifier
         places = sorted(situation.status.places.get(name, ()))
-        hidden = maintenance.unseen(situation, name)
+        unseen_nodes = maintenance.unseen(situation, name)
         degraded = [failure for failure in situation.status.failures
                     if failure.resource == name and failure.code in DEGRADED
                     and failure.node in places
@@ -119,11 +119,13 @@ def _resources(situation: Situation) -> Iterator[Finding]:
                           f"'{name}' is active on {' and '.join(places)}",
                           "Two servers write to the same data.",
                           f"on {places[-1]}: systemctl stop pacemaker")
-        elif name in managed and hidden and not resource.is_stopped:
+        elif name in managed and unseen_nodes and not resource.is_stopped:
             yield Finding("not-seen", WARNING,
-                          f"'{name}' might be running on {hidden[0]}, which is in maintenance and "
-                          "offline", "Pacemaker does not monitor it there, and no node takes over.",
-                          "when the work is done: systemctl start corosync pacemaker", hidden[0])
+                          f"'{name}' might be running on {unseen_nodes[0]}, which is in "
+                          "maintenance and offline",
+                          "Pacemaker does not monitor it there, and no node takes over.",
+                          "when the work is done: systemctl start corosync pacemaker",
+                          unseen_nodes[0])
         elif name in managed and places and places[0] not in situation.status.online:
             yield Finding("not-running", CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
@@ -131,7 +133,8 @@ def _resources(situation: Situation) -> Iterator[Finding]:
                           outages.remedy_for_dead_node(situation, places[0]))
         elif name in managed and not places and name not in situation.status.changing:
             yield outages.explain(situation, resource)
-        elif name in managed and places and situation.status.starting.get(name, 0) >= LONG_START:
+        elif name in managed and places \
+                and situation.status.starting.get(name, 0) >= LONG_START_SECONDS:
             yield Finding("starting", WARNING, f"'{name}' has been starting on {places[0]} for "
                           f"{situation.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
@@ -140,17 +143,18 @@ def _resources(situation: Situation) -> Iterator[Finding]:
             yield _degraded(resource, degraded[-1])
 
 
-def recovery(situation: Situation, service: MailService, now: float, recent: float
+def recovery(situation: Situation, service: MailService, now: float, max_failure_age: float
              ) -> Iterator[Finding]:
     """Yield a finding if the mail server or the MTA is restarting after a failure.
 
-    recent: the maximum age, in seconds, of a failure that counts as the cause of a restart.
+    max_failure_age: the age, in seconds, up to which a failure counts as the cause of a restart.
     """
     status = situation.status
     restarting = [member.identifier for member in service.members
                   if member.identifier in status.changing
                   and (member.identifier == service.server or is_mta(member))]
-    failure = max((failure for failure in service.failures(status) if now - failure.time < recent),
+    failure = max((failure for failure in service.failures(status)
+                   if now - failure.time < max_failure_age),
                   default=None, key=lambda failure: failure.time)
     if restarting and failure:
         yield Finding("not-running", CRITICAL,
@@ -181,7 +185,7 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
 
 
 def _units(situation: Situation) -> Iterator[Finding]:
-    """Yield units that are running, or could be started, outside the cluster."""
+    """Yield units that are missing, masked, or running or startable outside the cluster."""
     for node, facts in situation.facts.items():
         for name, units in facts.units.items():
             absent = [unit.name for unit in units if unit.load == "not-found"]
@@ -202,19 +206,19 @@ def _units(situation: Situation) -> Iterator[Finding]:
             if running:
                 yield Finding("runs-outside", CRITICAL,
                               f"{', '.join(running)} is running on {node}, but '{name}' is not",
-                              BOUNCES, f"systemctl stop {shlex.join(running)}", node)
+                              BOUNCES_MAIL, f"systemctl stop {shlex.join(running)}", node)
             if unguarded:
                 enabled = [unit.name for unit in units if unit.at_boot == "enabled"
                            and unit.name in unguarded]
                 yield Finding(
                     "unguarded", WARNING,
                     f"{', '.join(unguarded)} can be started on {node} outside the cluster"
-                    + (", and starts at each boot" if enabled else ""), BOUNCES,
+                    + (", and starts at each boot" if enabled else ""), BOUNCES_MAIL,
                     (f"systemctl disable {shlex.join(enabled)}; and " if enabled else "")
-                    + _guard_for(situation, name, unguarded[0]), node)
+                    + _remedy_for_unguarded(situation, name, unguarded[0]), node)
 
 
-def _guard_for(situation: Situation, resource: str, unit: str) -> str:
+def _remedy_for_unguarded(situation: Situation, resource: str, unit: str) -> str:
     """Return the remedy that prevents a unit from starting outside the cluster."""
     agent = next((candidate.agent
                   for candidate in all_resources(situation.cib)
@@ -231,11 +235,11 @@ def _constraints(situation: Situation) -> Iterator[Finding]:
     for constraint in situation.cib.section("constraints"):
         name = constraint.get("id", "")
         resource = constraint.get("rsc", "")
-        if not name.startswith((_BANNED, _BOUND)) or _has_lifetime(constraint):
+        if not name.startswith((_BAN_PREFIX, _PREFER_PREFIX)) or _has_lifetime(constraint):
             continue
         node = constraint.get("node", "") or next(
             (expression.get("value", "") for expression in constraint.iter("expression")), "")
-        if name.startswith(_BANNED):
+        if name.startswith(_BAN_PREFIX):
             text, why = f"'{resource}' is banned from {node}", f"It cannot move to {node}."
         else:
             text = f"'{resource}' is bound to {node}"
@@ -262,11 +266,12 @@ def _corosync(situation: Situation) -> Iterator[Finding]:
     votes, members = situation.votes, situation.cib.members()
     if len(members) == 2 and not votes.two_node and not votes.device_votes \
             and "ignore" not in property_values(situation.cib, "no-quorum-policy"):
-        deciding = votes.tie_breakers({node.name: node.identifier for node in members})
-        if deciding:
+        tie_breakers = votes.tie_breakers({node.name: node.identifier for node in members})
+        if tie_breakers:
             yield Finding("two-node", WARNING, "corosync.conf contains 'auto_tie_breaker: 1'",
-                          f"If {deciding[0]} fails, the other node loses quorum and stops the mail "
-                          "service.", "on both nodes, replace it with 'two_node: 1' or a quorum "
+                          f"If {tie_breakers[0]} fails, the other node loses quorum and stops "
+                          "the mail service.",
+                          "on both nodes, replace it with 'two_node: 1' or a quorum "
                           "device, and restart Corosync")
         else:
             yield Finding("two-node", WARNING, "corosync.conf does not contain 'two_node: 1'",

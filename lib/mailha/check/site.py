@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Check that the whole site still moves with the mail, by repeating setup's inventory.
 
+The site is everything that belongs to the mail service: units, directories and files. Setup lists
+them in contents.FILE; these rules report what has been added or removed since.
+
 Only the active node takes the inventory, because the site's directories and services are there. The
 rules ignore logs, caches, new files in a directory that moves, and everything that the
 administrator has declared local to the machine.
@@ -28,12 +31,12 @@ from mailha.sync import node_identity
 class SiteFacts:
     """The facts about the site on one node.
 
-    digest: the digest of the node's list of what moves with the mail; "" if there is no list.
+    digest: the digest of the node's contents.FILE; "" if the file does not exist.
     unguarded: units that could start outside the cluster.
     units, directories, files: those that neither move with the mail nor belong to the operating
         system.
-    gone: listed units that have been removed or masked.
-    bound: listeners on one of this node's fixed addresses.
+    gone: units that are in contents.FILE, but have been removed or masked.
+    bound: services that listen on one of this node's fixed addresses.
     """
 
     digest: str = ""

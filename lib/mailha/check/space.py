@@ -11,12 +11,12 @@ from mailha.services.data import MIN_FREE
 
 MAIL_DISK, LOCAL_DISK = "disk-space", "own-disk-space"
 
-WARN = 90
+WARNING_PERCENT = 90
 """The disk usage, in percent, at which a warning is reported."""
 
 NOTE_PERCENT = 88
 """The disk usage, in percent, at which a note is reported. An alert is cleared only below this
-value, so a disk that hovers around WARN does not cause an alert every hour.
+value, so a disk that hovers around WARNING_PERCENT does not cause an alert every hour.
 """
 
 LOCAL_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
@@ -44,7 +44,7 @@ def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Findin
                       "Mail is refused, and waits on the sending servers." if is_full
                       else "When it is full, mail is refused.",
                       "enlarge the disk with 'mailha grow', or delete what is not needed; "
-                      + _largest(space), node)
+                      + _usage_hint(space), node)
 
 
 def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
@@ -56,7 +56,7 @@ def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Findi
         if space.free < ENOUGH_LOCAL_SPACE or space.lacks_inodes:
             yield Finding(LOCAL_DISK, _level(space), f"on {node}, {describe(space)}",
                           "When it is full, Pacemaker and the services cannot write their files.",
-                          f"delete what is not needed; {_largest(space)}", node)
+                          f"delete what is not needed; {_usage_hint(space)}", node)
 
 
 def _nearly_full(spaces: Mapping[str, Sequence[Space]]) -> list[tuple[str, Space]]:
@@ -65,9 +65,9 @@ def _nearly_full(spaces: Mapping[str, Sequence[Space]]) -> list[tuple[str, Space
 
 
 def _level(space: Space) -> str:
-    return WARNING if space.percent >= WARN else NOTE
+    return WARNING if space.percent >= WARNING_PERCENT else NOTE
 
 
-def _largest(space: Space) -> str:
+def _usage_hint(space: Space) -> str:
     return f"'du -xh{' --inodes' * space.lacks_inodes} -d 3 {space.path} | sort -h' shows what " \
         "uses the space"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about the timer's settings: can both nodes send an alert?"""
+"""Rules about the settings of mailha-watch.timer, which probes mail flow and sends alerts."""
 
 from __future__ import annotations
 
@@ -23,12 +23,13 @@ SETTINGS = "watch-settings"
 
 @dataclass
 class WatchFacts:
-    """The facts about the timer on one node.
+    """The facts about mailha-watch.timer on one node.
 
     faults: the reason and remedy for each setting that cannot work.
     digest: a digest of the settings that must match on both nodes, excluding secrets; "" if the
         release does not have these settings.
-    drill, failover: see mailha.site.history.
+    drill: the time of the last drill that this node has recorded.
+    failover: the last failover that this node has recorded.
     """
 
     faults: list[list[str]] = field(default_factory=list)
@@ -40,10 +41,11 @@ class WatchFacts:
 def collect(machine: Machine) -> WatchFacts:
     """Return the facts of this node."""
     settings, faults = watch_settings.read(machine)
-    public = f"{delivery.describe(settings)} {settings.test_mailbox} {sorted(settings.ignored)}"
+    non_secret_settings = (f"{delivery.describe(settings)} {settings.test_mailbox} "
+                           f"{sorted(settings.ignored)}")
     return WatchFacts([[fault.reason, fault.remedy]
                        for fault in (*faults, *_faults(machine, settings))],
-                      hashlib.sha256(public.encode()).hexdigest()[:16],
+                      hashlib.sha256(non_secret_settings.encode()).hexdigest()[:16],
                       history.last_drill(machine), history.last_failover(machine))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about the witness and the watchdog (sbd).
+"""Rules about the witness (Corosync's quorum device) and the watchdog (sbd).
 
 With a watchdog, Pacemaker treats a lost node as fenced after a timeout. These rules find settings
 that let such a node run past the timeout, or that reset a healthy node. They report nothing if the
@@ -35,7 +35,7 @@ AWAY, DISARMED = "witness-away", "watchdog-disarmed"
 STONITH_TIMEOUT = 60.0
 """Pacemaker's default, in seconds."""
 
-_START = "systemctl start corosync pacemaker; do not end the maintenance before that"
+_START_CLUSTER_REMEDY = "systemctl start corosync pacemaker; do not end the maintenance before that"
 _TWO_WRITERS = "The other node treats it as fenced after a timeout, and mounts the same disk."
 
 
@@ -61,9 +61,9 @@ def cluster_findings(situation: Situation) -> Iterator[Finding]:
     """Yield the findings that do not depend on per-node facts."""
     yield from _witness_away(situation)
     yield from _disarmed(situation)
-    yield from _heuristic(situation)
+    yield from _missing_heuristic(situation)
     if is_diskless(situation.cib):
-        yield from _properties(situation)
+        yield from _wrong_properties(situation)
         yield from _two_node(situation)
 
 
@@ -78,12 +78,12 @@ def node_findings(situation: Situation) -> Iterator[Finding]:
         elif not facts.sbd.is_running:
             yield from [_not_running(node)] * (node in situation.status.online)
         else:
-            yield from _running(situation, node, facts.sbd)
-            timeouts.update(dict.fromkeys(_timeouts(situation, facts.sbd)))
+            yield from _running_sbd_problems(situation, node, facts.sbd)
+            timeouts.update(dict.fromkeys(_wrong_timeouts(situation, facts.sbd)))
     yield from timeouts
 
 
-def _level(situation: Situation) -> str:
+def _level_for_defaults(situation: Situation) -> str:
     return WARNING if situation.service else NOTE
 
 
@@ -107,13 +107,16 @@ def _witness_away(situation: Situation) -> Iterator[Finding]:
 
 
 def is_about_witness(situation: Situation, failure: Failure) -> bool:
-    """Return True if a guard is degraded only because of the witness, which has its own rule."""
+    """Return True if fencing-guard is degraded only by the witness, which has its own rule."""
     return situation.ballot is not None and failure.is_monitored and failure.reason.startswith(
         watchdog.no_vote_finding(situation.corosync).reason.rpartition(": ")[0])
 
 
-def _heuristic(situation: Situation) -> Iterator[Finding]:
-    """Yield a finding if the witness prefers no node, unless there are several mail servers."""
+def _missing_heuristic(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if the witness has no heuristic that makes it vote for the active node.
+
+    With several mail servers, both nodes may be active, so nothing is reported.
+    """
     values = quorum.settings(situation.corosync)[0]
     prefix = "quorum.device.heuristics."
     if not situation.votes.device_votes or len(situation.cib.members()) != 2 \
@@ -122,7 +125,8 @@ def _heuristic(situation: Situation) -> Iterator[Finding]:
             and any(name.startswith(f"{prefix}exec_") for name in values):
         return
     directory = next(iter(situation.service.directories if situation.service else ()), "DIRECTORY")
-    yield Finding("witness-heuristic", _level(situation), "the witness has no heuristic",
+    yield Finding("witness-heuristic", _level_for_defaults(situation),
+                  "the witness has no heuristic",
                   "If the nodes lose contact, the healthy active node may lose the vote.",
                   "add a 'heuristics' section to 'device' in corosync.conf on both nodes, with "
                   f"'mode: sync' and 'exec_mail: {watchdog.HEURISTIC} {directory}'")
@@ -130,21 +134,25 @@ def _heuristic(situation: Situation) -> Iterator[Finding]:
 
 # The cluster's configuration
 
-def _properties(situation: Situation) -> Iterator[Finding]:
+def _wrong_properties(situation: Situation) -> Iterator[Finding]:
     for error in watchdog.wrong_reaction(situation.cib):
-        yield Finding("watchdog-reaction", _level(situation), error.reason,
+        yield Finding("watchdog-reaction", _level_for_defaults(situation), error.reason,
                       "A node that stalls and rejoins is treated as fenced, but writes to its disk "
                       "until its services have stopped.", error.remedy)
     policy = only_value(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
     if situation.votes.device_votes and policy not in ("suicide", "fence"):
-        yield Finding("watchdog-policy", _level(situation), f"no-quorum-policy is {policy}",
+        yield Finding("watchdog-policy", _level_for_defaults(situation),
+                      f"no-quorum-policy is {policy}",
                       "A node that regains the witness's vote keeps running, although the other "
                       "node treats it as fenced.",
                       "crm_attribute --name no-quorum-policy --update suicide")
 
 
 def _two_node(situation: Situation) -> Iterator[Finding]:
-    """Yield a finding for diskless sbd with two_node. Without devices, the guard reports this."""
+    """Yield a finding for diskless sbd with two_node.
+
+    A cluster without fencing devices is skipped, because the verdict of fencing-guard covers it.
+    """
     votes = situation.votes
     if votes.two_node and not votes.device_votes and len(situation.cib.members()) == 2 \
             and devices(situation.cib):
@@ -153,7 +161,7 @@ def _two_node(situation: Situation) -> Iterator[Finding]:
                       "fencing.", "add a witness or a disk for sbd, or disable the watchdog")
 
 
-def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
+def _wrong_timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
     cib = situation.cib
 
     def finding(text: str, why: str, remedy: str) -> Finding:
@@ -169,10 +177,10 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
                       "A node may still be running when it is reported as fenced.",
                       f"with the cluster stopped on all nodes: sbd -d {facts.disks[0]} -1 "
                       f"{facts.timeout} -4 {2 * facts.timeout} create")
-    general = _seconds(only_value(renamed_property_values(cib, "fencing-timeout",
-                                                          "stonith-timeout")),
-                       STONITH_TIMEOUT)
-    raise_general = "crm_attribute --name stonith-timeout --update"
+    fencing_timeout = _seconds(only_value(renamed_property_values(cib, "fencing-timeout",
+                                                                  "stonith-timeout")),
+                               STONITH_TIMEOUT)
+    set_fencing_timeout = "crm_attribute --name stonith-timeout --update"
 
     def too_short(name: str, wait: float, limit: float, command: str) -> list[Finding]:
         return [finding(f"{name} is {wait:g} s, but Pacemaker's fencing timeout is {limit:g} s",
@@ -182,13 +190,14 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
     for resource in all_resources(cib):
         reboot_timeout = resource.value("pcmk_reboot_timeout")
         if resource.identifier in sbd_devices(cib) and facts.message_wait:
-            yield from too_short("msgwait", facts.message_wait, _seconds(reboot_timeout, general),
+            yield from too_short("msgwait", facts.message_wait,
+                                 _seconds(reboot_timeout, fencing_timeout),
                                  f"crm_resource -r {resource.identifier} -p pcmk_reboot_timeout -v"
-                                 if reboot_timeout else raise_general)
-    # Later Pacemaker releases extend the timeout automatically.
+                                 if reboot_timeout else set_fencing_timeout)
+    # From Pacemaker 2.1.8 on, the fencing timeout is extended automatically.
     if is_diskless(cib) and (cibs.controller_version(cib) or (3,)) < (2, 1, 8):
         yield from too_short("stonith-watchdog-timeout", watchdog.fencing_time(cib, facts.settings),
-                             general, raise_general)
+                             fencing_timeout, set_fencing_timeout)
 
 
 def _seconds(duration: str, default: float) -> float:
@@ -201,10 +210,10 @@ def _seconds(duration: str, default: float) -> float:
 # sbd on a node
 
 def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Iterator[Finding]:
-    """Yield a finding if sbd is enabled but the cluster does not use it, as with Debian's package.
+    """Yield a finding if sbd is enabled but the cluster does not use it.
 
-    Report nothing if sbd has a disk or is running with enough votes, because an administrator has
-    then set it up deliberately.
+    Installing Debian's package is enough to cause this. Report nothing if sbd has a disk, or is
+    running in a cluster without two_node: an administrator has then set it up deliberately.
     """
     if facts.disks or cib is not None and (uses_watchdog(cib) or sbd_devices(cib)) \
             or not (two_node if facts.is_running else facts.is_enabled):
@@ -224,7 +233,7 @@ def _not_running(node: str) -> Finding:
                    "systemctl enable sbd; then move all resources away, and reboot", node)
 
 
-def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Finding]:
+def _running_sbd_problems(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Finding]:
     cib = situation.cib
     if not facts.is_enabled:
         yield Finding("sbd-disabled", WARNING, f"sbd is not enabled on {node}",
@@ -245,7 +254,8 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
                                 for device in devices(cib).values())
     is_mirrored = any(resource.agent == mirrors.AGENT for resource in all_resources(cib))
     if facts.is_virtual and has_only_watchdog and local_disks(cib) and not is_mirrored:
-        yield Finding("watchdog-virtual", _level(situation), f"{node} is a virtual machine on a "
+        yield Finding("watchdog-virtual", _level_for_defaults(situation),
+                      f"{node} is a virtual machine on a "
                       "shared disk, and only its watchdog fences it",
                       "The watchdog of a paused machine is paused too. When the machine resumes, "
                       "it writes to the disk that the other node has mounted.",
@@ -257,8 +267,8 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
 def _disarmed(situation: Situation) -> Iterator[Finding]:
     """Yield other nodes that left the cluster cleanly and might be running an unmanaged server.
 
-    A lost node is skipped, because it has reset itself. With a disk, sbd still reads fencing
-    requests as long as Corosync is running.
+    A lost node is skipped, because its watchdog has reset it. So is a node where sbd has a disk and
+    Corosync is still running, because sbd there still obeys fencing requests.
     """
     cib, ballot = situation.cib, situation.ballot
     nodes = {node for resource in all_resources(cib) if resource.identifier in in_cluster(cib)
@@ -271,11 +281,14 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
             yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so the mail "
                           "service might be running there without a watchdog",
                           f"When the maintenance ends, this node treats {node} as fenced after a "
-                          "timeout, and mounts the same disk.", _START, node)
+                          "timeout, and mounts the same disk.", _START_CLUSTER_REMEDY, node)
 
 
 def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
-    """Like _disarmed(), but for this node while Pacemaker is stopped. Uses the stored CIB."""
+    """Return a finding if this node has the mail disk mounted, with no Pacemaker and no watchdog.
+
+    This is _disarmed() as seen from the stopped node, which has only the CIB stored on its disk.
+    """
     cib = stored_cib(machine)
     if cib is None or not relies_on_sbd(cib, node) or not mail_servers(cib):
         return []
@@ -283,12 +296,12 @@ def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
         if not is_diskless(cib) and sbd.is_running(machine):
             return []
         numbers = {disks.device_number(machine, disk.value("device")) for disk in local_disks(cib)}
-        held = disks.mounts_of(machine, numbers - {""})
+        holders = disks.mounts_of(machine, numbers - {""})
     except errors.MailhaError:
         return []
     return [Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so the mail service is "
                     f"running there without a watchdog: {mount.mount_point} is mounted",
-                    _TWO_WRITERS, _START, node) for _, mount in held[:1]]
+                    _TWO_WRITERS, _START_CLUSTER_REMEDY, node) for _, mount in holders[:1]]
 
 
 def stored_cib(machine: Machine) -> Cib | None:

@@ -20,7 +20,7 @@ OMITTED_AGENTS = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:m
                   "ocf:mailha:site-mounts", "ocf:linbit:drbd")
 """Agents that the timeline omits: they take almost no time, or no user waits for them."""
 QUERY_TIMEOUT = 5.0
-HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
+QUERY_OPERATION_HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
 
 
 class TimelineEvent(NamedTuple):
@@ -48,8 +48,9 @@ class MovingGroup(NamedTuple):
 
 
 def find(machine: Machine, cib: Cib) -> MovingGroup:
-    """Return the mail server's group. Of several, return the last, which waits for the others.
+    """Return the mail server's group.
 
+    If there are several mail servers, use the last one, because it starts after the others.
     Raises errors.Failed if no mail server is running.
     """
     places = pacemaker.status(machine, QUERY_TIMEOUT).places
@@ -64,8 +65,9 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
                        and not resource.is_cloned]
             address = next((member.value("ip") for member in members if member.agent == ADDRESS),
                            "")
-            top = next(member.containers for member in members if member.identifier == name)
-            group = MovingGroup(top[0] if top else name, members, sorted(nodes)[0], address)
+            containers = next(member.containers for member in members if member.identifier == name)
+            group = MovingGroup(containers[0] if containers else name, members, sorted(nodes)[0],
+                                address)
     if group is None:
         raise errors.Failed("no mail server is running in this cluster",
                             remedy="'mailha check' shows why")
@@ -93,7 +95,8 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
 def move(machine: Machine, group: MovingGroup, target: str) -> None:
     """Move the group with crm_resource. Raises errors.Failed.
 
-    The caller must call release() afterwards. If it never does, the constraint expires.
+    The caller must call release() afterwards. If it never does, the constraint that the move
+    creates expires after ten minutes.
     """
     machine.children.run(["crm_resource", "--resource", group.name, "--move", "--node", target,
                           "--lifetime", "PT10M"], timeout=30.0)
@@ -102,7 +105,8 @@ def move(machine: Machine, group: MovingGroup, target: str) -> None:
 def release(machine: Machine, group: MovingGroup) -> None:
     """Remove the constraint that move() created. Raises errors.Failed.
 
-    Otherwise the group would move back to that node after a failover, causing a second outage.
+    The constraint binds the group to the target node. After a later failover, the group would move
+    back there, causing a second outage.
     """
     machine.children.run(["crm_resource", "--resource", group.name, "--clear"], timeout=30.0)
 
@@ -131,17 +135,19 @@ def events(machine: Machine, group: MovingGroup, since: float) -> list[TimelineE
         completed = _parse_time(fencing.get("completed", ""))
         if completed >= since and fencing.get("status") == "success":
             steps.append(TimelineEvent(f"{group.node} fenced", lost_at or since, completed))
-    units = {member.identifier for member in group.members if member.agent.startswith("systemd:")}
-    names = {member.identifier: label for member in group.members
-             for label in [_label(member)] if label}
-    for operation in pacemaker.query_xml(machine, HISTORY, QUERY_TIMEOUT).iter("lrm_rsc_op"):
+    systemd_resources = {member.identifier
+                         for member in group.members if member.agent.startswith("systemd:")}
+    labels = {member.identifier: label for member in group.members
+              for label in [_label(member)] if label}
+    for operation in pacemaker.query_xml(machine, QUERY_OPERATION_HISTORY,
+                                         QUERY_TIMEOUT).iter("lrm_rsc_op"):
         resource, _, rest = operation.get("operation_key", "").rpartition("_start_")
         begin = float(operation.get("last-rc-change", "0"))
-        if resource in names and rest and begin >= int(since) and operation.get("rc-code") == "0":
+        if resource in labels and rest and begin >= int(since) and operation.get("rc-code") == "0":
             seconds = int(operation.get("exec-time", "0")) / 1000
-            # For a systemd unit, Pacemaker records the end of the start.
-            end = begin if resource in units else begin + seconds
-            steps.append(TimelineEvent(names[resource], end - seconds, end))
+            # last-rc-change is when the start began, but for a systemd unit it is when it ended.
+            end = begin if resource in systemd_resources else begin + seconds
+            steps.append(TimelineEvent(labels[resource], end - seconds, end))
     return sorted(steps, key=lambda step: step.end)
 
 
@@ -162,8 +168,8 @@ def _label(resource: Resource) -> str:
     if resource.agent in OMITTED_AGENTS:
         return ""
     if resource.agent == DISK:
-        bound = "bind" in resource.value("options").split(",")
-        return "" if bound else f"disk {resource.value('device')}"
+        is_bind_mount = "bind" in resource.value("options").split(",")
+        return "" if is_bind_mount else f"disk {resource.value('device')}"
     if resource.agent == ADDRESS:
         return f"address {resource.value('ip')}"
     product = of_resource(resource)

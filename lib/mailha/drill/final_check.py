@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The final delivery and login test of a drill, run from the previously active node.
 
-A connection from a node to its own address bypasses firewalls and needs no relay permission. The
-other node is therefore asked, over SSH, to send the message and log in.
+The drill runs on the node that has taken over, and its connections to its own address bypass
+firewalls and need no relay permission. The other node is therefore asked, over SSH, to send a
+message and log in, as a real client would.
 """
 
 from __future__ import annotations
@@ -18,20 +19,22 @@ from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
 from mailha.sync import ssh
 
-LIMIT = 60.0
+REMOTE_TEST_TIMEOUT = 60.0
 """Timeout for the whole test on the other node, in seconds. An unanswered attempt takes a few
 seconds.
 """
 
-FINAL_AFTER = 60.0
-"""A refusal is final after this many seconds. Right after a boot, the network may be partly
-down."""
+REFUSAL_RETRY_TIME = 60.0
+"""How long to retry after the first refusal, in seconds. Right after a boot, the network may be
+partly down.
+"""
 
 
 class PathResult(NamedTuple):
     """The result for one delivery path.
 
-    taken: the last word of the subject of each accepted message.
+    place: the server and port.
+    taken: the last word of the subject of each accepted message, which identifies the message.
     """
 
     place: str
@@ -44,17 +47,17 @@ class PathResult(NamedTuple):
         return bool(self.refusal) and not is_deferred(self.refusal)
 
 
-def wait(machine: Machine, node: str, account: DrillAccount, longest: float
+def wait(machine: Machine, node: str, account: DrillAccount, timeout: float
          ) -> tuple[list[str], list[str]]:
     """As soon as a node is up again, have it log in and send a message. Retry until both succeed.
 
     Return the last word of the subject of each accepted message, and the final refusals.
 
-    longest: how long to wait for the node, in seconds.
+    timeout: how long to wait for the node, in seconds.
     """
     accepted: list[str] = []
     refused: list[str] = []
-    deadline = machine.clock.monotonic() + longest
+    deadline = machine.clock.monotonic() + timeout
     try:
         while machine.clock.monotonic() < deadline:
             results = request_test(machine, node, account)
@@ -63,7 +66,7 @@ def wait(machine: Machine, node: str, account: DrillAccount, longest: float
             if results and not failed:
                 return accepted, []
             if failed and not refused:
-                deadline = min(deadline, machine.clock.monotonic() + FINAL_AFTER)
+                deadline = min(deadline, machine.clock.monotonic() + REFUSAL_RETRY_TIME)
             refused = failed or refused
             machine.clock.sleep(2.0)
     except KeyboardInterrupt:
@@ -75,7 +78,7 @@ def request_test(machine: Machine, node: str, account: DrillAccount) -> list[Pat
     """Have a node log in and send a message. Return an empty list if the node is unreachable."""
     request = json.dumps(account._asdict()).encode()
     with contextlib.suppress(errors.MailhaError):
-        for output in ssh.run_remote(machine, node, ssh.VISIT, LIMIT, request):
+        for output in ssh.run_remote(machine, node, ssh.VISIT, REMOTE_TEST_TIMEOUT, request):
             with contextlib.suppress(ValueError, TypeError):
                 return [PathResult(**values) for values in json.loads(output)]
     return []

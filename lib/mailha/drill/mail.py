@@ -26,6 +26,7 @@ new active node.
 """
 
 PAUSE = 0.5
+"""The pause between two messages on the same path, in seconds."""
 
 
 class DrillAccount(NamedTuple):
@@ -47,7 +48,7 @@ class DrillAccount(NamedTuple):
 class DeliveryPath:
     """One delivery path into the mailbox.
 
-    name: the prefix of the last word of each subject.
+    name: identifies the path's messages. Each subject ends with "NAME-NUMBER", such as "imap-7".
     """
 
     def __init__(self, account: DrillAccount, name: str) -> None:
@@ -117,8 +118,8 @@ class DrillSender:
     refusal: why the server is currently not accepting messages, or "".
     """
 
-    def __init__(self, way: DeliveryPath) -> None:
-        self.path = way
+    def __init__(self, path: DeliveryPath) -> None:
+        self.path = path
         self.accepted: list[tuple[str, float]] = []
         self.refusal = ""
         self._number = 0
@@ -150,7 +151,7 @@ class DrillSender:
     def outage(self, begin: float) -> tuple[float, float]:
         """Return the start and end of the longest gap between two accepted messages.
 
-        The gap is used because a quick switchover might only delay a connection, without an error.
+        Errors alone would not show the outage: a quick switchover may only delay a connection.
 
         begin: when the drill began. Earlier waiting for the first SMTP message does not count.
         """
@@ -182,20 +183,21 @@ class DrillMailbox:
         client = log_in(self.account)
         for folder in clients.folders(client) if everywhere else [b"INBOX"]:
             if client.select(folder.decode("ascii", "replace"))[0] == "OK":
-                self._collect(client)
+                self._record_and_delete(client)
         client.logout()
 
-    def _collect(self, client: imaplib.IMAP4) -> None:
+    def _record_and_delete(self, client: imaplib.IMAP4) -> None:
         """Record and delete the messages of this drill in the selected folder."""
         numbers = client.search(None, "HEADER", "Subject", self.account.mark)[1][0].split()
-        # EXPUNGE would also remove messages that the user has marked as deleted, and may want back.
-        marked = client.search(None, "DELETED")[1][0]
+        # EXPUNGE would also remove messages that the user has marked as deleted and may want back,
+        # so it is sent only if there are none.
+        already_deleted = client.search(None, "DELETED")[1][0]
         for number in numbers:
             _, parts = client.fetch(number.decode(), "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")
             if isinstance(parts[0], tuple):
                 self.arrived.add(parts[0][1].split()[-1].decode("ascii", "replace"))
             client.store(number.decode(), "+FLAGS", "\\Deleted")
-        if numbers and not marked:
+        if numbers and not already_deleted:
             client.expunge()
 
 

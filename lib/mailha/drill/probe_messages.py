@@ -30,24 +30,27 @@ def is_address(text: str) -> bool:
 
 
 def addresses(machine: Machine, account: str) -> list[str]:
-    """Return an account's possible email addresses. All nodes have the same local domains."""
+    """Return an account's possible email addresses, from the local domains of this node.
+
+    This works on the standby too, because all nodes have the same local domains.
+    """
     return [account] if "@" in account \
         else list(filter(is_address, messages.addresses(machine, account)))
 
 
 def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
-           report: Callable[[Sequence[DrillSender]], None], longest: float) -> DrillSender:
+           report: Callable[[Sequence[DrillSender]], None], timeout: float) -> DrillSender:
     """Return the sender for the first address whose message reaches the mailbox.
 
     report: called repeatedly with all senders.
-    longest: how long to wait for a server that defers messages, in seconds.
+    timeout: how long to wait for a server that defers messages, in seconds.
     Raises errors.Failed, with the reason for each address, if no message arrives.
     """
     senders = [DrillSender(Smtp(mailbox.account._replace(letters_to=address), f"smtp{number}"))
                for number, address in enumerate(candidates)]
     begin = now = machine.clock.monotonic()
     deadline = begin + ARRIVAL_TIMEOUT
-    while now < min(deadline, begin + longest):
+    while now < min(deadline, begin + timeout):
         for sender in senders:
             if not sender.accepted and (not sender.refusal or is_deferred(sender.refusal)):
                 with contextlib.suppress(*REFUSED):
@@ -69,14 +72,14 @@ def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
 
 
 def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
-            reasons: RefusalPrinter, longest: float) -> int:
+            reasons: RefusalPrinter, timeout: float) -> int:
     """Return how many accepted messages are not in the mailbox, after waiting for queued ones.
 
     accepted: the last words of their subjects.
-    longest: how long to wait, in seconds.
+    timeout: how long to wait, in seconds.
     Raises errors.Failed if the mailbox cannot be read.
     """
-    deadline = machine.clock.monotonic() + longest
+    deadline = machine.clock.monotonic() + timeout
     everywhere = False
     while True:
         refusal = ""
@@ -85,16 +88,16 @@ def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
         except REFUSED as error:
             refusal = reply_of(error)
         lost = set(accepted) - mailbox.arrived
-        waiting = any("smtp" in word for word in lost)
+        may_be_queued = any("smtp" in word for word in lost)
         timed_out = machine.clock.monotonic() > deadline
         if refusal and timed_out:
             raise errors.Failed(f"cannot read the mailbox: {refusal}",
                                 remedy="'mailha check' and 'crm_mon -1rf' show why")
-        if not lost or timed_out or everywhere and not refusal and not waiting:
+        if not lost or timed_out or everywhere and not refusal and not may_be_queued:
             return len(lost)
         everywhere = not refusal
         reasons.report({"Mailbox": refusal, "Accepted messages are not in the mailbox yet":
-                        delay_reason(machine) if waiting else ""})
+                        delay_reason(machine) if may_be_queued else ""})
         machine.clock.sleep(3.0)
 
 

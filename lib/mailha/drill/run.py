@@ -68,7 +68,7 @@ class Drill:
             watchdog.earlier_levels(self._cib, active)
         self._require_spare_vote()
         self.target = self._here if self._here != active else others[0]
-        self._has_ssh = self._require_ready()
+        self._has_ssh = self._check_readiness()
 
     @property
     def description(self) -> str:
@@ -95,8 +95,8 @@ class Drill:
             senders += self._smtp_senders(mailbox, addresses, require_smtp)
         self._require_spare_vote()      # recheck: the prompts and greylisting may take minutes
         begin = self._fail_over(senders)
-        final, refused = self._final_check(senders[-1].path.account)
-        accepted = [*(tag for sender in senders for tag, _ in sender.accepted), *final]
+        final_messages, refused = self._final_check(senders[-1].path.account)
+        accepted = [*(tag for sender in senders for tag, _ in sender.accepted), *final_messages]
         lost = probe_messages.missing(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
         events = failover.events(self._machine, self.group, begin)
         for sender, protocol in zip(senders, ("IMAP", "SMTP")):
@@ -112,7 +112,7 @@ class Drill:
         if not self._switchover:
             witness.require_spare_vote(self._machine, "a drill")
 
-    def _require_ready(self) -> bool:
+    def _check_readiness(self) -> bool:
         """Warn about findings from `mailha check`. Return True if another node answers over SSH.
 
         Raises errors.Failed if the mail service might not recover.

@@ -4,8 +4,9 @@
 Corosync keeps running until the reset, so a watchdog that fails to fire does no harm: the node is
 never lost, and the other node does not take over.
 
-The fencing levels that precede the watchdog are deregistered from this node's fencer; the CIB is
-not changed. Each change is tied to a transient unit, which reverts the change when the unit ends.
+So that only the watchdog can fence the node, the earlier fencing levels are deregistered from this
+node's fencer; the CIB is not changed. On each node a transient systemd unit undoes the change when
+it ends, even if the drill is killed: it registers the levels again, or resumes sbd.
 """
 
 from __future__ import annotations
@@ -51,12 +52,13 @@ def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
         if level.get("target") == node:
             by_index.setdefault(int(level.get("index", "0")), []).extend(
                 level.get("devices", "").split(","))
-    last = min((index for index, names in by_index.items() if watchdog_devices.issuperset(names)),
-               default=None)
-    if last is None:
+    watchdog_index = min((index for index, names in by_index.items()
+                          if watchdog_devices.issuperset(names)),
+                         default=None)
+    if watchdog_index is None:
         raise errors.Failed(f"the fencing topology has no level for {node} with only the watchdog",
                             remedy="add that level after the other devices")
-    return {index: names for index, names in by_index.items() if index < last}
+    return {index: names for index, names in by_index.items() if index < watchdog_index}
 
 
 def _other_devices(cib: Cib, node: str) -> frozenset[str]:
@@ -70,16 +72,16 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
 
     Raises errors.Failed if a step fails or the node is not reset.
     """
-    here, skipped = local(machine), earlier_levels(cib, node)
+    here, skipped_levels = local(machine), earlier_levels(cib, node)
     target = shlex.quote(node)
-    remove = [f"{FENCER} --deregister-level {target} --index {index}" for index in skipped]
-    # A second registration would add the same devices to a level again.
+    remove = [f"{FENCER} --deregister-level {target} --index {index}" for index in skipped_levels]
+    # Deregister first: registering a level that still exists would add its devices twice.
     restore = [*remove, *(shlex.join([FENCER, "--register-level", node, "--index", str(index),
                                       *(f"--device={name}" for name in names)])
-                          for index, names in skipped.items())]
+                          for index, names in skipped_levels.items())]
     try:
         with access.other_node(machine, node) as peer:
-            if skipped:
+            if skipped_levels:
                 here.run("\n".join([_run_at_end(RESET + 60, restore), *remove]))
             peer.run(f"systemctl is-active --quiet {sbd.UNIT} || "
                      "{ echo sbd is not running >&2; exit 1; }\n"
@@ -88,7 +90,7 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
         _wait_for_loss(machine, node)
         yield
     finally:
-        if skipped:
+        if skipped_levels:
             here.query(f"systemctl stop {UNIT}")
 
 
@@ -100,7 +102,8 @@ def _run_at_end(seconds: int, commands: list[str]) -> str:
 
 
 def _wait_for_loss(machine: Machine, node: str) -> None:
-    # After RESET, sbd itself may reset the node. That would prove nothing about the watchdog.
+    # When sbd is resumed, it may reset the node itself. That would prove nothing about the
+    # watchdog, so stop waiting shortly before then.
     deadline = machine.clock.monotonic() + RESET - 2 * QUERY_TIMEOUT
     while machine.clock.monotonic() < deadline:
         with contextlib.suppress(errors.Failed):

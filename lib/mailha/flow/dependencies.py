@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 from mailha.products.postfix.dependencies import Dependency, connect, look_up, services, tables
 from mailha.products.postfix.instances import TIMEOUT, PostfixInstance
 
-KEY = "probe@mailha.invalid"
+LOOKUP_KEY = "probe@mailha.invalid"
 """The key that is looked up in each table. No table contains it; the lookup only has to
 complete."""
 
@@ -60,7 +60,7 @@ def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
 
 def _test_table(machine: Machine, instance: PostfixInstance, table: str) -> Outcome:
     try:
-        look_up(machine, instance, table, KEY)
+        look_up(machine, instance, table, LOOKUP_KEY)
     except ChildMissing as error:
         return Outcome(TABLE, table, UNKNOWN, error.reason)
     except errors.Failed as error:

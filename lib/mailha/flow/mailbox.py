@@ -77,8 +77,8 @@ class RoundTrip:
 
     def run(self, session: smtp.SmtpSession) -> Outcome:
         """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED."""
-        is_late = self._collect("INBOX")
-        if not self._retry():
+        has_late_message = self._delete_test_messages("INBOX")
+        if not self._retry_queued_message():
             try:
                 reply = session.send(self._text())
             except OSError as error:
@@ -87,10 +87,11 @@ class RoundTrip:
                 return self._outcome(CRITICAL if smtp.is_outage(reply) else UNKNOWN
                                      if reply.startswith("4") else WARNING, f"gets '{reply}'")
         # A filter may have sorted it into another folder.
-        if self._arrives() or is_late or any([self._collect(name.decode("ascii", "replace"))
-                                              for name in clients.folders(self._client)]):
+        if self._wait_for_arrival() or has_late_message or any([
+                self._delete_test_messages(name.decode("ascii", "replace"))
+                for name in clients.folders(self._client)]):
             return self._outcome(OK, "arrives")
-        return self._explain()
+        return self._explain_missing_message()
 
     def _text(self) -> str:
         mark = f"{SUBJECT}-{secrets.token_hex(8)}"
@@ -99,17 +100,17 @@ class RoundTrip:
                 f"Message-ID: <{mark}@{self._recipient.rpartition('@')[2]}>\r\n\r\n"
                 "This message tests whether mail is delivered. It is deleted on arrival.\r\n")
 
-    def _arrives(self) -> bool:
+    def _wait_for_arrival(self) -> bool:
         clock = self._machine.clock
         deadline, pause = clock.monotonic() + ARRIVAL_TIMEOUT, 0.25
-        while not self._collect("INBOX"):
+        while not self._delete_test_messages("INBOX"):
             if clock.monotonic() >= deadline:
                 return False
             clock.sleep(pause)
             pause = min(2 * pause, 2.0)
         return True
 
-    def _collect(self, folder: str) -> bool:
+    def _delete_test_messages(self, folder: str) -> bool:
         """Delete the test messages in a folder, and return True if there were new ones."""
         client = self._client
         status, reply = client.select(folder)
@@ -121,13 +122,14 @@ class RoundTrip:
         deleted = set((client.search(None, "DELETED")[1][0] or b"").split()) if ours else set()
         for number in sorted(ours - deleted):
             client.store(number.decode(), "+FLAGS", "\\Deleted")
-        # EXPUNGE would also remove messages that a user has marked as deleted, and may want back.
+        # EXPUNGE would also remove messages that a user has marked as deleted and may want back,
+        # so send it only if there are none.
         if ours and deleted <= ours:
             client.expunge()
         return bool(ours - deleted)
 
-    def _waiting(self) -> list[tuple[PostfixInstance, QueuedMail]]:
-        """Return the test messages in the queues. An alias may have changed their domain."""
+    def _queued_messages(self) -> list[tuple[PostfixInstance, QueuedMail]]:
+        """Return the queued test messages, by local part: an alias may have changed the domain."""
         user = self._recipient.lower().partition("@")[0]
         waiting = []
         for instance in self._instances:
@@ -137,21 +139,22 @@ class RoundTrip:
                             and mail.recipient.partition("@")[0] == user]
         return waiting
 
-    def _retry(self) -> bool:
-        """Retry an earlier test message, so that test messages do not pile up in an outage.
+    def _retry_queued_message(self) -> bool:
+        """Retry an earlier test message. Return True if no new message should be sent.
 
-        Return True if a test message is queued. Held messages count only if there are many.
+        A new one is not sent while one is queued, so that test messages do not pile up in an
+        outage. Held messages prevent a new one only if there are ten or more.
         """
-        waiting = self._waiting()
+        waiting = self._queued_messages()
         for instance, mail in waiting[:1]:
             if mail.queue == "deferred":
                 with contextlib.suppress(errors.Failed):
                     postqueue.retry(self._machine, instance, mail)
         return any(mail.queue != "hold" for _, mail in waiting) or len(waiting) >= 10
 
-    def _explain(self) -> Outcome:
+    def _explain_missing_message(self) -> Outcome:
         """Return why no test message has arrived."""
-        mail = next((mail for _, mail in self._waiting()), None)
+        mail = next((mail for _, mail in self._queued_messages()), None)
         if mail is None:
             return self._outcome(WARNING, "is accepted but does not arrive")
         if mail.queue == "hold":

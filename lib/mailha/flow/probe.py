@@ -27,14 +27,15 @@ from mailha.site import watch_settings
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 
-LIMIT = 55.0
+PROBE_TIMEOUT = 55.0
 """Time limit for a whole probe, in seconds, so that it ends before the next one is due."""
 
 RETRY_DELAY = 3600.0
 """Delay before a refused password or recipient is tried again, in seconds.
 
-fail2ban counts both kinds of refusal, so attempts must be rare. But a dead user database looks like
-a wrong password, so the probe has to retry in order to notice when the database has recovered.
+fail2ban counts both kinds of refusal and could ban this node, so attempts must be rare. They cannot
+stop altogether: a dead user database looks like a wrong password, and only a retry shows that the
+database has recovered.
 """
 
 LOCK = f"{result.FILE}.lock"
@@ -50,7 +51,7 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
     Raises errors.Failed.
     """
     machine.files.make_directory(watch_settings.RUN_DIRECTORY)
-    deadline = machine.clock.monotonic() + LIMIT + 5
+    deadline = machine.clock.monotonic() + PROBE_TIMEOUT + 5
     while (lock := machine.files.lock(LOCK)) is None:
         if machine.clock.monotonic() > deadline:
             raise errors.Failed("timed out waiting for another probe",
@@ -64,9 +65,9 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         try:
             # Use a child process: a socket on a hung disk would block us and hold up the alert.
             current = documents.load(ProbeResult, json.loads(
-                machine.children.bounded(probe.run, timeout=LIMIT)))
+                machine.children.bounded(probe.run, timeout=PROBE_TIMEOUT)))
         except ChildFailed as error:
-            current = ProbeResult(machine.clock.wall(), [_unfinished(service, error)],
+            current = ProbeResult(machine.clock.wall(), [_unfinished_outcome(service, error)],
                                   refused=last.refused)
         current.count_failures(last)
         documents.write(machine, result.FILE, current)
@@ -75,10 +76,10 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         lock.release()
 
 
-def _unfinished(service: MailService, error: ChildFailed) -> Outcome:
+def _unfinished_outcome(service: MailService, error: ChildFailed) -> Outcome:
     endpoint = f"{service.address}:{SMTP_PORT}"
     if isinstance(error, ChildTimedOut):
-        return Outcome(SMTP, endpoint, CRITICAL, f"the probe timed out after {LIMIT:g} s",
+        return Outcome(SMTP, endpoint, CRITICAL, f"the probe timed out after {PROBE_TIMEOUT:g} s",
                        "look for a hung disk or server with 'ps -eo pid,stat,wchan,args'")
     return Outcome(SMTP, endpoint, WARNING, f"the probe failed: {error.reason}",
                    f"check {watch_settings.FILE}; if it is correct, report a bug in mailha")
@@ -107,12 +108,12 @@ class _Probe:
             tests.append(Outcome(TABLE, "main.cf", WARNING, "Postfix's configuration cannot be "
                                  f"read ({error.reason})", "'postfix check' shows the error"))
         with ThreadPoolExecutor(8) as executor:
-            as_client = executor.submit(self._as_client, instances)
-            waiting = executor.submit(self._queue, instances)
+            client_future = executor.submit(self._test_as_client, instances)
+            queue_future = executor.submit(self._test_queue, instances)
             futures = [executor.submit(test) for instance in instances
                        for test in dependencies.tests(machine, instance)]
-        outcomes = [*as_client.result(), *(future.result() for future in futures),
-                    waiting.result()]
+        outcomes = [*client_future.result(), *(future.result() for future in futures),
+                    queue_future.result()]
         tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
         for outcome in tests:
             outcome.text = errors.one_line(outcome.text)
@@ -120,7 +121,7 @@ class _Probe:
         self._result.time = machine.clock.wall()
         return json.dumps(asdict(self._result)).encode()
 
-    def _queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
+    def _test_queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
         if not instances:
             return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: Postfix is not running")
         try:
@@ -132,7 +133,7 @@ class _Probe:
         self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
         return queue.evaluate(instances[0], waiting, now)
 
-    def _as_client(self, instances: Sequence[PostfixInstance]) -> list[Outcome]:
+    def _test_as_client(self, instances: Sequence[PostfixInstance]) -> list[Outcome]:
         """Test what a client of the site would see: SMTP, a login and a message."""
         address, recipient = self._service.address, self._settings.test_mailbox
         if not address:
@@ -143,7 +144,7 @@ class _Probe:
             if client:
                 stack.callback(mailbox.close, client)
             session = stack.enter_context(contextlib.closing(smtp.SmtpSession(address)))
-            offered = self._offer(session, instances)
+            smtp_outcome = self._offer(session, instances)
             message = Outcome(MESSAGE, recipient, UNKNOWN, "no test message was sent" if recipient
                               else "there is no test mailbox")
             if recipient and self._is_refused(recipient):
@@ -156,7 +157,7 @@ class _Probe:
                 except REFUSED as error:
                     login = Outcome(LOGIN, login.target, CRITICAL, "the test mailbox cannot be "
                                     f"read ({reply_of(error)})", smtp.LOG)
-        return [offered, login, message]
+        return [smtp_outcome, login, message]
 
     def _log_in(self) -> tuple[Outcome, imaplib.IMAP4 | None]:
         settings = self._settings
@@ -184,7 +185,8 @@ class _Probe:
             return Outcome(SMTP, endpoint, UNKNOWN,
                            f"{endpoint} only accepts connections through a proxy")
         domains = instances[0].local_domains if instances else []
-        # Every server must accept a bare "postmaster", but Postfix skips all lookups for it.
+        # Prefer a full address. Every server must accept a bare "postmaster", but Postfix skips
+        # all lookups for it, so it tests the least.
         recipient = next((candidate for candidate in (
             self._settings.test_mailbox, *(f"postmaster@{domain}" for domain in domains[:1]))
             if candidate and not self._is_refused(candidate)), "postmaster")

@@ -21,7 +21,7 @@ newsletter, for example.
 """
 
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)
-"""Replies and reasons that concern one mailbox or one sender."""
+"""Matches the replies and delay reasons that concern only one mailbox or one sender."""
 
 
 def local(machine: Machine, instance: PostfixInstance,
@@ -33,7 +33,8 @@ def local(machine: Machine, instance: PostfixInstance,
 
 def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: float) -> Outcome:
     """Report local mail as stuck if its retry is overdue for at least two mailboxes."""
-    # A message that was deferred in a switchover is delivered by the next queue run.
+    # A message that was deferred in a switchover is delivered by the next queue run, so it counts
+    # as stuck only when that run is overdue.
     retry = postqueue.retry_interval(instance)
     stuck = sorted((mail for mail in waiting
                     if now - mail.arrived > (retry if mail.reason

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The result of a probe, and its record in /run."""
+"""The result of a mail flow probe, and the file in /run that holds the last result."""
 
 from __future__ import annotations
 
@@ -77,8 +77,8 @@ class ProbeResult:
     time: when the probe ended.
     queue_age: how long the oldest local mail has been waiting, in seconds; None if the queue was
         not read.
-    refused: the time at which the server refused each login or recipient, by digest. Subsequent
-        probes do not repeat these attempts.
+    refused: the time at which the server refused each login or recipient, by digest. The probes
+        of the next hour do not repeat these attempts, so that fail2ban does not ban this node.
     """
 
     time: float

@@ -19,7 +19,9 @@ TIMEOUT = 20.0
 LOG = "'journalctl -e' or the mail log shows the cause"
 
 _GREYLISTED = "451 4.7.1 Try again later"
-"""Rspamd's greylisting reply. For an unreachable milter, Postfix replies "Service unavailable"."""
+"""Rspamd's greylisting reply, which is no outage. Postfix uses the same codes for an unreachable
+milter, but with the text "Service unavailable".
+"""
 
 
 def is_outage(reply: str) -> bool:
@@ -107,6 +109,9 @@ def _line(code: int, text: bytes) -> str:
 
 
 def _own_name(address: str) -> str:
-    """Return the EHLO name without DNS, which may be down. Servers refuse unqualified names."""
+    """Return the EHLO name: the host name if it is qualified, else the address in brackets.
+
+    Servers refuse unqualified names. DNS is not asked for the full name, because it may be down.
+    """
     name = socket.gethostname()
     return name if "." in name else f"[{'IPv6:' * (':' in address)}{address}]"

@@ -104,12 +104,14 @@ class Product:
     """The directories with its data."""
     resource: str
     """The name of its resource in a cluster that `mailha setup` builds, such as "cyrus_imapd".
-    It must differ from the agent's name, which is used as the name of the group."""
+    For a mail server it must differ from the agent's name, which is taken by the group."""
 
     package: str = ""
     """The package whose version is the product's version. installed_version() may override it."""
     version_service: str = ""
-    """The service that upgrades the data, or the only service. Starting it compares versions."""
+    """The service that upgrades the data, or the only service. Before this service starts, the
+    agent compares the installed version with the one that ran last.
+    """
     has_mailboxes: bool = True
     """True for a mail server. Other products move with a mail server."""
     needs: Sequence[Product] = ()
@@ -193,7 +195,7 @@ class Product:
         return ""
 
     def upgrades_data(self, services: Collection[str]) -> bool:
-        """Return True if a resource with these services compares versions.
+        """Return True if these services include version_service, which upgrades the data.
 
         A resource that specifies no services runs all of them.
         """
@@ -257,7 +259,7 @@ class Product:
         return ""
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return its directories that belong on the first of several disks.
+        """Return its database directories. With several mail disks, these go on the first one.
 
         Raises errors.Failed if its settings would cause a failover to lose mail.
         """

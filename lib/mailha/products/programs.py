@@ -6,7 +6,8 @@ the mail disk. The scripts are sh scripts, and are safe to run repeatedly. They 
 address in $address and the fixed addresses of both nodes in $nodes. The standby scripts also get
 $origin, the domain that Postfix on the active node appends to "root".
 
-A second table, DUMPS, lists the databases whose files cannot be copied while they are running.
+A second table, DUMPS, lists the databases that a backup must dump, because their files cannot be
+copied while they are running.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ class Program(NamedTuple):
     """The table row for one program.
 
     units: patterns; the row applies if one of the site's units matches.
-    agent: a resource name; the row also applies if that resource runs one of the site's units.
+    agent: the name of a resource, such as "cyrus_imapd". The row also applies if that resource runs
+        one of the site's units.
     configure: a script that runs on the active node before setup stops the site. It may print a
         warning.
     files: patterns for the files that the script may change.
-    standby: a script that runs on both nodes once the cluster is running the site.
+    standby: a script that prepares a node for the standby role. It runs on both nodes once the
+        cluster is running the site.
     queues: patterns for the queue directories.
     note: a remark for the administrator.
     """
@@ -62,7 +65,7 @@ READ_ORIGIN = """\
 origin=$(postconf -xh myorigin)
 # In Debian it may be the name of a file.
 case $origin in /*) head -n 1 "$origin" ;; *) echo "$origin" ;; esac"""
-"""Prints $origin."""
+"""A script that prints the value for $origin."""
 
 SET_ORIGIN = f"""\
 # The active node has no mailbox or alias for root@<name of this node>. Some programs, such as
@@ -140,14 +143,14 @@ END
 """)
 
 
-def _defers(name: str, reply: str) -> str:
+def _defer_unknown_recipients(name: str, reply_code: str) -> str:
     """Return a script that makes Postfix defer a message if LMTP does not find its recipient."""
     return f"""\
 # While its user database is down, the mail server rejects existing users, and Postfix would bounce
 # their mail. If Postfix has its own list of users, it can treat that reply as temporary.
 if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ] &&
         [ -z "$(postconf -n lmtp_reply_filter)" ]; then
-    printf '%s\\n' '/^{reply} 5\\.1\\.1 (.*)/ 450 4.1.1 $1' >/etc/postfix/{name}-replies
+    printf '%s\\n' '/^{reply_code} 5\\.1\\.1 (.*)/ 450 4.1.1 $1' >/etc/postfix/{name}-replies
     postconf -e 'lmtp_reply_filter = regexp:/etc/postfix/{name}-replies'
 fi
 """
@@ -155,7 +158,7 @@ fi
 
 DOVECOT = Program(
     agent="dovecot_imapd", files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
-    configure=_defers("dovecot", "550") + """\
+    configure=_defer_unknown_recipients("dovecot", "550") + """\
 # If Postfix uses Dovecot for SASL, smtpd exits while Dovecot is down. By default Postfix then
 # accepts no mail for a minute.
 if [ "$(postconf -h smtpd_sasl_type 2>/dev/null)" = dovecot ] &&
@@ -165,7 +168,7 @@ fi
 """)
 
 KOPANO = Program(agent="kopano_services", files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
-                 configure=_defers("kopano", "503"))
+                 configure=_defer_unknown_recipients("kopano", "503"))
 
 CYRUS = Program(
     agent="cyrus_imapd", files=("/etc/imapd.conf",),
@@ -242,7 +245,9 @@ password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting po
 client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port:-6379}"
 [ -z "$socket" ] || client="$client -s $socket"
 """
-"""Sets $config, and $client to the command that talks to the server."""
+"""The first lines of a Redis script. They set $config to the configuration file, and $client to the
+command that talks to the server.
+"""
 
 REDIS = Program(
     units=("redis*.service", "valkey*.service"),
@@ -330,7 +335,8 @@ REMOVE_RELAY = ("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
 def reload_mta(marker: str) -> str:
     """Return a script that reloads the MTA.
 
-    marker: a file that was written when the MTA's settings changed.
+    marker: a file that was written when the MTA's settings changed. A Postfix instance that was
+        started after that is not reloaded.
     """
     return f"""\
 if command -v postconf >/dev/null; then

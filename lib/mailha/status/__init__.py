@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The state of the pair on one screen: `mailha status`.
 
-gather      builds the report from Pacemaker's state and the timer's records
+gather      builds the report from Pacemaker's state and the results of mailha-watch.timer
 remote      gets the report on either node: the standby queries the active node
-comparison  the slow part of `mailha check`, which the timer runs and records
+comparison  the slow part of `mailha check`, which that timer runs and records
 topics      the meaning of each finding for the mail, for a takeover and for alerts
 parts       the lines of the report
 hardware    the sensors and logs of the BMCs

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of `mailha check` that compares the nodes. It takes seconds, so the timer runs it."""
+"""The part of `mailha check` that compares the nodes.
+
+It takes seconds, so mailha-watch.timer runs it and `mailha status` reads the recorded result.
+"""
 
 from __future__ import annotations
 
@@ -17,16 +20,16 @@ from mailha.site.watch_settings import RUN_DIRECTORY
 FILE = f"{RUN_DIRECTORY}/comparison.json"
 
 INTERVAL = 600.0
-"""Interval between comparisons, in seconds. While there is a finding, every timer run compares."""
+"""Interval between comparisons, in seconds. While there is a problem, every timer run compares."""
 
-VALID = INTERVAL + 180.0
+MAX_AGE = INTERVAL + 180.0
 
 
 @dataclass
 class Comparison:
     """The result of comparing both nodes, as recorded by the active node.
 
-    layout: see layout().
+    layout: where the mail service ran and which nodes were online; see layout().
     findings: the findings, except those that `mailha status` detects itself.
     nodes: the nodes that answered.
     certificates: the expiry time of each certificate, by path.
@@ -43,7 +46,7 @@ class Comparison:
 
     def is_current(self, now: float, present_layout: str) -> bool:
         """Return True if the comparison is recent and describes the cluster as it is now."""
-        return self.layout == present_layout and abs(now - self.time) <= VALID
+        return self.layout == present_layout and abs(now - self.time) <= MAX_AGE
 
     def is_due(self, now: float, present_layout: str, ignored: list[str]) -> bool:
         """Return True if the timer must compare again."""

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Build the report on this node, from Pacemaker's current state and the timer's records.
+"""Build the report on this node, from Pacemaker's state and the results of mailha-watch.timer.
 
-This needs no connection to a mail server and no login, so it takes a fraction of a second.
+That timer records the last mail flow probe and the last comparison of the nodes. The report thus
+needs no connection to a mail server and no login, and takes a fraction of a second.
 """
 
 from __future__ import annotations
@@ -75,6 +76,7 @@ def read_view(machine: Machine) -> View | Finding:
             remedy="add one with 'mailha setup', or use 'mailha check', which works on any cluster")
     if situation.here not in situation.status.online:
         # Until the node has joined, crm_mon shows all nodes as lost and no running mail server.
+        # Do not report that as an outage.
         return Finding("no-cluster", WARNING, f"{situation.here} has not joined the cluster yet",
                        "It cannot take over, and does not know which node is active.",
                        "wait a minute; if that does not help, see "
@@ -97,7 +99,7 @@ def report(machine: Machine, view: View | Finding, settings: WatchSettings
     if isinstance(view, Finding):
         result, topics = StatusReport(view.node, now, findings=[view]), Topics({})
     else:
-        result, topics = _of_cluster(machine, view, settings, now)
+        result, topics = _cluster_report(machine, view, settings, now)
     alerts = records.read(machine)
     if alerts.outbox and alerts.error:
         result.findings.append(Finding(
@@ -124,18 +126,18 @@ def _topics(view: View, now: float) -> Topics:
         now - time < GRACE for time, _ in view.fencings()))
 
 
-def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: float
-                ) -> tuple[StatusReport, Topics]:
+def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: float
+                    ) -> tuple[StatusReport, Topics]:
     situation, service = view
     facts, topics = situation.facts[situation.here], _topics(view, now)
     last = comparison.read(machine)
     compared = last if last and last.is_current(now, view.layout) else None
-    timer = watch_settings.collect(machine)
+    watch_facts = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
         *services.recovery(situation, service, now, GRACE), *safety.cluster_findings(situation),
-        *watch_settings.find_problems({situation.here: timer}), *recorded])
+        *watch_settings.find_problems({situation.here: watch_facts}), *recorded])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
     result = StatusReport(
@@ -147,6 +149,7 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings, topics),
         certificate=parts.certificate(last, findings),
-        last_failover=parts.last_failover([timer.failover, last.failover if last else None], now),
-        last_drill=parts.last_drill([timer.drill, last.drill if last else None], now))
+        last_failover=parts.last_failover(
+            [watch_facts.failover, last.failover if last else None], now),
+        last_drill=parts.last_drill([watch_facts.drill, last.drill if last else None], now))
     return result, topics

@@ -28,7 +28,8 @@ def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]
     parts = []
     for node in nodes:
         try:
-            parts.append(_judge(node, bmc.read(machine, cib, node), machine.clock.wall()))
+            parts.append(_evaluate_reading(node, bmc.read(machine, cib, node),
+                                           machine.clock.wall()))
         except errors.Failed as error:
             parts.append(HardwarePart(
                 UNKNOWN, errors.one_line(f"cannot read the BMC of {node}: {error}"), node))
@@ -45,14 +46,16 @@ def findings(parts: Sequence[HardwarePart]) -> list[Finding]:
             for part in parts if part.state == WARNING]
 
 
-def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
-    # A timestamp far in the future is useless, and the entry would count as new for years.
-    dated = sorted(event for event in reading.logged_errors if 0 < event.when < now + DAY)
-    # One failing memory module repeats its entry, which must not hide the others.
-    latest = {errors.one_line(event.text): event.when for event in dated
-              if now - event.when < LISTED_DAYS * DAY}
-    events = [TimedPart(WARNING if now - latest[text] < DAY else OK, text, latest[text])
-              for text in sorted(latest, key=latest.__getitem__, reverse=True)[:MAX_EVENTS]]
+def _evaluate_reading(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
+    # Skip entries without a time, or dated far in the future: those would count as new for years.
+    dated_errors = sorted(event for event in reading.logged_errors if 0 < event.when < now + DAY)
+    # A failing memory module repeats its entry. Keep each text once, so that it hides no others.
+    latest_time_by_text = {errors.one_line(event.text): event.when for event in dated_errors
+                           if now - event.when < LISTED_DAYS * DAY}
+    events = [TimedPart(WARNING if now - latest_time_by_text[text] < DAY else OK, text,
+                        latest_time_by_text[text])
+              for text in sorted(latest_time_by_text, key=latest_time_by_text.__getitem__,
+                                 reverse=True)[:MAX_EVENTS]]
     faults = [errors.one_line(fault) for fault in reading.faults]
     if faults:
         state, text = WARNING, f"the BMC of {node} reports {errors.join_names(faults)}"
@@ -63,8 +66,9 @@ def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
         state, text = UNKNOWN, f"the BMC of {node} answers"
     else:
         state, text = OK, f"the BMC of {node} reports no fault"
-    if len(dated) < len(reading.logged_errors):
-        text += f"; logged errors without a valid date: {len(reading.logged_errors) - len(dated)}"
+    if len(dated_errors) < len(reading.logged_errors):
+        text += ("; logged errors without a valid date: "
+                 f"{len(reading.logged_errors) - len(dated_errors)}")
     if reading.unread:
         text += (f"; its sensors cannot be read ({errors.one_line(reading.unread)}); "
                  "check them in the BMC's web interface")

@@ -31,7 +31,7 @@ from mailha.status.topics import FENCING, WITNESS, Topics
 
 ALERT_FAILED = "alert-failed"
 
-_STATE = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
+_STATE_BY_LEVEL = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
 
 
 def when(moment: float, now: float) -> str:
@@ -40,8 +40,8 @@ def when(moment: float, now: float) -> str:
     return time.strftime("%H:%M today" if is_today else "%Y-%m-%d %H:%M", time.localtime(moment))
 
 
-def _first(findings: Iterable[Finding], *checks: str) -> Finding | None:
-    """Return the worst finding of the given checks, ignoring notes."""
+def _worst_finding(findings: Iterable[Finding], *checks: str) -> Finding | None:
+    """Return the worst finding of the given checks, ignoring notes. The findings must be sorted."""
     return next((finding for finding in findings
                  if finding.check in checks and finding.level != levels.NOTE), None)
 
@@ -93,7 +93,7 @@ def takeover(situation: Situation, service: MailService, findings: Sequence[Find
     doubt = next(filter(topics.endangers_takeover, findings), None)
     others = [node for node in situation.status.online if node != active]
     if blocking:
-        return Part(_STATE[blocking.level], f"not possible: {blocking.found}")
+        return Part(_STATE_BY_LEVEL[blocking.level], f"not possible: {blocking.found}")
     if not others:
         return Part(WARNING, "not possible: the cluster has no other node")
     if doubt:
@@ -133,10 +133,10 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
     """Return the line for mail disk usage, or the finding if a disk is damaged or at risk."""
     if not spaces:
         return DiskPart(text="not mounted on this node")
-    worst = _first(findings, space.MAIL_DISK, "disk-errors", "disk-mounted")
+    worst = _worst_finding(findings, space.MAIL_DISK, "disk-errors", "disk-mounted")
     text = worst.found if worst and worst.check != space.MAIL_DISK \
         else "; ".join(map(space.describe, spaces))
-    return DiskPart(_STATE[worst.level] if worst else OK, text, list(spaces))
+    return DiskPart(_STATE_BY_LEVEL[worst.level] if worst else OK, text, list(spaces))
 
 
 def copy(situation: Situation) -> CopyPart:
@@ -156,7 +156,7 @@ def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -
     worst = next((finding for finding in findings if finding.level != levels.NOTE
                   and topics.topic(finding) in (FENCING, WITNESS)), None)
     if worst:
-        return Part(_STATE[worst.level], worst.found)
+        return Part(_STATE_BY_LEVEL[worst.level], worst.found)
     if situation.fencing.reason:
         return Part(WARNING, situation.fencing.reason)
     if not situation.fencing.nodes and situation.facts[situation.here].unknown:
@@ -164,10 +164,10 @@ def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -
     agents = sorted({device.agent for device in devices(situation.cib).values()})
     if watchdog.is_diskless(situation.cib):
         agents.append("watchdog")
-    return Part(OK, f"ready: {', '.join(agents) or 'watchdog'}{_witness(situation)}")
+    return Part(OK, f"ready: {', '.join(agents) or 'watchdog'}{_witness_text(situation)}")
 
 
-def _witness(situation: Situation) -> str:
+def _witness_text(situation: Situation) -> str:
     """Return the text to append to the fencing line if the cluster has a witness."""
     ballot = situation.ballot
     if ballot is None or not situation.votes.device_votes:
@@ -185,9 +185,9 @@ def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> Tim
         return TimedPart(text="not read yet")
     if not compared.certificates:
         return TimedPart(OK, "none configured")
-    expiry, worst = min(compared.certificates.values()), _first(findings, "certificate")
+    expiry, worst = min(compared.certificates.values()), _worst_finding(findings, "certificate")
     if worst:
-        return TimedPart(_STATE[worst.level], worst.found, expiry)
+        return TimedPart(_STATE_BY_LEVEL[worst.level], worst.found, expiry)
     return TimedPart(OK, f"valid until {time.strftime('%Y-%m-%d', time.gmtime(expiry))}", expiry)
 
 
@@ -197,7 +197,7 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
 
     If none are configured, the state is unknown, because a monitoring system may be sending them.
     """
-    worst = _first(findings, ALERT_FAILED, SETTINGS, "watch-differs")
+    worst = _worst_finding(findings, ALERT_FAILED, SETTINGS, "watch-differs")
     if worst:
         return Part(WARNING, worst.found)
     if settings.has_alerts and (situation is None or situation.facts[situation.here].has_timer):
@@ -239,10 +239,10 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     """Set the state and the summary of a report from its findings and parts."""
     report.findings.sort(key=topics.order)
     serious = [finding for finding in report.findings if topics.severity(finding)]
-    needed = [report.mail, report.flow, report.takeover, *report.hardware]
+    essential_parts = [report.mail, report.flow, report.takeover, *report.hardware]
     report.is_mail_down = any(map(topics.is_outage, serious))
-    report.state = min((*(_STATE[finding.level] for finding in serious),
-                        *(part.state for part in needed),
+    report.state = min((*(_STATE_BY_LEVEL[finding.level] for finding in serious),
+                        *(part.state for part in essential_parts),
                         *[CRITICAL] * report.is_mail_down, *[UNKNOWN] * bool(report.unknown)),
                        key=STATES.index)
     if serious:

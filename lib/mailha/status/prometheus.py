@@ -33,11 +33,12 @@ def _states(report: StatusReport) -> Iterator[str]:
                  {(name, state): part.state == state
                   for name, part in parts.items() for state in STATES})
     is_probed = report.flow.time is not None and report.flow.state != UNKNOWN
-    yield _single("mail_down", "1 if mail is refused or stuck, or the mail server is not running.",
-                  report.is_mail_down if report.is_mail_down or is_probed else None)
+    yield _unlabelled_gauge("mail_down",
+                            "1 if mail is refused or stuck, or the mail server is not running.",
+                            report.is_mail_down if report.is_mail_down or is_probed else None)
     is_located = report.mail.node is not None or report.mail.state != UNKNOWN
-    yield _single("active", "1 if the mail server is running on this node.",
-                  report.mail.node == report.node if is_located else None)
+    yield _unlabelled_gauge("active", "1 if the mail server is running on this node.",
+                            report.mail.node == report.node if is_located else None)
     yield _gauge("node_role", "1 for the role of a node.", ["node", "role"],
                  {(node.name, role): node.role == role
                   for node in report.nodes if node.state != UNKNOWN
@@ -56,7 +57,7 @@ def _times(report: StatusReport) -> Iterator[str]:
             ("certificate_expiry", "When the first certificate expires.", report.certificate.time),
             ("last_failover", "When the last failover happened.", report.last_failover.time),
             ("last_drill", "When the last drill ran.", report.last_drill.time)):
-        yield _single(f"{name}_timestamp_seconds", text, time)
+        yield _unlabelled_gauge(f"{name}_timestamp_seconds", text, time)
 
 
 def _disks(report: StatusReport) -> Iterator[str]:
@@ -82,7 +83,7 @@ def _counts(report: StatusReport) -> Iterator[str]:
                   for part in report.hardware if part.state != UNKNOWN})
 
 
-def _single(name: str, text: str, value: float | None) -> str:
+def _unlabelled_gauge(name: str, text: str, value: float | None) -> str:
     return _gauge(name, text, [], {(): value})
 
 

@@ -12,12 +12,16 @@ from mailha.status.gather import View
 from mailha.status.report import StatusReport
 from mailha.sync import ssh
 
-LOGIN, PROBE = 10.0, 180.0
-"""Timeouts for the active node's answer, in seconds: without a new probe, and with one."""
+STATUS_TIMEOUT = 10.0
+"""Timeout for the active node's answer, in seconds."""
 
-PAUSES = (10.0, 30.0, 90.0)
-"""Delays between the probes that follow a task while the filters are starting, in seconds. There
-are only a few probes, because each of them may retry a refused password.
+PROBE_TIMEOUT = 180.0
+"""Timeout for the active node's answer if it must first run a new probe, in seconds."""
+
+PROBE_RETRY_DELAYS = (10.0, 30.0, 90.0)
+"""Delays between repeated probes, in seconds. After a task such as a switchover, the filters may
+still be starting. There are only a few probes, because each may retry a refused password, and
+fail2ban counts those attempts.
 """
 
 
@@ -32,7 +36,7 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
     """
     settings, _ = watch_settings.read(machine)
     view = gather.read_view(machine)
-    result, unanswered = None, ""
+    result, query_error = None, ""
     if isinstance(view, View) and view.is_serving and probe:
         gather.refresh(machine, view, settings, by_hand=True)
         view = gather.read_view(machine)
@@ -41,10 +45,10 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
         try:
             result = _query_node(machine, view.active, probe=probe)
         except errors.MailhaError as error:
-            unanswered = f"the state on {view.active}: {error}"
+            query_error = f"the state on {view.active}: {error}"
     if result is None:
         result, _ = gather.report(machine, view, settings)
-        result.unknown += filter(None, [unanswered])
+        result.unknown += filter(None, [query_error])
     if hardware and isinstance(view, View):
         gather.add_hardware(machine, view, result, settings)
     return result
@@ -52,7 +56,7 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
 
 def when_mail_flows(machine: Machine) -> StatusReport:
     """Return the report with a new probe; if mail is refused, try again for two minutes."""
-    for pause in PAUSES:
+    for pause in PROBE_RETRY_DELAYS:
         result = fetch(machine, probe=True)
         if not any(test.state == CRITICAL for test in result.flow.tests):
             return result
@@ -66,6 +70,6 @@ def _query_node(machine: Machine, node: str, *, probe: bool) -> StatusReport | N
     Raises errors.MailhaError.
     """
     for output in ssh.run_remote(machine, node, ssh.PROBE if probe else ssh.STATUS,
-                                 PROBE if probe else LOGIN, accept=(0, 1, 3, 4)):
+                                 PROBE_TIMEOUT if probe else STATUS_TIMEOUT, accept=(0, 1, 3, 4)):
         return report.parse(output)
     return None

@@ -20,26 +20,29 @@ from mailha.cluster.cib import Cib, all_resources
 from mailha.site.model import SYNC
 
 MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", watchdog.AWAY
-"""The shared topics. Any other finding is a topic of its own."""
+"""The topics that several findings share. Any other finding is a topic of its own."""
 
 ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
 """The topics that the active node can judge without an answer from the standby."""
 
 GRACE = 15 * 60.0
-"""Grace period for planned work, such as a reboot and the resync after it, in seconds."""
+"""How long an alert is held back for planned work, such as a reboot and its resync, in seconds."""
 
 NO_FAILOVER = "no failover is possible"
 
-_AWAY = ("node-offline", "node-standby", "no-cluster")
-_MAINTENANCE = ("maintenance-mode", "unmanaged", "not-seen", "stop-all-resources")
-_DOWN = ("not-running", "stopped", "quorum")
+_NODE_AWAY_FINDINGS = ("node-offline", "node-standby", "no-cluster")
+_MAINTENANCE_FINDINGS = ("maintenance-mode", "unmanaged", "not-seen", "stop-all-resources")
+_MAIL_DOWN_FINDINGS = ("not-running", "stopped", "quorum")
 
-BLOCKING = (*_AWAY, *_MAINTENANCE, "quorum", "not-installed", "masked", "failed-too-often",
+BLOCKING = (*_NODE_AWAY_FINDINGS, *_MAINTENANCE_FINDINGS, "quorum", "not-installed", "masked",
+            "failed-too-often",
             "disk-missing", "mirror-behind", "fence-device-name")
 """The findings that rule out a takeover."""
 
-_DOUBTFUL = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover", "two-node",
-             "passwords", "postfix", "neighbour", WITNESS, "watchdog-two-node", "watchdog-timeouts")
+_TAKEOVER_RISK_PREFIXES = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover",
+                           "two-node",
+                           "passwords", "postfix", "neighbour", WITNESS, "watchdog-two-node",
+                           "watchdog-timeouts")
 
 
 class Topics(NamedTuple):
@@ -63,12 +66,13 @@ class Topics(NamedTuple):
     def topic(self, finding: Finding) -> str:
         """Return the topic of a finding."""
         name, agent = finding.check, self.agents.get(finding.resource)
-        if name in (*_AWAY, *_MAINTENANCE, "link-down", "mirror-behind", "move-left-behind") \
+        if name in (*_NODE_AWAY_FINDINGS, *_MAINTENANCE_FINDINGS, "link-down", "mirror-behind",
+                    "move-left-behind") \
                 or agent == SYNC:
             return STANDBY
         if name.startswith(("fence", "fencing", "watchdog-", "sbd-")) or agent == GUARD:
             return FENCING
-        return MAIL if name in (*_DOWN, MAIL_FLOW, "degraded", "starting") else name
+        return MAIL if name in (*_MAIL_DOWN_FINDINGS, MAIL_FLOW, "degraded", "starting") else name
 
     def without_consequences(self, findings: Collection[Finding]) -> list[Finding]:
         """Return the findings, omitting those that are only a consequence of a node being off."""
@@ -89,7 +93,7 @@ class Topics(NamedTuple):
     def endangers_takeover(self, finding: Finding) -> bool:
         """Return True if a failover may fail, or serve only a part of the site."""
         return (finding.level != NOTE or finding.check == "manual-changeover") and (
-            finding.check.startswith(_DOUBTFUL)
+            finding.check.startswith(_TAKEOVER_RISK_PREFIXES)
             or finding.check.endswith("-differs") and finding.check != "watch-differs"
             or self.agents.get(finding.resource) in (SYNC, GUARD))
 
@@ -99,7 +103,7 @@ class Topics(NamedTuple):
             return f"{finding.node} is off: {NO_FAILOVER}"
         if finding.check == WITNESS:
             return f"{finding.found}: do not stop or restart a node"
-        if finding.check in _DOWN:
+        if finding.check in _MAIL_DOWN_FINDINGS:
             return f"mail is down: {finding.found}"
         if finding.check in ("node-standby", "mirror-behind"):
             return f"{finding.found}: {NO_FAILOVER}"
@@ -109,7 +113,7 @@ class Topics(NamedTuple):
 
     def severity(self, finding: Finding) -> int:
         """Return the severity of a finding; 0 for a note."""
-        if finding.check in _AWAY:
+        if finding.check in _NODE_AWAY_FINDINGS:
             return AWAY
         if finding.level == CRITICAL or finding.check == "stopped":
             return DANGER
@@ -126,14 +130,15 @@ class Topics(NamedTuple):
             topic, severity = self.topic(finding), self.severity(finding)
             if severity or finding.check in (MAIL_DISK, LOCAL_DISK):
                 problems.setdefault(topic, Problem(
-                    topic, severity or WARN, self.headline(finding), self._grace(finding),
+                    topic, severity or WARN, self.headline(finding), self._grace_period(finding),
                     is_confirmed=finding.check == MAIL_FLOW, is_fading=not severity,
                     is_outage=self.is_outage(finding), lags=finding.check == "degraded"))
         return list(problems.values())
 
-    def _grace(self, finding: Finding) -> float:
+    def _grace_period(self, finding: Finding) -> float:
         topic = self.topic(finding)
         is_planned = (topic == STANDBY or self.is_updating) and not self.was_fault \
             or finding.check in ("stopped", "starting")
-        # Pacemaker shows a BMC as failed for minutes after it has started answering again.
+        # Pacemaker shows a BMC as failed for minutes after it has started answering again, so
+        # warnings about fencing are held back too.
         return GRACE if is_planned or topic == FENCING and finding.level != CRITICAL else 0.0

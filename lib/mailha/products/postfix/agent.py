@@ -19,7 +19,7 @@ from mailha.services.parameters import MANUAL_NODE, disk_timeout, require_stonit
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 INSTANCE, PLAIN = "postfix@-.service", "postfix.service"
-"""Up to Debian 12, postfix.service runs /bin/true, and an instance of a template runs Postfix."""
+"""The units that may run Postfix. Up to Debian 12, INSTANCE does, and PLAIN only runs /bin/true."""
 
 STANDBY = "mailha-postfix.service"
 """The unit that sends the standby's local mail while the mail service runs on the other node."""
@@ -31,7 +31,7 @@ class Postfix(MailServer):
     """One invocation of ocf:mailha:postfix."""
 
     def bare_group(self) -> Group:
-        """Return the unit as a group of one service."""
+        """Return a group with Postfix's unit as its only service, without reading main.cf."""
         try:
             unit = unit_name(self.machine.systemd.units([INSTANCE, PLAIN],
                                                         timeout=self.call.time_left() / 4))
@@ -53,11 +53,11 @@ class Postfix(MailServer):
                            listeners.read(self.machine, timeout))
 
     def touches_data(self) -> bool:
-        """Postfix touches shared data: two instances would send mail twice and damage the queue."""
+        """Return True: two instances on the shared queue would send mail twice and damage it."""
         return True
 
     def release(self, group: Group) -> None:
-        """No version check is needed, because every Postfix release can read any other's queue."""
+        """Return no version check, because every Postfix release can read any other's queue."""
 
     def is_complete(self, recorded: set[str]) -> bool:
         """Return True if the start action has recorded the resource's only service."""
@@ -65,17 +65,17 @@ class Postfix(MailServer):
 
     def prepare_start(self, group: Group) -> None:
         """Mount the shared queue. Raises errors.Failed."""
-        [local] = group.mount_points
-        shared = self.call.parameters["queue_dir"]
-        if mounts.mount_of(self.machine, shared).mount_point == "/":
+        [local_queue] = group.mount_points
+        shared_queue = self.call.parameters["queue_dir"]
+        if mounts.mount_of(self.machine, shared_queue).mount_point == "/":
             raise errors.Failed(
-                f"{shared} is on the root file system, but the queue must move with the mail",
+                f"{shared_queue} is on the root file system, but the queue must move with the mail",
                 remedy="mount the mail disk first, with a Filesystem resource and an order "
                 "constraint")
         timeout = self.call.time_left() / 4
         self.machine.children.run(["systemctl", "stop", STANDBY, group.services[0].unit],
                                   timeout=timeout, accept=(0, 5))
-        queue.mount(self.machine, shared, local, timeout)
+        queue.mount(self.machine, shared_queue, local_queue, timeout)
 
     def after_start(self, group: Group) -> None:
         """Start postfix.service so that 'systemctl reload postfix' works; certbot relies on it."""
@@ -84,9 +84,9 @@ class Postfix(MailServer):
 
     def clean_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its local mail again."""
-        [local] = group.mount_points
+        [local_queue] = group.mount_points
         try:
-            queue.unmount(self.machine, self.call.parameters["queue_dir"], local,
+            queue.unmount(self.machine, self.call.parameters["queue_dir"], local_queue,
                           self.call.time_left() / 2)
         except errors.Failed as error:
             self.call.log.warning(f"cannot restore the mounts of Postfix's queue: {error}")
@@ -96,10 +96,10 @@ class Postfix(MailServer):
         except ChildFailed as error:
             self.call.log.warning(f"mail from local programs is delayed: {error.reason}")
 
-    def _group(self, unit: str, local: str, listens: Sequence[Listening] = ()) -> Group:
+    def _group(self, unit: str, local_queue: str, listens: Sequence[Listening] = ()) -> Group:
         return Group(self.call.resource, SYSTEMD, [Service(
             "postfix", unit, touches_data=True, leader="master", listens=listens,
-            ready_when_active=True)], mount_points=[local])
+            ready_when_active=True)], mount_points=[local_queue])
 
 
 def unit_name(units: Mapping[str, Unit]) -> str:

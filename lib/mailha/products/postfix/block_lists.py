@@ -25,12 +25,13 @@ TIMEOUT = 2.0
 RESOLVER_TIMEOUT = 0.8
 """Timeout for the resolver, in seconds. All lists are queried in parallel."""
 
-# RFC 5782, section 5: a list must never contain these two entries.
-_ADDRESS, _DOMAIN = "1.0.0.127", "invalid"
+# A list must never contain these two entries (RFC 5782, section 5). A list that reports one of
+# them therefore reports every sender.
+_UNLISTED_ADDRESS, _UNLISTED_DOMAIN = "1.0.0.127", "invalid"
 
 _RESTRICTION = re.compile(r"\breject_(rbl|rhsbl)_\w+[\s,]+([^\s,=]+)(?:=([^\s,]+))?")
-_SITE = re.compile(r"([^\s,=*]+)(?:=([^\s,*]+))?(?:\*(-?\d+))?")
-_KEY = re.compile(r"^\w{20,}\.")
+_POSTSCREEN_SITE = re.compile(r"([^\s,=*]+)(?:=([^\s,*]+))?(?:\*(-?\d+))?")
+_CUSTOMER_KEY = re.compile(r"^\w{20,}\.")
 """Matches a customer key that precedes the name of a list. Keys must not appear in any message."""
 
 
@@ -56,22 +57,22 @@ def rejecting_all(machine: Machine) -> list[str]:
     output = machine.children.run(SETTINGS, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
     settings = {name.strip(): value.strip()
                 for name, _, value in (line.partition("=") for line in output.splitlines())}
-    lists = [BlockList(name, _ADDRESS if kind == "rbl" else _DOMAIN, reply_filter)
+    lists = [BlockList(name, _UNLISTED_ADDRESS if kind == "rbl" else _UNLISTED_DOMAIN, reply_filter)
              for value in settings.values()
              for kind, name, reply_filter in _RESTRICTION.findall(value)]
-    sites = [BlockList(name, _ADDRESS, reply_filter, int(weight or 1))
+    sites = [BlockList(name, _UNLISTED_ADDRESS, reply_filter, int(weight or 1))
              for name, reply_filter, weight
-             in _SITE.findall(settings.get("postscreen_dnsbl_sites", ""))] \
+             in _POSTSCREEN_SITE.findall(settings.get("postscreen_dnsbl_sites", ""))] \
         if settings.get("postscreen_dnsbl_action", "ignore") != "ignore" else []
     if not lists and not sites:
         return []
     answers = _resolve(machine, sorted({f"{entry.query}.{entry.name}." for entry in lists + sites}))
     rejecting = [entry for entry in lists if _is_listed(entry, answers)]
-    scored = [site for site in sites if _is_listed(site, answers)]
-    if scored and sum(site.weight for site in scored) \
+    listing_sites = [site for site in sites if _is_listed(site, answers)]
+    if listing_sites and sum(site.weight for site in listing_sites) \
             >= int(settings.get("postscreen_dnsbl_threshold", "1")):
-        rejecting += [site for site in scored if site.weight > 0]
-    return sorted({_KEY.sub("", entry.name) for entry in rejecting})
+        rejecting += [site for site in listing_sites if site.weight > 0]
+    return sorted({_CUSTOMER_KEY.sub("", entry.name) for entry in rejecting})
 
 
 def addresses(name: str) -> list[str]:
@@ -85,8 +86,9 @@ def addresses(name: str) -> list[str]:
 def _resolve(machine: Machine, names: Sequence[str]) -> dict[str, list[str]]:
     """Resolve the names. A name that is not resolved in time has no addresses.
 
-    This runs in a forked child, because the resolver has long timeouts. It does not run a command,
-    because a name may contain a key, which must not appear in the process list.
+    The lookups run in a forked child that can be killed, because the resolver has long timeouts.
+    No external command is used: a name may contain a customer key, which must not appear in the
+    process list.
     """
     def resolve_all() -> bytes:
         executor = ThreadPoolExecutor(len(names))

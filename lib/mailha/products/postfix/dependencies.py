@@ -14,10 +14,11 @@ from mailha.products.postfix.instances import TIMEOUT, PostfixInstance, words
 
 FILTER, POLICY, DELIVERY, TABLE = KINDS = ("filter", "policy", "delivery", "table")
 
-_WITH_TABLES = re.compile(r"(?!proxy_(read|write)_).*_(maps|domains|restrictions|checks|networks|"
-                          r"access_list|reply_filter)|mynetworks|mydestination")
+_PARAMETER_WITH_TABLES = re.compile(
+    r"(?!proxy_(read|write)_).*_(maps|domains|restrictions|checks|networks|"
+    r"access_list|reply_filter)|mynetworks|mydestination")
 _TABLE = re.compile(r"!?((?:proxy:)?([a-z]+):\S.*)")
-_NO_TABLES = ("inet", "static", "inline", "randmap", "fail", "environ", "internal")
+_SKIPPED_TABLE_TYPES = ("inet", "static", "inline", "randmap", "fail", "environ", "internal")
 _TRANSPORTS = ("virtual_transport", "mailbox_transport", "local_transport")
 
 
@@ -49,13 +50,14 @@ def services(instance: PostfixInstance) -> list[Dependency]:
 def _dependencies(instance: PostfixInstance, settings: Mapping[str, str]) -> Iterator[Dependency]:
     for milter in words(f"{settings.get('smtpd_milters', '')} "
                         f"{settings.get('non_smtpd_milters', '')}"):
-        address, action = _with_default(milter, settings.get("milter_default_action", ""))
+        address, action = _parse_address_and_action(milter,
+                                                    settings.get("milter_default_action", ""))
         yield Dependency(FILTER, address, is_optional=action == "accept")
     for name in _restriction_lists(settings):
         elements = words(settings.get(name, ""))
         for keyword, server in zip(elements, elements[1:]):
             if keyword.lower() == "check_policy_service":
-                address, action = _with_default(
+                address, action = _parse_address_and_action(
                     server, settings.get("smtpd_policy_service_default_action", ""))
                 yield Dependency(POLICY, address, is_optional=action in ("dunno", "ok"))
     if settings.get("smtpd_proxy_filter"):
@@ -76,7 +78,7 @@ def _restriction_lists(settings: Mapping[str, str]) -> list[str]:
             *words(settings.get("smtpd_restriction_classes", ""))]
 
 
-def _with_default(element: str, default: str) -> tuple[str, str]:
+def _parse_address_and_action(element: str, default: str) -> tuple[str, str]:
     """Return (address, default action) from "inet:..." or "{ inet:..., default_action=... }"."""
     inner = element[1:-1] if element.startswith("{") else element
     action = re.search(r"\bdefault_action\s*=\s*\{?\s*(\w+)", inner)
@@ -107,7 +109,7 @@ def connect(instance: PostfixInstance, address: str) -> socket.socket:
         return socket.create_connection((host.strip("[]").removeprefix("ipv6:"), int(port)
                                          if port.isdigit() else socket.getservbyname(port)),
                                         TIMEOUT)
-    # A Postfix service may run chrooted in the queue directory.
+    # A Postfix service may run chrooted in the queue directory, so look for the socket there first.
     in_chroot = f"{instance.settings['queue_directory']}/{address.lstrip('/')}"
     connection = socket.socket(socket.AF_UNIX)
     try:
@@ -134,17 +136,18 @@ def tables(instance: PostfixInstance) -> list[str]:
 def _named_tables(settings: Mapping[str, str], all_settings: Mapping[str, str]) -> Iterator[str]:
     classes = words(all_settings.get("smtpd_restriction_classes", ""))
     for name, value in settings.items():
-        elements = words(value) if _WITH_TABLES.fullmatch(name) or name in classes else []
+        elements = words(value) if _PARAMETER_WITH_TABLES.fullmatch(name) or name in classes else []
         for before, element in zip(["", *elements], elements):
             table = _TABLE.fullmatch(element)
-            if table and table[2] not in _NO_TABLES and before.lower() != "check_policy_service" \
+            if table and table[2] not in _SKIPPED_TABLE_TYPES \
+                    and before.lower() != "check_policy_service" \
                     and not re.fullmatch(r"[0-9a-f:/]+", element):      # an IPv6 network
                 yield table[1]
 
 
 def look_up(machine: Machine, instance: PostfixInstance, table: str, key: str) -> bool:
     """Return True if a table contains a key. Raises errors.Failed with postmap's error message."""
-    # postmap exits with 1 both for "not found" and for an error.
+    # postmap exits with 1 both for "not found" and for an error, so only stderr tells them apart.
     result = machine.children.run(instance.command("postmap", "-q", key, table), timeout=TIMEOUT,
                                   accept=range(256))
     stderr = os.fsdecode(result.stderr)

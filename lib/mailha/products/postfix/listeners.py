@@ -17,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import ANY_ADDRESS
 from mailha.services.service import Listening
 
-SMTP = 25
+SMTP_PORT = 25
 
 _PARAMETERS = ("master_service_disable", "known_tcp_ports", "postscreen_greet_banner",
                "postscreen_upstream_proxy_protocol", "smtpd_upstream_proxy_protocol",
@@ -73,11 +73,12 @@ def choose(master: str, settings: str) -> list[Listening]:
     if not services:
         return []
     port = min(services, key=lambda service: (
-        service.port != SMTP, service.host in _LOOPBACK, not service.sends_banner(),
+        service.port != SMTP_PORT, service.host in _LOOPBACK, not service.sends_banner(),
         service.value("smtpd_sasl_auth_enable") == "yes")).port
-    # Several services may share the port. The agent connects to the loopback address if it can.
-    sharing = [service for service in services if service.port == port]
-    checked = [service for service in sharing if service.host in _LOOPBACK] or sharing
+    # Several services may share the port. The agent connects to the loopback address if it can,
+    # so the services on that address decide whether a banner is expected.
+    on_port = [service for service in services if service.port == port]
+    checked = [service for service in on_port if service.host in _LOOPBACK] or on_port
     return [Listening("smtp" if all(service.sends_banner() for service in checked) else "tcp",
                       ANY_ADDRESS, port)]
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ownership of the shared queue. Postfix's uid may differ between the nodes, because its package
-takes the next free one.
+"""Give the shared queue, on the mail disk, to the uid that Postfix has on this node.
+
+The uid may differ between the nodes, because Postfix's package takes the next free one.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ owner is being changed.
 
 
 def adopt(shared: str, uid: int) -> None:
-    """Change the owner of the shared queue to a uid, unless MARK already contains it.
+    """Change the owner of the shared queue to a uid, unless MARK already contains that uid.
 
-    After a power cut the files may have either node's uid, so the old owner is never relied on.
+    A power cut during an earlier change may have left files with either node's uid, so files are
+    changed whatever their current owner is.
     Raises OSError.
     """
     if _is_adopted(shared, uid):
@@ -36,7 +38,8 @@ def adopt(shared: str, uid: int) -> None:
     for part in (*MESSAGES, MAILDROP):
         if os.path.isdir(f"{shared}/{part}"):
             _change_owner(shared, part, uid)
-    # The file system journal commits this write after the ownership changes above.
+    # The file system journal commits this write after the ownership changes above, so MARK never
+    # claims an unfinished change, even after a power cut.
     with open(f"{shared}/{MARK}", "w", encoding="ascii") as mark:
         mark.write(f"{uid}\n")
 
@@ -59,7 +62,8 @@ def _change_owner(shared: str, part: str, uid: int) -> None:
         os.fchown(directory, uid, -1)
         for name in names:
             status = os.stat(name, dir_fd=directory, follow_symlinks=False)
-            # postdrop makes its files world-readable for pickup; requeued messages are not.
+            # In maildrop, a world-readable file comes from postdrop and keeps its sender as owner.
+            # The other files there are requeued messages, which belong to Postfix.
             belongs_to_sender = part == MAILDROP and status.st_mode & stat.S_IROTH
             if status.st_uid != uid and not belongs_to_sender:
                 os.chown(name, uid, -1, dir_fd=directory, follow_symlinks=False)

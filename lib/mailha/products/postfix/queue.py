@@ -50,7 +50,7 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     would not move with the mail.
     """
     if mounts.is_mountpoint(machine, local):
-        if _test_disk(machine, lambda: _is_same(local, shared), timeout):
+        if _test_with_timeout(machine, lambda: _is_same(local, shared), timeout):
             return
         raise errors.Failed(
             f"{local} is a separate disk, but the queue must move with the mail",
@@ -61,18 +61,18 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     is_rehearsal = machine.files.exists(REHEARSAL)
     if not is_rehearsal:
         # The id of a deferred message is valid only in its queue, so requeue the messages.
-        # postsuper exits with an error if maillog_file does not exist yet.
+        # Accept status 1: postsuper exits with it if maillog_file does not exist yet.
         machine.children.run(["postsuper", "-r", "ALL", "incoming", "active", "deferred"],
                              timeout=timeout, accept=(0, 1))
-    kept_parts = _kept_parts(machine, local, timeout)
+    visible_paths = _paths_to_keep_visible(machine, local, timeout)
 
     def prepare_shared() -> bytes:
         os.makedirs(shared, 0o755, exist_ok=True)
         ownership.adopt(shared, os.stat(f"{local}/{ACTIVE}").st_uid)
         held = os.listdir(f"{local}/{HELD}") if os.path.isdir(f"{local}/{HELD}") else []
-        for part in _parts(local):
+        for part in _subdirectories(local):
             _copy_directory(local, shared, part)
-        for part in kept_parts:
+        for part in visible_paths:
             _make_mount_point(local, shared, part)
         for part, names in (MAILDROP, os.listdir(f"{local}/{MAILDROP}")), (HELD, held):
             for name in () if is_rehearsal else names:
@@ -80,29 +80,31 @@ def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
         return b""
 
     machine.children.bounded(prepare_shared, timeout=timeout)
-    for part in kept_parts:
-        # Make it a slave, so that its unmount does not affect the original. Then make it shared,
-        # so that its unmount reaches other mount namespaces, which would keep the mail disk busy.
+    for part in visible_paths:
+        # Make the bind mount a slave, so that unmounting it leaves the original in place. Then
+        # also make it shared, so that the unmount reaches its copies in other mount namespaces.
+        # A copy that stayed would keep the mail disk busy.
         for options in ["--bind", "--make-slave", f"{local}/{part}"], ["--make-shared"]:
             machine.children.run(["mount", *options, f"{shared}/{part}"], timeout=timeout)
     machine.children.run(["mount", "--rbind", shared, local], timeout=timeout)
 
 
-def _kept_parts(machine: Machine, local: str, timeout: float) -> list[str]:
+def _paths_to_keep_visible(machine: Machine, local: str, timeout: float) -> list[str]:
     """Return the relative paths in the local queue that stay visible, parents first.
 
     These are its mounts, the directories that are bind-mounted elsewhere, and the directories that
-    contain other services' sockets. Those services can then keep running, or start before Postfix.
+    contain other services' sockets. Because their sockets stay visible, those services can keep
+    running, or start before Postfix.
     """
     table = mounts.mounts(machine)
-    device, root = _origin(table, local)
+    device, root = _mount_source(table, local)
     paths = {f"{local}/{PRIVATE}", *(mount.mount_point for mount in table.below(local)),
              *(local + mount.root[len(root):] for mount in table
                if mount.device == device and mount.root.startswith(f"{root}/")),
              *(os.path.dirname(path) for path in machine.sockets.unix_listeners())}
 
     def search() -> bytes:
-        # The kernel cannot bind a mount whose source was removed.
+        # Skip a mount whose source was removed, because the kernel cannot bind it.
         parts = {os.path.relpath(path, local)
                  for path in paths.union(_socket_directories(local, table))
                  if path.startswith(f"{local}/") and os.path.exists(path)
@@ -125,14 +127,14 @@ def _socket_directories(local: str, table: MountTable) -> Iterator[str]:
             yield parent
 
 
-def _origin(table: MountTable, path: str) -> tuple[str, str]:
+def _mount_source(table: MountTable, path: str) -> tuple[str, str]:
     """Return the device that is visible at a path, and the path within its file system."""
     mount = table.find(path)
     inside = os.path.relpath(path, mount.mount_point)
     return mount.device, os.path.normpath(os.path.join(mount.root, inside))
 
 
-def _test_disk(machine: Machine, test: Callable[[], bool], timeout: float) -> bool:
+def _test_with_timeout(machine: Machine, test: Callable[[], bool], timeout: float) -> bool:
     """Run a test that may hang on a dead disk, and return its result. Raises errors.Failed."""
     return bool(machine.children.bounded(lambda: b"yes" if test() else b"", timeout=timeout))
 
@@ -150,10 +152,10 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     shared: the shared queue; "" if the queue_dir parameter is invalid.
     """
     if shared == local:
-        return      # it was already mounted before the start
+        return      # the start action mounted nothing
     table = mounts.mounts(machine)
     units = []
-    if _is_ours(machine, table, shared, local, timeout):
+    if _was_mounted_by_start(machine, table, shared, local, timeout):
         units = listeners(machine, local)
         if units:
             machine.children.run(["systemctl", "stop", *units], timeout=timeout)
@@ -164,21 +166,24 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     try:
         if shared:
             _unbind(machine, shared, local, timeout)
-        _mount_again(machine, [mount.mount_point for mount in table.below(local)], timeout)
+        _restore_fstab_mounts(machine, [mount.mount_point for mount in table.below(local)], timeout)
     finally:
         if units:
             machine.children.run(["systemctl", "start", *units], timeout=timeout)
 
 
-def _is_ours(machine: Machine, table: MountTable, shared: str, local: str, timeout: float) -> bool:
+def _was_mounted_by_start(machine: Machine, table: MountTable, shared: str, local: str,
+                          timeout: float) -> bool:
     """Return True if the file system at the queue directory was mounted by the start action."""
     if table.find(local).mount_point != local:
         return False
-    # Checking the mount table needs no disk access, but does not work if queue_dir contains a
-    # symlink or its disk is unmounted.
-    return bool(shared) and _origin(table, shared) == _origin(table, local) or _test_disk(
-        machine, lambda: _is_same(local, shared) or os.path.exists(f"{local}/{ownership.MARK}"),
-        timeout)
+    # Try the mount table first, which needs no disk access. It gives no answer if queue_dir
+    # contains a symlink or its disk is unmounted; then look at the directory itself.
+    return bool(shared) and _mount_source(table, shared) == _mount_source(table, local) \
+        or _test_with_timeout(
+            machine,
+            lambda: _is_same(local, shared) or os.path.exists(f"{local}/{ownership.MARK}"),
+            timeout)
 
 
 def _unbind(machine: Machine, shared: str, local: str, timeout: float) -> None:
@@ -189,14 +194,14 @@ def _unbind(machine: Machine, shared: str, local: str, timeout: float) -> None:
     table = mounts.mounts(machine)
     for mount in reversed(table.below(shared)):
         path = mount.mount_point
-        if _origin(table, path) == _origin(table, local + path[len(shared):]):
+        if _mount_source(table, path) == _mount_source(table, local + path[len(shared):]):
             machine.children.run(["umount", "--lazy", "--no-canonicalize", path], timeout=timeout)
 
 
-def _mount_again(machine: Machine, paths: Sequence[str], timeout: float) -> None:
-    """Mount the paths that are in /etc/fstab and were mounted only in the shared queue.
+def _restore_fstab_mounts(machine: Machine, paths: Sequence[str], timeout: float) -> None:
+    """Mount those paths from /etc/fstab again that were unmounted along with the shared queue.
 
-    This happens if the administrator added them while the shared queue was mounted.
+    A mount that the administrator added while the shared queue was mounted exists only there.
     """
     for path in paths:
         if not mounts.is_mountpoint(machine, path) and machine.children.run(
@@ -209,16 +214,17 @@ def _mount_again(machine: Machine, paths: Sequence[str], timeout: float) -> None
 def listeners(machine: Machine, local: str) -> list[str]:
     """Return the units of other services with sockets on the disk of the shared queue.
 
-    These services started while it was mounted, and had no directory in the local queue.
+    These services started while the shared queue was mounted, and their socket directory is not
+    bind-mounted from the local queue. They keep the disk busy, so unmount() restarts them.
     """
     table = mounts.mounts(machine)
-    return sorted(set(_owners(machine, {
+    return sorted(set(_units_with_sockets(machine, {
         inode for path, inodes in machine.sockets.unix_listeners().items()
         if mounts.is_at_or_below(path, local) and table.find(path).mount_point == local
         for inode in inodes})))
 
 
-def _owners(machine: Machine, inodes: set[int]) -> Iterator[str]:
+def _units_with_sockets(machine: Machine, inodes: set[int]) -> Iterator[str]:
     """Yield the units of processes that have one of these sockets open."""
     if not inodes:
         return
@@ -228,7 +234,7 @@ def _owners(machine: Machine, inodes: set[int]) -> Iterator[str]:
                         if part.endswith(".service")][-1:]
 
 
-def _parts(local: str) -> list[str]:
+def _subdirectories(local: str) -> list[str]:
     """Return the directories of a queue."""
     return sorted(entry.name for entry in os.scandir(local) if entry.is_dir(follow_symlinks=False))
 
@@ -236,7 +242,8 @@ def _parts(local: str) -> list[str]:
 def _make_mount_point(local: str, shared: str, part: str) -> None:
     """Create a directory or an empty file in the shared queue, to match the local queue."""
     path, is_directory = f"{shared}/{part}", os.path.isdir(f"{local}/{part}")
-    # mount would follow a symlink, which outside the chroot points to one of the node's own files.
+    # Remove a symlink: mount would follow it, and outside the chroot it points to one of the node's
+    # own files. Also remove a file that is in the way of a directory.
     if os.path.islink(path) or is_directory and os.path.lexists(path) and not os.path.isdir(path):
         os.unlink(path)
     _copy_directory(local, shared, part if is_directory else os.path.dirname(part))
@@ -247,7 +254,8 @@ def _make_mount_point(local: str, shared: str, part: str) -> None:
 def _copy_directory(local: str, shared: str, part: str) -> None:
     """Create a directory of the local queue in the shared queue, with the same owner and mode.
 
-    An existing directory may have the uid and gid that a filter's user has on the other node.
+    An existing directory is corrected too, because it may still have the uid and gid that a
+    filter's user has on the other node.
     """
     path = ""
     for name in filter(None, part.split("/")):
@@ -274,7 +282,7 @@ def _move_message(old: str, new: str) -> None:
                 shutil.copyfileobj(source, target)
                 target.flush()
                 os.fsync(descriptor)
-                # From here on Postfix treats it as complete.
+                # Set the mode last: Postfix takes the execute bit to mean "complete".
                 os.fchmod(descriptor, status.st_mode & 0o777)
         except OSError:
             os.unlink(new)

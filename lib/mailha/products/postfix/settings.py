@@ -60,7 +60,8 @@ def replace_bind_addresses(path: str, texts: dict[str, str], ip: str, ip6: str,
     """Return the text of a file with the floating addresses in place of old source addresses.
 
     texts: the contents of each configuration file, by path.
-    ip6: the floating IPv6 address; "" if there is none.
+    ip, ip6: the floating addresses; ip6 is "" if there is none.
+    is_old: tells whether a source address must be replaced.
     """
     def replace(match: re.Match[str], address: str) -> str:
         return match[1] + address if is_old(match[2]) else match[0]

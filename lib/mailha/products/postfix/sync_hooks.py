@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The Postfix part of the mail servers' config-sync profiles: files, reloads and tables.
 
-The config-sync agent loads this module on every call, so it must stay quick to import.
+A map is a source file such as /etc/postfix/virtual; its table is the file that postmap builds from
+it. The config-sync agent loads this module on every call, so it must stay quick to import.
 """
 
 from __future__ import annotations
@@ -46,25 +47,26 @@ class PostfixTables(TableBuilder):
                 replicated: Container[str]) -> tuple[str, ...]:
         """Return the command line for a hook, or () if no table needs to be built."""
         if hook == NEWALIASES:
-            if any(self._is_local(machine, path, why_not, replicated) for path in _ALIASES):
+            if any(self._must_build_table(machine, path, why_not, replicated) for path in _ALIASES):
                 return ("newaliases",)
         elif hook.startswith(POSTMAP):
             path = hook[len(POSTMAP):]
-            if self._is_local(machine, path, why_not, replicated) \
+            if self._must_build_table(machine, path, why_not, replicated) \
                     and os.path.isfile(machine.root + path):
                 table_type = _table_type(machine, path)
                 return "postmap", f"{table_type}:{path}" if table_type else path
         return ()
 
-    def _is_local(self, machine: Machine, path: str, why_not: Callable[[str], str],
-                  replicated: Container[str]) -> bool:
+    def _must_build_table(self, machine: Machine, path: str,
+                          why_not_replicated: Callable[[str], str],
+                          replicated: Container[str]) -> bool:
         """Return True if this node must build the table of a map, because it is not replicated."""
         tables = [path + suffix for suffix in self.suffixes]
-        local = [table for table in tables if why_not(table)]
+        unreplicated = [table for table in tables if why_not_replicated(table)]
         if any(table in replicated for table in tables):
             return False
-        return any(os.path.exists(machine.root + table) for table in local) or (
-            local == tables and os.path.exists(machine.root + path)
+        return any(os.path.exists(machine.root + table) for table in unreplicated) or (
+            unreplicated == tables and os.path.exists(machine.root + path)
             # A README or a key needs no table.
             and (path in _ALIASES or _table_type(machine, path) is not None))
 
