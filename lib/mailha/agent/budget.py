@@ -19,7 +19,7 @@ from mailha.agent import internal_error
 from mailha.common import errors
 
 MIN_RESERVE = 2.0
-"""Promise: an action ends this many seconds (or 10 %, if that is more) before its timeout."""
+"""Guarantee: an action ends this many seconds (or 10 %, if that is more) before its timeout."""
 
 _ALARM_INTERVAL = 0.2
 """Seconds between two alarms."""
@@ -28,8 +28,9 @@ _ALARM_INTERVAL = 0.2
 def remaining(seconds: float, start_time: str, now: float) -> float:
     """Return the remaining seconds of a timeout, at least 1.
 
-    start_time: when the timeout started, as a string. An invalid or future time is treated as now.
-    now: the current time in seconds, from the same monotonic clock.
+    start_time: when the timeout started, in seconds on the monotonic clock, as text from the
+        environment. An invalid or future time is treated as now.
+    now: the current time on that clock.
     """
     try:
         spent = now - float(start_time)

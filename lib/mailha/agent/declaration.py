@@ -32,7 +32,7 @@ VALIDATE = "validate-all"
 BUILTIN_TIMEOUTS = {METADATA: 10, VALIDATE: 20}
 """Timeouts in seconds of the actions that :mod:`mailha.agent.run` implements for every agent."""
 
-_META = "OCF_RESKEY_CRM_meta_"
+_META_PREFIX = "OCF_RESKEY_CRM_meta_"
 """The prefix of environment variables that hold meta-attributes."""
 
 Handler = Callable[["Call", Machine], None]
@@ -143,16 +143,16 @@ class Call:
         self.resource = environment.get("OCF_RESOURCE_INSTANCE", "")
         self._environment = environment
         self._monotonic = monotonic
-        self.check_level = _number(environment.get("OCF_CHECK_LEVEL", ""))
+        self.check_level = _parse_number(environment.get("OCF_CHECK_LEVEL", ""))
         self.node = self.meta("on_node")
         self.in_cluster = bool(self.node)
-        self.is_recurring = action == "monitor" and _number(self.meta("interval")) > 0
+        self.is_recurring = action == "monitor" and _parse_number(self.meta("interval")) > 0
         self.is_probe = action == "monitor" and not self.is_recurring
         declared = agent.action(action, self.check_level)
-        self.timeout = _number(self.meta("timeout")) / 1000 or float(
+        self.timeout = _parse_number(self.meta("timeout")) / 1000 or float(
             declared.timeout if declared else BUILTIN_TIMEOUTS.get(action, 20))
         if loading.START_VARIABLE in environment:
-            # Pacemaker's timeout started with the first call.
+            # The agent has re-executed itself, but Pacemaker counts from the first execution.
             self.timeout = budget.remaining(self.timeout, environment[loading.START_VARIABLE],
                                             monotonic())
         self._deadline = monotonic() + self.timeout - budget.reserve(self.timeout)
@@ -162,10 +162,10 @@ class Call:
 
     def meta(self, name: str, default: str = "") -> str:
         """Return a meta-attribute of the resource or the operation as a string."""
-        return self._environment.get(_META + name, default)
+        return self._environment.get(_META_PREFIX + name, default)
 
     def time_left(self) -> float:
-        """Return the remaining seconds of the budget, or 0 if it is used up."""
+        """Return the seconds that the action may still use (see mailha.agent.budget), or 0."""
         return max(0.0, self._deadline - self._monotonic())
 
     def _read_parameters(self) -> dict[str, Any]:
@@ -187,7 +187,7 @@ class Call:
         return values
 
 
-def _number(text: str) -> int:
+def _parse_number(text: str) -> int:
     """Parse a non-negative integer; return 0 for any other text."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else 0
 

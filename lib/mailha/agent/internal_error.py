@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Report an unexpected exception in one line.
 
-crm_mon shows only one line. That line names the location, and whether the cause is the machine or a
-bug in the agent. The traceback goes to the log.
+crm_mon shows only one line. That line names the place in the code, and says whether the cause is
+the machine or a bug in the agent. The traceback goes to the log.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def to_failure(error: BaseException, action: str, log: Output) -> errors.MailhaE
 
 
 def _log_traceback(error: BaseException, log: Output) -> None:
-    """Log a traceback. Importing the traceback module would cost more than a whole monitor."""
+    """Log a traceback without the traceback module, whose import takes longer than a monitor."""
     log.trace("Traceback (most recent call last):")
     entry = error.__traceback__
     while entry is not None:
@@ -85,7 +85,10 @@ def location_of_frame(frame: FrameType | None) -> str:
 
 
 def _is_in_library(name: str) -> bool:
-    """Return True if the file belongs to mailha. Installed paths contain "/../../lib/"."""
+    """Return True if the file belongs to mailha.
+
+    The path is normalized first, because in an installed agent it contains "/../../lib/".
+    """
     return os.path.abspath(name).startswith(_LIBRARY + os.sep)
 
 

@@ -7,7 +7,8 @@ and Pacemaker would have restarted the mail services each time. Repeating the ca
 the agent does not read stdin or act until all modules are loaded.
 
 Imports are most of the cost of a monitor, which bench/monitor measures. So resource agents run
-without site-packages (python3 -S) and use NamedTuples, because dataclasses imports inspect.
+without site-packages (python3 -S). They also use NamedTuples instead of dataclasses, because the
+dataclasses module imports the large inspect module.
 """
 
 from __future__ import annotations
@@ -47,13 +48,13 @@ MAX_WAIT = 3.0
 """The longest wait for the quiet period, in seconds. After that, the agent runs with the files as
 they are."""
 
-RECENT = 10.0
-"""An import error within this many seconds of the last change is attributed to an upgrade, because
-a busy machine can pause in the middle of one."""
+RECENT_CHANGE_PERIOD = 10.0
+"""An import error within this many seconds of the library's last change is attributed to an
+upgrade. This is longer than QUIET_PERIOD, because an upgrade can stall on a busy machine."""
 
 MIN_UPGRADE_WAIT, TIMEOUT_SHARE, MAX_UPGRADE_WAIT = 8.0, 0.6, 30.0
-"""How long to wait for an upgrade after an import error: 8 s or 60 % of Pacemaker's timeout,
-whichever is longer, but at most 30 s. On a busy machine an upgrade takes longer than 8 s."""
+"""After an import error, the agent waits for the upgrade for 60 % of Pacemaker's timeout, but for
+at least 8 s and at most 30 s. A fixed 8 s would be too short on a busy machine."""
 
 LIBRARY = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
@@ -75,12 +76,12 @@ def declaration(name: str) -> Any:
 def run(name: str) -> None:
     """Run an agent and exit. Raises ImportError if the library is incomplete.
 
-    If the node is out of memory or file descriptors, the agent exits with 1, because "not
-    installed" would ban the resource from the node.
+    If the node is out of memory or file descriptors, the agent exits with 1 instead. An ImportError
+    is reported as "not installed", which would ban the resource from the node.
     """
     if sys.argv[1:] == ["meta-data"] and name not in FENCE_AGENTS and _print_metadata(name):
         return
-    # Garbage collection during imports costs 5 % of a monitor and frees nothing.
+    # Postpone garbage collection: during imports it costs 5 % of a monitor and frees nothing.
     gc.set_threshold(100_000)
     failure = None
     try:
@@ -89,11 +90,11 @@ def run(name: str) -> None:
     except Exception as error:      # a mix of two releases can raise any exception
         failure = error
     try:
-        quiet, limit = (QUIET_PERIOD, MAX_WAIT) if failure is None \
-            else (RECENT, _max_upgrade_wait())
-        if _has_changed(quiet) and not _is_shortage(failure) \
-                and time.monotonic() < start_time() + limit:
-            _reexecute(start_time() + limit)
+        period, max_wait = (QUIET_PERIOD, MAX_WAIT) if failure is None \
+            else (RECENT_CHANGE_PERIOD, _max_upgrade_wait())
+        if _has_changed(period) and not _is_shortage(failure) \
+                and time.monotonic() < start_time() + max_wait:
+            _reexecute(start_time() + max_wait)
     except (MemoryError, OSError) as error:
         failure = error
     if _is_shortage(failure):
@@ -150,8 +151,12 @@ def _reexecute(deadline: float) -> None:
 
 
 def _has_changed(seconds: float) -> bool:
-    """Return True if the library changed recently. A future timestamp (bad clock) is ignored."""
-    last = _last_change(LIBRARY)        # before reading the clock: a file may change right now
+    """Return True if the library changed within the last `seconds`.
+
+    A timestamp in the future comes from a wrong clock and is ignored.
+    """
+    # Scan before reading the clock, or a change during the scan would seem to be in the future.
+    last = _last_change(LIBRARY)
     return 0 <= time.time() - last < seconds
 
 
@@ -159,7 +164,7 @@ def _last_change(library: str) -> float:
     """Return the last time that a file was added to or removed from the library."""
     last = 0.0
     for directory, subdirectories, _ in os.walk(library):
-        # Python can write to __pycache__ at any time.
+        # Skip __pycache__, because Python writes to it even without an upgrade.
         subdirectories[:] = [name for name in subdirectories if name != "__pycache__"]
         last = max(last, os.stat(directory).st_ctime)
     return last

@@ -22,10 +22,10 @@ from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
 OCF_VERSION = "1.1"
 
 # Only ocf-tester needs a document type: it runs "xmllint --valid", which fails without one. The DTD
-# that comes with it, ra-api-1.dtd, is for OCF 1.0 and lacks select, reload-agent, unique-group and
-# reloadable. OCF 1.1 agents fail to validate against it, including Pacemaker's own. So the
-# meta-data includes this DTD. It declares no default values, so it does not change what a parser
-# reads.
+# that comes with ocf-tester, ra-api-1.dtd, is for OCF 1.0 and lacks select, reload-agent,
+# unique-group and reloadable. OCF 1.1 agents fail to validate against it, including Pacemaker's
+# own. So the meta-data embeds the following DTD instead. It declares no default values, so it does
+# not change what a parser reads.
 DOCTYPE = b"""<!DOCTYPE resource-agent [
 <!ELEMENT resource-agent (version, longdesc, shortdesc, parameters, actions)>
 <!ATTLIST resource-agent name CDATA #REQUIRED version CDATA #IMPLIED>

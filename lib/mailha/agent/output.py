@@ -3,7 +3,7 @@
 
 Pacemaker uses the rest of the line after the *last* "ocf-exit-reason:" on stderr as the exit
 reason, even if the agent succeeded. So this prefix is written once, last, and only on failure. If
-it occurs in other text, such as a quoted server reply, it is altered.
+the prefix occurs in other text, such as a quoted server reply, its colon is replaced with "_".
 
 crm ra validate classifies the lines on stderr by the prefixes "ERROR: ", "WARNING: " and "INFO: ".
 """

@@ -21,7 +21,7 @@ from mailha.agent.values import quote_value
 from mailha.common import errors
 from mailha.node.machine import Machine
 
-LOCAL_LEVEL = 10
+NODE_CHECK_LEVEL = 10
 """At this check level and above, validate-all also fails for problems on this node."""
 
 
@@ -73,14 +73,15 @@ def _dispatch(call: Call) -> None:
         raise errors.NotRoot(f"{call.action} must run as root, not as uid {os.geteuid()}",
                              remedy="call it as root")
     resource = call.resource
-    # The name is part of file names, and it is the only thing that distinguishes two resources.
+    # The name becomes part of file names, and nothing else distinguishes two resources of the same
+    # agent. So it must be set, and safe to use in a path.
     if not resource or resource[0] in ".-" or "/" in resource or not resource.isprintable():
         raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {quote_value(resource)}, which is not a "
                             "valid resource name", remedy="set it when you call the agent by hand")
     if call.action == "start":
         _require_parameters(call)
-    # Only warn: a monitor or stop that failed because of a typo in the configuration would take
-    # down a working service or the whole node.
+    # For actions other than start, only warn about invalid parameters. A monitor or stop that
+    # failed because of a typo would take down a working service or get the node fenced.
     for problem in call.problems:
         call.log.warning(f"{problem}; continuing as if it were not set")
     action = call.agent.action(call.action, call.check_level)
@@ -130,10 +131,13 @@ def _report_failure(error: BaseException, agent: Agent, action: str, environment
 def _permitted_code(code: int, action: str, *, probe: bool) -> int:
     """Return the code if the action may exit with it, otherwise ERR_GENERIC.
 
-    Code that several actions share can raise an error that does not suit this action. A stop must
-    not report "not installed", because the service may still be running. Only a monitor may report
-    "not running". Only start and validate-all may report "not configured", because Pacemaker then
-    stops the resource on every node.
+    Several actions share code, so an action can raise an error whose exit code does not suit it:
+
+    * "not running" is only for a monitor.
+    * "not configured" is only for start and validate-all, because Pacemaker then stops the resource
+      on every node.
+    * "not installed" is only for start, validate-all and a probe. During any other action, such as
+      a stop, the service may still be running.
     """
     if code == errors.NOT_RUNNING and action != "monitor":
         return errors.ERR_GENERIC
@@ -165,12 +169,12 @@ def _validate_all(call: Call, machine: Machine) -> None:
         call.log.error(problem)
     if problems:
         raise errors.WrongParameter("; ".join(problems))
-    checks_node = call.check_level >= LOCAL_LEVEL
+    fails_on_node_problems = call.check_level >= NODE_CHECK_LEVEL
     findings = []
     for finding in _findings(call, machine):
-        (call.log.error if checks_node else call.log.warning)(str(finding))
+        (call.log.error if fails_on_node_problems else call.log.warning)(str(finding))
         findings.append(finding)
-    if checks_node and findings:
+    if fails_on_node_problems and findings:
         raise findings[0]
 
 

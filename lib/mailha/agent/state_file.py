@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A state file in /run, which records that a resource with no process was started since boot.
+"""A state file in /run, which records that a resource without a process is started on this node.
 
-A power loss removes the file, just as it ends everything else that was started.
+A reboot or a power loss removes the file, so the resource then counts as stopped, like any daemon.
 
-A stop cannot remove it while /run is read-only. A later probe would then find the resource on two
-nodes, and Pacemaker would restart the healthy mail services on the other node. So in that case the
-stop records in /var that the state file is void.
+A stop cannot remove the file while /run is read-only. A later probe would then find the resource on
+two nodes, and Pacemaker would restart the healthy mail services on the other node. So in that case
+the stop writes a "void mark" in /var, which says that the state file no longer counts.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from mailha.node.files import pack, resource_path
 from mailha.node.machine import Machine
 
 VOID_DIRECTORY = "/var/lib/mailha/void-marks"
-"""Contains one file for each resource whose state file could not be removed. It holds the
-modification time of that state file, so a state file written later is valid again."""
+"""Contains a void mark for each resource whose state file could not be removed. A mark holds the
+modification time of that state file, so it does not apply to a state file that is written later."""
 
 
 class StateFile:
@@ -30,7 +30,7 @@ class StateFile:
 
     def __init__(self, machine: Machine, directory: str, resource: str) -> None:
         self.path = resource_path(directory, resource)
-        self._void = resource_path(VOID_DIRECTORY, resource)
+        self._void_mark_path = resource_path(VOID_DIRECTORY, resource)
         self._directory = directory
         self._files = machine.files
 
@@ -55,9 +55,10 @@ class StateFile:
         if not self._files.exists(self.path):
             return False
         try:
-            return self._files.read(self._void) != self._timestamp()
+            return self._files.read(self._void_mark_path) != self._timestamp()
         except (OSError, errors.Failed):
-            return True     # not voided, or /var has failed, which must not stop the mail service
+            # There is no void mark, or /var has failed. Neither may stop the mail service.
+            return True
 
     def clear(self) -> str:
         """Remove the state file. Return a warning if that fails, otherwise "".
@@ -78,7 +79,7 @@ class StateFile:
         """Record that the state file is void. Return True on success."""
         try:
             self._files.make_directory(VOID_DIRECTORY, 0o755)
-            self._files.write_atomic(self._void, self._timestamp())
+            self._files.write_atomic(self._void_mark_path, self._timestamp())
         except errors.MailhaError:
             return False
         return True

@@ -42,7 +42,7 @@ _UNITS = {"": 1.0, "ms": 0.001, "msec": 0.001, "s": 1.0, "sec": 1.0, "m": 60.0, 
 
 _MAX_DIGITS = 18
 
-_TAGS = ("UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=")
+_DEVICE_TAGS = ("UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=")
 
 
 class Invalid(ValueError):
@@ -67,10 +67,10 @@ class Type:
         """Parse the text and return the value. Raises Invalid."""
         raise NotImplementedError
 
-    def clean(self, text: str, *, blanks: bool = False) -> str:
+    def clean(self, text: str, *, allow_spaces: bool = False) -> str:
         """Strip surrounding spaces and apply the checks that all types share. Raises Invalid.
 
-        blanks: allow spaces inside the value.
+        allow_spaces: accept spaces inside the value.
         """
         value = text.strip(" ")
         if not value:
@@ -83,7 +83,7 @@ class Type:
             raise self.invalid(text, "begins with a dash")
         if any(quote in value for quote in _QUOTES):
             raise self.invalid(text, "contains a quote")
-        if not blanks and " " in value:
+        if not allow_spaces and " " in value:
             raise self.invalid(text, "contains a space")
         return value
 
@@ -150,7 +150,7 @@ class Words(Type):
 
     def parse(self, text: str) -> tuple[str, ...]:
         """Return the words in the order given. Raises Invalid, which names the offending word."""
-        words = self.clean(text, blanks=True).replace(",", " ").split()
+        words = self.clean(text, allow_spaces=True).replace(",", " ").split()
         if not words:
             raise self.invalid(text, "is an empty list")
         for index, word in enumerate(words):
@@ -223,7 +223,7 @@ class Seconds(Type):
 
     def parse(self, text: str) -> float:
         """Return the duration in seconds. Raises Invalid."""
-        value = self.clean(text, blanks=True)
+        value = self.clean(text, allow_spaces=True)
         number = value.rstrip("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
         factor = _UNITS.get(value[len(number):].lower())
         number = number.rstrip(" ")
@@ -382,7 +382,7 @@ class Paths(Type):
 
         Raises Invalid, which names the offending path.
         """
-        words = self.clean(text, blanks=True).replace(",", " ").split()
+        words = self.clean(text, allow_spaces=True).replace(",", " ").split()
         if not words:
             raise self.invalid(text, "is an empty list")
         return tuple(dict.fromkeys(
@@ -405,7 +405,7 @@ class Devices(Type):
     def parse(self, text: str) -> tuple[tuple[str, str], ...]:
         """Return (path, device) pairs; the path "" stands for all paths. Raises Invalid."""
         pairs: dict[str, str] = {}
-        for word in self.clean(text, blanks=True).replace(",", " ").split():
+        for word in self.clean(text, allow_spaces=True).replace(",", " ").split():
             path, equals, device = word.partition("=")
             if not equals or not path.startswith("/"):
                 path, device = "", word
@@ -424,7 +424,7 @@ class Devices(Type):
 
 def _is_device(text: str) -> bool:
     """Return True if the text is a valid name of a device or an NFS export."""
-    if text.startswith(_TAGS):
+    if text.startswith(_DEVICE_TAGS):
         return not text.endswith("=")
     if text.startswith("/dev/"):
         return ".." not in text.split("/")
@@ -436,8 +436,8 @@ def _is_device(text: str) -> bool:
 
 def quote_value(text: str) -> str:
     """Quote a string for a message: on one line, printable, and truncated if it is long."""
-    cut = text if len(text) <= _MAX_QUOTED else text[:_MAX_QUOTED - 3] + "..."
-    return f"'{errors.printable(cut)}'"
+    truncated = text if len(text) <= _MAX_QUOTED else text[:_MAX_QUOTED - 3] + "..."
+    return f"'{errors.printable(truncated)}'"
 
 
 def _describe_unprintable(value: str) -> str:

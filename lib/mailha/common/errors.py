@@ -6,9 +6,11 @@ as the ``ocf-exit-reason:`` line and exits with its code. No other code calls ``
 
 The codes come from the OCF resource agent API 1.1. Choose a class by how Pacemaker should react:
 
-* 1: it restarts the resource on this node or, after ``migration-threshold``, on another node;
-* 3, 4, 5: it bans the resource from this node until an administrator runs a cleanup;
-* 6: it stops the resource on every node.
+* 1 (ERR_GENERIC): it restarts the resource on this node or, after ``migration-threshold``, on
+  another node;
+* 3, 4, 5 (ERR_UNIMPLEMENTED, ERR_PERM, ERR_INSTALLED): it bans the resource from this node until an
+  administrator runs a cleanup;
+* 6 (ERR_CONFIGURED): it stops the resource on every node.
 """
 
 from __future__ import annotations

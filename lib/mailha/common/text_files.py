@@ -17,7 +17,8 @@ MAX_SIZE = 1 << 20
 """Maximum size of a settings file, in bytes."""
 
 _BOMS = re.compile(b"^(?:" + codecs.BOM_UTF8 + b")+", re.MULTILINE)
-"""Matches on every line, because concatenated files also have byte order marks in the middle."""
+"""Matches byte order marks at the start of any line, because a file that was concatenated from
+several files also has them in the middle."""
 
 _QUOTED_OR_COMMENT = re.compile(r"""
     (?<![^\s,]) (?: "([^"]*)" | '([^']*)' | “([^”]*)” | ‘([^’]*)’ ) (?![^\s,])
@@ -96,8 +97,8 @@ def parse_settings(data: bytes, path: str, title: str) -> dict[str, str]:
         if re.search("[\udc80-\udcff]", answer):
             raise errors.Failed(f"line {number} of {title} is not in UTF-8",
                                 remedy=f"save {path} as UTF-8")
-        first, spelling, earlier = seen.setdefault(name.lower(), (number, name, answer))
-        if name != spelling and answer != earlier:
+        first, first_spelling, first_answer = seen.setdefault(name.lower(), (number, name, answer))
+        if name != first_spelling and answer != first_answer:
             # The answers are not shown: they may be passwords.
             raise errors.Failed(f"lines {first} and {number} have different answers for '{name}'",
                                 remedy=f"remove one of them from {path}")

@@ -3,8 +3,9 @@
 
 Without pcmk_host_list and pcmk_host_map, Pacemaker calls the status action with a node name to find
 out whether a device can fence that node. An agent that does not know which node its BMC belongs to
-would accept every node, and the wrong node would be powered off. If the 'node' option is set,
-status and all power actions fail for any other node name.
+would accept every node, and the wrong node would be powered off. So the 'node' option names the
+node that the BMC belongs to. If it is set, status and all power actions fail for any other node
+name.
 
 validate-all uses the network only to resolve a name. It reports an error for a problem that makes
 every action fail, such as an invalid value or a missing file or library. It reports a warning for a
@@ -34,20 +35,21 @@ def require_right_node(settings: FenceSettings, action: str, *, by_fencer: bool,
 
     A manual call must not power off the machine it runs on. Only Pacemaker's fencer may do that.
 
+    by_fencer: True if the caller is Pacemaker's fencer (pacemaker-fenced).
     hostname: the name of the local machine; by default, the name that uname reports.
     """
     if action not in NODE_ACTIONS:
         return
-    configured = settings["node"]
+    bmc_node = settings["node"]
     target = settings.nodename
     # Node names are case-insensitive in Pacemaker.
-    if configured and target and configured.lower() != target.lower():
+    if bmc_node and target and bmc_node.lower() != target.lower():
         raise FencingFailed(f"{action} was requested for node {target}, but the BMC at "
-                            f"{settings.address()} belongs to node {configured}: nothing was done",
+                            f"{settings.address()} belongs to node {bmc_node}: nothing was done",
                             remedy="set pcmk_host_list to the node that this device fences")
     if action in ("off", "reboot") and not by_fencer:
         local_name = hostname or os.uname().nodename
-        for name in (configured, target):
+        for name in (bmc_node, target):
             if name and _is_same_machine(name.lower(), local_name.lower()):
                 raise FencingFailed(f"{action} was called by hand on node {name} itself: nothing "
                                     "was done", remedy="run it on another node, or use systemctl")
@@ -61,7 +63,7 @@ def _is_same_machine(first: str, second: str) -> bool:
 
 
 def findings(agent: FenceAgent, settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
-    """Yield the problems that parsing each option cannot detect. Does not use the network.
+    """Yield the problems that remain although each value is valid. Does not use the network.
 
     A string is a warning. A FencingFailed is an error that would make every action fail.
     """
@@ -78,12 +80,12 @@ def findings(agent: FenceAgent, settings: FenceSettings) -> Iterator[Union[str, 
 
 def validate_all(agent: FenceAgent, settings: FenceSettings, log: FenceLog) -> bool:
     """Print all problems on stderr. Return True if at least one is an error."""
-    failed = False
+    has_error = False
     for finding in _all_findings(agent, settings):
         is_error = isinstance(finding, BaseException)
         log.finding("ERROR" if is_error else "WARNING", str(finding))
-        failed = failed or is_error
-    return failed
+        has_error = has_error or is_error
+    return has_error
 
 
 def _all_findings(agent: FenceAgent, settings: FenceSettings,
@@ -100,5 +102,5 @@ def _all_findings(agent: FenceAgent, settings: FenceSettings,
     if not values.is_numeric(settings["ip"]):
         try:
             values.resolve(settings["ip"], 0, RESOLVE_TIMEOUT)
-        except FencingFailed as failure:        # another node may be able to resolve it
+        except FencingFailed as failure:        # only a warning: another node may resolve it
             yield f"option ip: {failure}"

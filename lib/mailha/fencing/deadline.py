@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The time limit of an action, and the duration of its phases.
 
-Pacemaker does not pass its timeout to a fence agent, and fence_ipmilan waits forever under
-Pacemaker. So these agents set their own deadline. It is short enough for Pacemaker's second attempt
-to fit within the default timeout of 60 s: Pacemaker retries only if less than 70 % of the timeout
-has elapsed.
+Pacemaker does not pass its timeout to a fence agent. (Under Pacemaker, fence_ipmilan therefore
+waits forever.) These agents set their own deadline instead. Pacemaker retries a failed action only
+if less than 70 % of its timeout has elapsed, so the deadline is short enough to allow a second
+attempt within the default timeout of 60 s.
 """
 
 from __future__ import annotations
@@ -22,22 +22,23 @@ READ_TIMEOUT = 15.0
 """Time limit of a read-only action in seconds. Pacemaker's default monitor timeout is 20 s."""
 
 RESERVE = 1.0
-"""The part of these limits that is reserved for the logout and for reporting the result."""
+"""Seconds at the end of either limit that are reserved for the logout and for the result."""
 
 CONTACT_TIMEOUT = 8.0
 """Seconds to wait for the BMC's first response. A BMC that stays silent for this long is dead or is
-booting, and the next level of a fencing topology may be waiting. A monitor that fails this way has
-used less than half of its 20 s, which leaves enough time for Pacemaker's second attempt."""
+booting. Waiting longer would only delay the next level of a fencing topology. A monitor that fails
+this way has used less than half of its 20 s, which leaves time for Pacemaker's second attempt."""
 
 DEFAULT_POWER_TIMEOUT = 20.0
-"""The default power_timeout of all fence agents. It corresponds to ACTION_TIMEOUT."""
+"""The default of the power_timeout option. With this value, the time limit is ACTION_TIMEOUT."""
 
 
 def time_limit(action: str, largest_timeout: float) -> float:
     """Return the time limit of an action in seconds, from its start until the process exits.
 
-    largest_timeout: the largest configured timeout. A value above the default indicates a slow
-        device and extends the limit. A smaller value, or 0 for "forever", has no effect.
+    largest_timeout: the largest value among the timeout options. Each second above
+        DEFAULT_POWER_TIMEOUT extends the limit of a power action by one second. A smaller value has
+        no effect, not even 0, which means "forever" in other fence agents.
     """
     if action not in ("on", "off", "reboot"):
         return READ_TIMEOUT
@@ -49,7 +50,7 @@ class Deadline:
 
     seconds: the total time limit.
     end: the deadline, as a value of the clock.
-    subject: what the error message says has timed out.
+    subject: the start of the error message, "SUBJECT timed out".
     remedy: how to allow more time, for the error message.
     clock, sleep: the time functions, which tests replace.
     """
@@ -113,13 +114,13 @@ class Phases:
     def __call__(self, name: str) -> Iterator[None]:
         """Add the time spent in the with block to a phase."""
         start = self._clock()
-        outer, self._nested = self._nested, 0.0
+        outer_nested, self._nested = self._nested, 0.0
         try:
             yield
         finally:
             elapsed = self._clock() - start
             self._seconds[name] = self._seconds.get(name, 0.0) + elapsed - self._nested
-            self._nested = outer + elapsed
+            self._nested = outer_nested + elapsed
 
     def count(self, name: str) -> None:
         """Increment a counter."""
@@ -131,7 +132,7 @@ class Phases:
 
     def fields(self) -> list[str]:
         """Return the log fields: the duration of each phase, the total, counters and notes."""
-        return [*(f"{name}={spent:.3f}" for name, spent in self._seconds.items()),
+        return [*(f"{name}={seconds:.3f}" for name, seconds in self._seconds.items()),
                 f"total={self._clock() - self._start:.3f}",
                 *(f"{name}={number}" for name, number in self._counts.items()),
                 *(f"{name}={value}" for name, value in self._notes.items())]

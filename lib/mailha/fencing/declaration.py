@@ -24,9 +24,9 @@ ACTIONS = ("on", "off", "reboot", "status", "monitor", "metadata", "manpage", "v
 class PowerSession(Protocol):
     """One session with the BMC of one node.
 
-    Methods raise SessionLost if the session has ended or had to be reopened. Two readings with a
-    new login between them do not count as consecutive, because the BMC may have been reset and
-    might not know the power state yet.
+    Methods raise SessionLost if the session has ended or had to be reopened. The caller needs to
+    know, because it proves a power-off with two readings in the same session. A new login between
+    the readings may mean that the BMC was reset and does not know the power state yet.
     """
 
     def is_on(self) -> bool:
@@ -132,12 +132,12 @@ class FenceAgent:
 
     def __post_init__(self) -> None:
         specific = {option.name: option for option in self.options}
-        first = [specific.pop(option.name, option) for option in CONNECTION]
-        last = [specific.pop(option.name, option) for option in BEHAVIOUR]
-        self.options = (*first, *specific.values(), *last)
+        connection = [specific.pop(option.name, option) for option in CONNECTION]
+        behaviour = [specific.pop(option.name, option) for option in BEHAVIOUR]
+        self.options = (*connection, *specific.values(), *behaviour)
 
 
-_DEADLINE = "one deadline applies to the whole action"
+_ONE_DEADLINE_REASON = "one deadline applies to the whole action"
 
 CONNECTION = (
     FenceOption("action", "string", "Fencing action", flag="o", default="reboot", required=True),
@@ -176,8 +176,8 @@ BEHAVIOUR = (
     FenceOption("power_wait", "second", "Delay between off and on in a reboot, for BMCs that "
                 "ignore a command that comes too soon", default="0", metavar="seconds",
                 check=values.parse_delay),
-    ignored_option("login_timeout", "second", _DEADLINE, default="5", metavar="seconds"),
-    ignored_option("shell_timeout", "second", _DEADLINE, default="3", metavar="seconds"),
+    ignored_option("login_timeout", "second", _ONE_DEADLINE_REASON, default="5", metavar="seconds"),
+    ignored_option("shell_timeout", "second", _ONE_DEADLINE_REASON, default="3", metavar="seconds"),
     ignored_option("disable_timeout", "string", "the action always has a deadline",
                    metavar="true/false", empty=True),
     ignored_option("stonith_status_sleep", "second", "the power state is read every 0.05 to 1 s",
@@ -214,7 +214,7 @@ class FenceSettings:
         """Parse the values.
 
         texts: the raw values by option name.
-        hide: called with every secret, to keep it out of all messages.
+        hide: called with each secret, so that the log can mask it in all messages.
         """
         self.nodename = nodename
         self.problems: list[str] = []

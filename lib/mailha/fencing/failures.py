@@ -3,7 +3,8 @@
 
 All of them result in exit code 1. Pacemaker also reads the reason, and treats any reason that
 contains "timed out" or "timeout" as a timeout (st_actions.c). So only FenceTimedOut should use
-these words. run.py rewords them in other errors, for example in a quoted reply.
+these words. run.py replaces them in other errors, where they can occur in a quoted reply of the
+BMC.
 """
 
 from __future__ import annotations

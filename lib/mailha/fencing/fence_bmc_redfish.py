@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """fence_bmc_redfish: control a node's power through Redfish, for BMCs that have IPMI disabled.
 
-The options are those of fence_redfish, so existing definitions keep working. Two options are new,
-because fence_redfish either rejects self-signed certificates or accepts any certificate.
+The options are those of fence_redfish, so existing definitions keep working. fence_redfish either
+rejects a self-signed certificate or accepts any certificate, so this agent adds two options to
+verify one: certificate_sha256 and ca_file.
 
-Only the PowerState of the ComputerSystem shows whether a node is off. OpenBMC has reported a
-chassis as on while its host was off, and the response to a command only confirms that the BMC
-received it. The agent sends ForceOff and On (DMTF DSP0266), because a hung node ignores a graceful
-shutdown, and a restart or a power cycle cannot be verified.
+Only the PowerState of the ComputerSystem shows whether a node is off. The state of the chassis does
+not: OpenBMC has reported a chassis as on while its host was off. Nor does the response to a
+command, which only confirms that the BMC received it.
+
+The agent sends ForceOff and On (DMTF DSP0266), because a hung node ignores a graceful shutdown, and
+a restart or a power cycle cannot be verified.
 """
 
 from __future__ import annotations
@@ -31,12 +34,12 @@ RESET = "#ComputerSystem.Reset"
 STATES = {"Off": False, "On": True, "PoweringOn": True, "PoweringOff": True, "Paused": True}
 """Maps each standard PowerState to True if the node might still write to its disks."""
 
-REDIRECTS = 3
+MAX_REDIRECTS = 3
 """Maximum number of redirects to follow. iLO redirects to the same URI with a trailing slash."""
 
-MAX_MESSAGE = 160
+MAX_MESSAGE_LENGTH = 160
 
-_CHECKED = "the certificate is always checked; set certificate_sha256"
+_ALWAYS_CHECKED_REASON = "the certificate is always checked; set certificate_sha256"
 
 
 def _parse_host(text: str) -> str:
@@ -77,8 +80,8 @@ OPTIONS = (
     FenceOption("redfish_uri", "string", "URI of the Redfish service on the BMC",
                 obsoletes=("redfish-uri",), default="/redfish/v1", check=_parse_uri, metavar="uri"),
     ignored_option("ssl", "boolean", "every request is encrypted", flag="z", default="1"),
-    ignored_option("ssl_secure", "boolean", _CHECKED),
-    ignored_option("ssl_insecure", "boolean", _CHECKED),
+    ignored_option("ssl_secure", "boolean", _ALWAYS_CHECKED_REASON),
+    ignored_option("ssl_insecure", "boolean", _ALWAYS_CHECKED_REASON),
     ignored_option("gnutlscli_path", "string", "gnutls-cli is not used",
                    default="/usr/bin/gnutls-cli", metavar="path", empty=True),
 )
@@ -107,7 +110,7 @@ class Redfish:
         uri = settings["systems_uri"] or f"{settings['redfish_uri'].rstrip('/')}/Systems"
         credentials = f"{self._user}:{self._password}".encode("utf-8", "surrogateescape")
         self._auth_headers = {"Authorization": "Basic " + base64.b64encode(credentials).decode()}
-        self._session = ""
+        self._session_uri = ""
         self._is_authenticated = False
         try:
             self._uri = uri
@@ -122,7 +125,7 @@ class Redfish:
         except BaseException:
             self.close()
             raise
-        self._is_fresh = True
+        self._has_unused_reading = True     # the first is_on() uses the system that was just read
 
     def poll_power(self) -> bool | None:
         """Return None, because reading the state would delay the power command too much."""
@@ -130,9 +133,9 @@ class Redfish:
 
     def is_on(self) -> bool:
         """Read the power state from the device; return True if it is on."""
-        if not self._is_fresh:
+        if not self._has_unused_reading:
             self._system = self._read(self._uri)
-        self._is_fresh = False
+        self._has_unused_reading = False
         state = self._system.get("PowerState")
         if not isinstance(state, str) or state not in STATES:
             raise BadResponse(f"{self._name} does not report the power state: PowerState of "
@@ -141,7 +144,7 @@ class Redfish:
 
     def set_power(self, on: bool) -> None:
         """Send one power-on or power-off command."""
-        self._is_fresh = False
+        self._has_unused_reading = False
         target = _lookup(self._system, "Actions", RESET, "target")
         if not isinstance(target, str):
             raise PowerCommandRefused(
@@ -157,21 +160,21 @@ class Redfish:
         if response.status in (400, 409):
             # iDRAC replies 409, and iLO 400, if the node is already in the requested state.
             reset_types = self._reset_types()
-            offered = f"; it offers {', '.join(reset_types)}" \
+            offer_text = f"; it offers {', '.join(reset_types)}" \
                 if reset_types and reset_type not in reset_types else ""
             raise PowerCommandRefused(
-                f"{self._name} refused {reset_type}: {_error_text(response)}{offered}",
-                remedy="power the node off by other means" if offered else "",
-                maybe_done=not offered)
+                f"{self._name} refused {reset_type}: {_error_text(response)}{offer_text}",
+                remedy="power the node off by other means" if offer_text else "",
+                maybe_done=not offer_text)
         raise self._failure(response, f"refused {reset_type}")
 
     def close(self) -> None:
         """Log out, because a BMC allows only a few sessions."""
         self._connection.begin_closing()
-        session, self._session = self._session, ""
+        session, self._session_uri = self._session_uri, ""
         try:
             if session:
-                self._follow("DELETE", session, None, self._auth_headers)
+                self._request_with_redirects("DELETE", session, None, self._auth_headers)
         except FencingFailed:
             pass            # the action already has its result, and the session will expire
         finally:
@@ -188,28 +191,28 @@ class Redfish:
             raise self._failure(response, f"refused GET {uri}")
         self._is_authenticated = True
         if not response.body:
-            # A gateway to Intel AMT does this for up to 25 s after the power state changes.
+            # A gateway to Intel AMT sends empty responses for up to 25 s after a power change.
             raise BadResponse(f"{self._name} sent an empty or invalid response for {uri}")
         return response.body
 
     def _request(self, method: str, uri: str,
                  content: dict[str, str] | None = None) -> RedfishResponse:
         """Send a request and return the response. Create a session if the service needs one."""
-        response = self._follow(method, uri, content, self._auth_headers)
+        response = self._request_with_redirects(method, uri, content, self._auth_headers)
         if response.status == 401 and "Authorization" in self._auth_headers \
                 and not self._is_authenticated \
                 and "basic" not in response.headers.get("WWW-Authenticate", "").lower():
-            # A service that accepts Basic authentication announces it, unless that is disabled
-            # (HTTPBasicAuth in its AccountService). If it does announce it, the password was
-            # wrong, and a second attempt could lock the account.
+            # A service that accepts Basic authentication announces it in WWW-Authenticate. This one
+            # does not (see HTTPBasicAuth in its AccountService), so try a session. After a 401 that
+            # does announce it, the password is wrong, and a second attempt could lock the account.
             self._log_in()
-            response = self._follow(method, uri, content, self._auth_headers)
+            response = self._request_with_redirects(method, uri, content, self._auth_headers)
         return response
 
-    def _follow(self, method: str, uri: str, content: dict[str, str] | None,
-                headers: dict[str, str]) -> RedfishResponse:
+    def _request_with_redirects(self, method: str, uri: str, content: dict[str, str] | None,
+                                headers: dict[str, str]) -> RedfishResponse:
         """Send a request and follow redirects, but only on this BMC."""
-        for _ in range(REDIRECTS + 1):
+        for _ in range(MAX_REDIRECTS + 1):
             response = self._connection.request(method, uri, content, headers)
             if response.status not in (301, 302, 307, 308):
                 return response
@@ -219,12 +222,12 @@ class Redfish:
 
     def _log_in(self) -> None:
         """Create a session on the BMC. Raises FencingFailed."""
-        response = self._follow(
+        response = self._request_with_redirects(
             "POST", SESSIONS, {"UserName": self._user, "Password": self._password}, {})
         token = response.headers.get("X-Auth-Token")
         if response.status in (200, 201) and token:
             self._auth_headers = {"X-Auth-Token": token}
-            self._session = urlsplit(response.headers.get("Location", "")).path \
+            self._session_uri = urlsplit(response.headers.get("Location", "")).path \
                 or str(response.body.get("@odata.id", ""))
         elif response.status >= 500:
             raise self._failure(response, f"cannot create a session for {self._user_label}")
@@ -239,7 +242,7 @@ class Redfish:
         if not uris:
             raise BadResponse(f"{self._name} lists no system at {self._uri}")
         if len(uris) > 1 or "Members@odata.nextLink" in collection:
-            # Setup recognizes "has several systems" (steps/bmc.py).
+            # Keep the words "has several systems": steps/bmc.py searches for them.
             raise FencingFailed(f"{self._name} has several systems: {_shorten(', '.join(uris))}",
                                 remedy="set systems_uri to this node's system")
         return uris[0]
@@ -300,7 +303,7 @@ def _lookup(value: Any, *names: str | int) -> Any:
 def _shorten(value: Any) -> str:
     """Format a value from the BMC for a message: on one line, and truncated if it is long."""
     text = " ".join(str(value).split()).rstrip(".")
-    return text if len(text) <= MAX_MESSAGE else text[:MAX_MESSAGE] + "..."
+    return text if len(text) <= MAX_MESSAGE_LENGTH else text[:MAX_MESSAGE_LENGTH] + "..."
 
 
 AGENT = FenceAgent(

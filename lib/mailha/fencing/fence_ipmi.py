@@ -2,8 +2,9 @@
 """fence_ipmi: control a node's power through IPMI 2.0 over LAN.
 
 It replaces fence_ipmilan. Each option of that agent has the same meaning here or is declared to
-have no effect. Only the 'target' option is rejected: this agent does not support bridging, so it
-would power off the wrong node.
+have no effect. Only the 'target' option is rejected. It asks the BMC to forward (bridge) a request
+to another controller. This agent cannot do that, and ignoring the option would power off the wrong
+node.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ from mailha.fencing.failures import FencingFailed, InvalidOption
 MAX_USER = 16
 MAX_PASSWORD = 20
 MAX_KEY = 20
-"""Maximum lengths in bytes, according to IPMI 2.0 (22.28, 22.30 and 13.31)."""
+"""Maximum lengths in bytes of the user name, the password and the BMC key (Kg), according to
+sections 22.28, 22.30 and 13.31 of IPMI 2.0."""
 
-_NO_TOOL = "ipmitool is not used"
+_NO_IPMITOOL_REASON = "ipmitool is not used"
 _ALWAYS_2_0 = "IPMI 2.0 is always used"
 
 
@@ -55,12 +57,15 @@ OPTIONS = (
     ignored_option("auth", "select", _ALWAYS_2_0, flag="A", choices=("md5", "password", "none")),
     FenceOption("target", "string", "Rejected, because bridged requests are not supported",
                 check=_reject_target, metavar="targetaddress"),
-    ignored_option("ipmitool_path", "string", _NO_TOOL, default="/usr/bin/ipmitool", metavar="path",
+    ignored_option("ipmitool_path", "string", _NO_IPMITOOL_REASON, default="/usr/bin/ipmitool",
+                   metavar="path",
                    empty=True),
-    ignored_option("ipmitool_timeout", "string", _NO_TOOL, default="2", metavar="seconds",
+    ignored_option("ipmitool_timeout", "string", _NO_IPMITOOL_REASON, default="2",
+                   metavar="seconds",
                    empty=True),
-    ignored_option("use_sudo", "boolean", _NO_TOOL, obsoletes=("sudo",)),
-    ignored_option("sudo_path", "string", _NO_TOOL, default="/usr/bin/sudo", metavar="path",
+    ignored_option("use_sudo", "boolean", _NO_IPMITOOL_REASON, obsoletes=("sudo",)),
+    ignored_option("sudo_path", "string", _NO_IPMITOOL_REASON, default="/usr/bin/sudo",
+                   metavar="path",
                    empty=True),
 )
 """The options that are specific to this agent or differ from the common ones."""

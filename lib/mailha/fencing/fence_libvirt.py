@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """fence_libvirt: control a virtual machine's power with virsh on its KVM host, over SSH.
 
-fence_virsh treats every unknown reply as "off" and then sends no command. That happens with a
-localized virsh, and with a virtual machine that is shutting down or suspended and might still write
-to its disks. This agent always sends the command, runs virsh in the C locale, and accepts only one
-state as off.
+fence_virsh treats every unknown reply as "off" and then sends no command. The reply is unknown to
+it if virsh is localized, or if the virtual machine is shutting down or suspended and might still
+write to its disks. This agent always sends the command, runs virsh in the C locale, and accepts
+only the state "shut off" as off.
 
-A virtual machine that its host has saved is also reported as "shut off", but it would resume with
-its disks still mounted. So it counts as on until its saved state is removed.
+A virtual machine whose memory the host has saved (virsh managedsave) is also reported as "shut
+off", but it would resume with its disks still mounted. So it counts as on until its saved state is
+removed.
 """
 
 from __future__ import annotations
@@ -163,12 +164,12 @@ class Libvirt:
         if self._settings["use_sudo"]:
             virsh = f"{shlex.quote(self._settings['sudo_path'])} -n virsh"
         guest = f" -- {shlex.quote(self._guest)}" if self._guest else ""
-        remote = "; ".join(f"LC_ALL=C {virsh} --connect qemu:///system {command}{guest}"
-                           for command in commands)
+        remote_command = "; ".join(f"LC_ALL=C {virsh} --connect qemu:///system {command}{guest}"
+                                   for command in commands)
         try:
             result = subprocess.run(
                 [*ssh.command(self._settings, deadline.contact_time_left()
-                              or deadline.time_left()), remote],
+                              or deadline.time_left()), remote_command],
                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                 env=ssh.ENVIRONMENT, timeout=deadline.time_left())
         except subprocess.TimeoutExpired:
@@ -179,7 +180,7 @@ class Libvirt:
         stderr = ssh.terminal_text(result.stderr)
         if result.returncode == SSH_FAILED:
             raise ssh.login_error(stderr, self._settings)
-        # stderr also contains ssh's login messages.
+        # stderr also contains ssh's login messages, so pick out the errors of virsh.
         errors = [line for line in stderr.splitlines() if line.startswith("error:")]
         output = ssh.terminal_text(result.stdout) if not result.returncode \
             else " ".join(errors) or ssh.last_message(stderr)

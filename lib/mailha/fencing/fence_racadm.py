@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """fence_racadm: control a Dell server's power with racadm on its iDRAC, over SSH.
 
-This agent is for sites that disable IPMI because it gives a password hash to any client. The
+This agent is for sites that disable IPMI because IPMI gives a password hash to any client. The
 options are those of fence_drac5, so existing definitions keep working.
 
 The power command and all the readings that verify it use a single interactive session, which iDRAC
-6 to 9 all provide over SSH. `ssh HOST racadm ...` would log in for every command, so two readings
-would never come from the same session.
+6 to 9 all provide over SSH. `ssh HOST racadm ...` would log in for every command, but a power-off
+counts as verified only after two readings in the same session.
 
 Replies are matched strictly. A reading needs exactly one line that reports the power state. The
 rest of the output is never searched for the word "OFF".
@@ -25,16 +25,18 @@ from mailha.fencing.failures import (BadResponse, FencingFailed, InvalidOption, 
 from mailha.fencing.shell import MISSING, Shell
 
 CHASSIS = "DRAC CMC"
-"""The drac_version of a chassis controller (CMC). With this value, plug names the module."""
+"""The drac_version of a blade chassis controller (CMC). With this value, the plug option names the
+server in the chassis, which Dell calls a module."""
 
 _STATES = {"on": True, "off": False, "powering on": True, "powering off": True}
 """Maps the output of serveraction powerstatus, in lower case, to True if the power is on. "powering
 off" counts as on, because the node might still write to its disks."""
 
-_SERVER = re.compile(r"server power status *: *(on|off|powering on|powering off)\.?", re.IGNORECASE)
-_MODULE = re.compile(r"(?:server power status *: *)?(on|off|powering on|powering off)\.?",
-                     re.IGNORECASE)
-"""The status lines of an iDRAC (_SERVER) and a CMC (_MODULE). A CMC may print only the state."""
+_IDRAC_STATUS = re.compile(r"server power status *: *(on|off|powering on|powering off)\.?",
+                           re.IGNORECASE)
+_CMC_STATUS = re.compile(r"(?:server power status *: *)?(on|off|powering on|powering off)\.?",
+                         re.IGNORECASE)
+"""Unlike an iDRAC, a CMC may print only the state."""
 
 _ALREADY = re.compile(r"\balready\b[^\n]{0,200}\b(?:on|off)\b|present state|"
                       r"current (?:power )?state", re.IGNORECASE)
@@ -42,8 +44,9 @@ _PRIVILEGE = re.compile(r"privilege|permission|not (?:authori[sz]ed|permitted|al
                         r"access (?:is )?denied", re.IGNORECASE)
 _DONE = re.compile(r"\bsuccess|\binitiated\b", re.IGNORECASE)
 _NOT_DONE = re.compile(r"\berror\b|\bfail|\bdenied\b|\bnot success", re.IGNORECASE)
-_UNKNOWN = re.compile(r"\binvalid\b|\bspecify\b|\bunknown\b|\bnot (?:recognized|found|supported)\b",
-                      re.IGNORECASE)
+_UNKNOWN_COMMAND = re.compile(r"\binvalid\b|\bspecify\b|\bunknown\b|"
+                              r"\bnot (?:recognized|found|supported)\b",
+                              re.IGNORECASE)
 """Matches the reply to an unknown command or module. A retry does not help in this case."""
 
 _REFUSED = re.compile(r"\bERROR\b|\bRAC\d{3,4}\b|\bfail|\binvalid\b|\bunable\b|\bcannot\b|"
@@ -64,7 +67,7 @@ def _parse_prompt(text: str) -> str:
 
 def _parse_module(text: str) -> str:
     name = text.strip()
-    # "all" and "switch-1" are modules too, and this agent acts on one server only.
+    # A CMC also accepts "all" and "switch-1" as modules, but this agent acts on one server only.
     if not re.fullmatch(r"server-[1-9][0-9]?[a-d]?", name):
         raise Invalid(f"{quote_value(text)} is not a server in a chassis, expected a name such as "
                       "server-1 or server-12b")
@@ -150,7 +153,7 @@ class Racadm:
         self._settings = settings
         self._address = settings.address()
         self._module = module(settings)
-        self._status = _MODULE if self._module else _SERVER
+        self._status_pattern = _CMC_STATUS if self._module else _IDRAC_STATUS
         self._shell = Shell(settings)
 
     def poll_power(self) -> bool | None:
@@ -160,7 +163,8 @@ class Racadm:
     def is_on(self) -> bool:
         """Read the power state from the iDRAC; return True if it is on. Raises FencingFailed."""
         output = self._serveraction("powerstatus")
-        states = [match[1].lower() for match in map(self._status.fullmatch, output.split("\n"))
+        states = [match[1].lower()
+                  for match in map(self._status_pattern.fullmatch, output.split("\n"))
                   if match]
         if len(states) == 1:
             return _STATES[states[0]]
@@ -170,7 +174,7 @@ class Racadm:
                               f"{self._quoted(output)}")
         reply = self._quoted(output) if output else "nothing"
         raise BadResponse(f"{self._address} did not report the power state: it replied {reply}",
-                          transient=not _UNKNOWN.search(output),
+                          transient=not _UNKNOWN_COMMAND.search(output),
                           remedy="check that the BMC is a Dell iDRAC; for a chassis controller, "
                                  "set module")
 
@@ -180,18 +184,18 @@ class Racadm:
         An acknowledgement only proves that the command has arrived.
         """
         output = self._serveraction("powerup" if on else "powerdown")
-        is_already = _ALREADY.search(output)
-        if not is_already:
+        is_already_done = _ALREADY.search(output)
+        if not is_already_done:
             if _DONE.search(output) and not _NOT_DONE.search(output):
                 return
             self._raise_known_error(output)
-        if is_already or _REFUSED.search(output):
-            # Not every firmware prints "already", so read the power state after any refusal.
+        if is_already_done or _REFUSED.search(output):
+            # Not every firmware prints "already", so after any refusal the caller reads the state.
             raise PowerCommandRefused(
                 f"{self._address} refused the power command: {self._quoted(output)}",
                 maybe_done=True)
-        # Older DRACs print nothing on success (DRAC 4 User's Guide, serveraction). An unknown reply
-        # is also not an error here, because the caller reads the power state next.
+        # An empty or unknown reply is not an error, because the caller reads the power state next.
+        # Older DRACs print nothing on success (DRAC 4 User's Guide, serveraction).
 
     def close(self) -> None:
         """Log out. Never raises, and takes less than a second."""

@@ -25,12 +25,12 @@ from mailha.fencing.failures import (BadResponse, BmcUnreachable, InvalidOption,
 PORT = 443
 
 RESPONSE_TIMEOUT = 10.0
-"""Timeout in seconds once the BMC has responded. Many BMCs take one or two seconds to reply."""
+"""Timeout in seconds for each response after the BMC's first. Many BMCs take one or two seconds."""
 
 CLOSE_TIMEOUT = 0.9
 """Timeout in seconds for the whole logout."""
 
-MAX_RESPONSE = 1 << 20
+MAX_RESPONSE_BYTES = 1 << 20
 """Maximum size of a response in bytes. A ComputerSystem resource is a few tens of kilobytes."""
 
 IGNORE_DATES = 0x200000     # OpenSSL's X509_V_FLAG_NO_CHECK_TIME
@@ -64,7 +64,7 @@ class RedfishConnection:
         self._host, self._port = settings["ip"], settings["ipport"]
         self._deadline = settings.deadline
         self._fingerprints = settings["certificate_sha256"]
-        self._context = _context(settings["ca_file"], checked=not self._fingerprints)
+        self._context = _context(settings["ca_file"], verify_with_ca=not self._fingerprints)
         self._http = http.client.HTTPConnection(self._host.partition("%")[0], self._port)
         self._http.default_port = PORT
         self._http.auto_open = 0
@@ -92,7 +92,8 @@ class RedfishConnection:
                 if not was_open:
                     raise
                 return self._exchange(method, path, data, headers)
-        except BaseException as error:      # signals too: a pending request blocks the connection
+        except BaseException as error:
+            # Close even after a signal: an unanswered request would block the next one, the logout.
             self._http.close()
             raise self._failure(error, f"{method} {path}") from None
 
@@ -122,8 +123,8 @@ class RedfishConnection:
         """Return the timeout for the next response. Raises FenceTimedOut."""
         if self._close_deadline:
             return max(0.01, self._close_deadline - time.monotonic())
-        contact = 0.0 if self._has_responded else self._deadline.contact_time_left()
-        return min(self._deadline.time_left(), contact or RESPONSE_TIMEOUT)
+        contact_timeout = 0.0 if self._has_responded else self._deadline.contact_time_left()
+        return min(self._deadline.time_left(), contact_timeout or RESPONSE_TIMEOUT)
 
     def _exchange(self, method: str, path: str, data: bytes | None,
                   headers: Mapping[str, str]) -> RedfishResponse:
@@ -132,7 +133,7 @@ class RedfishConnection:
         self._http.sock.settimeout(self._timeout())
         self._http.request(method, path, data, dict(headers))
         response = self._http.getresponse()
-        text = response.read(MAX_RESPONSE + 1)
+        text = response.read(MAX_RESPONSE_BYTES + 1)
         if not response.isclosed():     # truncated, or larger than any expected response
             self._http.close()
         self._has_responded = True
@@ -165,7 +166,7 @@ class RedfishConnection:
             return context.wrap_socket(tcp_socket, server_hostname=self._host.partition("%")[0])
         except ssl.SSLCertVerificationError as error:
             tcp_socket.close()
-            with self._connect_tls(_context(None, checked=False)) as tls_socket:
+            with self._connect_tls(_context(None, verify_with_ca=False)) as tls_socket:
                 fingerprint = _fingerprint(tls_socket)
             raise WrongKey(
                 f"cannot verify the certificate of {self._name} ({error.verify_message}), which "
@@ -204,13 +205,13 @@ class RedfishConnection:
                              remedy="check ip, ipport, and that Redfish is enabled on the BMC")
 
 
-def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
+def _context(ca_file: str | None, *, verify_with_ca: bool) -> ssl.SSLContext:
     """Return the TLS context. Raises InvalidOption."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     # Python's default list omits ciphers such as AES256-SHA, and some current BMCs offer no others.
     context.set_ciphers("DEFAULT")
-    if not checked:
+    if not verify_with_ca:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         return context

@@ -8,8 +8,10 @@ ignores it.
 
 Within a session, a request is retransmitted quickly, because the response to any copy is valid. A
 login step is retransmitted slowly: OpenBMC needs 0.6 s for a step, and each Open Session request
-uses up one of the BMC's few sessions. Section and table numbers refer to the IPMI 2.0
-specification.
+uses up one of the BMC's few sessions.
+
+Section and table numbers refer to the IPMI 2.0 specification. RAKP is its login handshake, which
+has four messages. The "console" is the client, that is, this agent.
 """
 
 from __future__ import annotations
@@ -42,10 +44,16 @@ LEVELS = {"callback": 1, "user": 2, "operator": 3, "administrator": 4}
 """Privilege levels (13.9)."""
 
 APPLICATION, CHASSIS = 0x06, 0x00
+"""Network functions, which are IPMI's groups of commands."""
+
 CAPABILITIES, SET_PRIVILEGE, CLOSE_SESSION = 0x38, 0x3b, 0x3c
+"""Commands of the APPLICATION function."""
+
 GET_STATUS, CONTROL = 0x01, 0x02
+"""Commands of the CHASSIS function."""
+
 OPEN, RAKP1, RAKP3 = 0x10, 0x12, 0x14
-"""Network functions, their commands, and the login payload types (the response is type + 1)."""
+"""The payload types of the login steps. The type of a response is that of its request plus 1."""
 
 BUSY = (0xc0, 0xc3, 0xc4, 0xce, 0xcf, 0xd0, 0xd1, 0xd2)
 """The completion codes for temporary conditions (table 5-2); see COMPLETION_CODES."""
@@ -66,14 +74,24 @@ COMPLETION_CODES = {
     0xff: "unspecified error"}
 """The descriptions of completion codes (table 5-2)."""
 
-BUSY_FOR, BUSY_PAUSE = 3.0, 0.2
-"""How long to keep retrying a request to a busy BMC, and the pause between attempts, in seconds."""
+BUSY_RETRY_TIME = 3.0
+"""Seconds to keep retrying a request to a busy BMC."""
 
-FIRST_INTERVAL, GROWTH, MAX_INTERVAL = 0.15, 1.5, 0.75
-"""The first retransmission interval in seconds, its growth factor, and its maximum."""
+BUSY_PAUSE = 0.2
+"""Seconds between two attempts while the BMC is busy."""
+
+FIRST_INTERVAL = 0.15
+"""Seconds before the first retransmission of a request."""
+
+INTERVAL_GROWTH = 1.5
+"""The factor by which the interval grows with each retransmission."""
+
+MAX_INTERVAL = 0.75
+"""The longest interval between two retransmissions, in seconds."""
 
 POLL_TIMEOUT = 0.1
-"""Timeout in seconds for reading the state before the first power command, which cannot wait."""
+"""Timeout in seconds for the reading before the first power-off command. It is short because the
+reading is only for the log and must not delay the command."""
 
 MAX_ATTEMPTS = 8
 """After this many unanswered transmissions (4 s), the session counts as lost. With 20 % packet loss
@@ -105,7 +123,7 @@ STATUS_CODES = {
 """The descriptions of the status codes that messages quote (table 13-15)."""
 
 SESSION_OPEN = bytes(8)
-"""Replaces a lost RAKP 4 message if the session has already responded to a request."""
+"""Stands in for a RAKP 4 message that was lost although the session is open; see _login_step()."""
 
 KEEP_PRIVILEGE = bytes(1)
 """Request data that makes Set Session Privilege Level only query the current level (22.18)."""
@@ -180,7 +198,7 @@ class IpmiLogin:
                                 remedy="check username, and that the user may use IPMI over LAN; "
                                        "if the user is not an administrator, set privlvl=operator")
         if status == WRONG_PROOF:
-            # Setup recognizes "has another password for" (steps/bmc.py).
+            # Keep the words "has another password for": steps/bmc.py searches for them.
             return LoginRefused(f"wrong password: {self.name} has another password for "
                                 f"{self.user_label}", remedy="check password")
         return BadResponse(f"{self.name} refused the login: {cause}")
@@ -209,9 +227,9 @@ class IpmiSession:
         self._deadline = deadline
         self._round_trip = 0.0      # of the last request, in seconds
         self._console_id = self._bmc_id = b""
-        self._sequence = self._tag = self._sent = self._socket_errors = 0
-        self._established = self._lost = False
-        self._unanswered: set[int] = set()      # login steps that got no response at all
+        self._sequence = self._tag = self._packets_sent = self._socket_errors = 0
+        self._is_established = self._is_lost = False
+        self._unanswered_steps: set[int] = set()      # login steps that got no response at all
         self._connect()
         try:
             self._log_in()
@@ -228,11 +246,12 @@ class IpmiSession:
         Raises SessionLost, BmcUnreachable or FenceTimedOut.
         """
         # Stop before the deadline, because "busy" is a more useful reason than "timed out".
-        until = min(time.monotonic() + BUSY_FOR, self._deadline.end - 2 * BUSY_PAUSE)
+        until = min(time.monotonic() + BUSY_RETRY_TIME, self._deadline.end - 2 * BUSY_PAUSE)
         while True:
-            response = None if self._lost else self._request(function, command, data, MAX_ATTEMPTS)
+            response = None if self._is_lost else self._request(function, command, data,
+                                                                MAX_ATTEMPTS)
             if response is None:
-                self._lost = True
+                self._is_lost = True
                 raise SessionLost(f"{self._login.name} stopped responding during the session "
                                   f"({MAX_ATTEMPTS} requests without a response)")
             if response[0] not in BUSY or time.monotonic() >= until:
@@ -280,9 +299,9 @@ class IpmiSession:
     def close(self) -> None:
         """Close the session, because a BMC allows only a few. Never raises."""
         try:
-            if self._established:
-                self._established = False
-                self._request(APPLICATION, CLOSE_SESSION, self._bmc_id, 1 if self._lost else 2)
+            if self._is_established:
+                self._is_established = False
+                self._request(APPLICATION, CLOSE_SESSION, self._bmc_id, 1 if self._is_lost else 2)
         except (FencingFailed, OSError):
             pass            # the action already has its result, and the session will expire
         self._socket.close()
@@ -293,13 +312,14 @@ class IpmiSession:
         """Find the address at which the BMC responds, and query its capabilities."""
         addresses = values.resolve(self._login.host, self._login.port,
                                    max(1.0, self._deadline.contact_time_left()))
-        for remaining in range(len(addresses), 0, -1):
-            family, address = addresses[-remaining]
+        for addresses_left in range(len(addresses), 0, -1):
+            family, address = addresses[-addresses_left]
             self._socket_errors = 0
             try:
                 self._socket = socket.socket(family, socket.SOCK_DGRAM)
                 self._socket.connect(address)
-                self._get_capabilities(max(1.0, self._deadline.contact_time_left()) / remaining)
+                self._get_capabilities(max(1.0,
+                                           self._deadline.contact_time_left()) / addresses_left)
                 return
             except OSError as error:    # no IPv6 on this node, no route
                 failure: FencingFailed = self._unreachable(error)
@@ -310,28 +330,29 @@ class IpmiSession:
     def _get_capabilities(self, seconds: float) -> None:
         """Repeat Get Channel Authentication Capabilities until the BMC is ready."""
         start = time.monotonic()
-        wait, code, invalid = FIRST_INTERVAL, 0, 0
-        sent: dict[int, float] = {}
+        wait, busy_code, invalid_responses = FIRST_INTERVAL, 0, 0
+        send_times: dict[int, float] = {}
         while time.monotonic() < start + seconds:
             request = self._message(APPLICATION, CAPABILITIES, bytes([0x8e, self._login.level]))
-            sent[self._sequence] = time.monotonic()
+            send_times[self._sequence] = time.monotonic()
             self._send(bytes(9) + bytes([len(request)]) + request)
             for datagram in self._receive(min(wait, start + seconds - time.monotonic())):
                 response = _parse_response(datagram[14:], APPLICATION, CAPABILITIES)
                 if response is None or not response[0] and len(response[1]) < 4:
-                    invalid += 1
+                    invalid_responses += 1
                 elif response[0] in BUSY:
-                    code = response[0]
+                    busy_code = response[0]
                 elif response[0] or not (response[1][1] & 0x80 and response[1][3] & 0x02):
                     raise NoCommonCipher(f"{self._login.name} supports only IPMI 1.5, which is "
                                          "insecure", remedy="enable IPMI 2.0 (RMCP+) on the BMC")
                 else:
-                    self._round_trip = time.monotonic() - sent.get(datagram[18] >> 2, start)
+                    self._round_trip = time.monotonic() - send_times.get(datagram[18] >> 2, start)
                     return
-            wait = min(wait * GROWTH, MAX_INTERVAL)
-        if code:
-            raise BadResponse(f"{self._login.name} does not accept logins: {describe_code(code)}")
-        if invalid:
+            wait = min(wait * INTERVAL_GROWTH, MAX_INTERVAL)
+        if busy_code:
+            raise BadResponse(
+                f"{self._login.name} does not accept logins: {describe_code(busy_code)}")
+        if invalid_responses:
             raise BadResponse(f"{self._login.name} responds, but not with IPMI 2.0",
                               remedy="check that ip and ipport point to the BMC")
         raise NoResponse(f"{self._login.name} did not respond within {seconds:.1f} s",
@@ -346,22 +367,23 @@ class IpmiSession:
             self._suite = suite = SUITES[suites[0]]
             offer = (suite.authentication, suite.integrity, 1)
             console_id = self._console_id = os.urandom(4)
-            self._repeated = False
-            open_response = self._step(OPEN, console_id + b"".join(
+            self._was_retransmitted = False
+            open_response = self._login_step(OPEN, console_id + b"".join(
                 struct.pack("BxxBB3x", kind, 8, number) for kind, number in enumerate(offer)), 36)
             if open_response is None:
                 continue
             if open_response[1] in NO_RESOURCES:
                 raise login.refused(open_response[1])
             if open_response[1] or tuple(open_response[16:33:8]) != offer:
-                # Ignore the status: Supermicro BMCs report "invalid role" for a disabled suite.
+                # Try the next suite whatever the status says, because Supermicro BMCs report
+                # "invalid role" for a disabled suite.
                 if len(suites) > 1:
                     del suites[0]
                     continue
                 raise login.refused(open_response[1]) if open_response[1] in LEVEL_REFUSED else \
                     login.no_common_suite()
             bmc_id, console_random = open_response[8:12], os.urandom(16)
-            rakp2 = self._step(
+            rakp2 = self._login_step(
                 RAKP1, bmc_id + console_random + role_and_user[:1] + bytes(2) + role_and_user[1:],
                 40 + suite.hash().digest_size)
             if rakp2 is None or rakp2[1] in INVALID_SESSION:
@@ -381,53 +403,55 @@ class IpmiSession:
             self._bmc_id = bmc_id
             self._integrity_key, self._encryption_key = (self._digest(key, bytes([number]) * 20)
                                                          for number in (1, 2))
-            rakp4 = self._step(
+            rakp4 = self._login_step(
                 RAKP3, bmc_id + self._digest(password, bmc_random + console_id + role_and_user),
                 8 + suite.length)
             # After a retransmission, the BMC may have answered one copy of the request but kept the
-            # state that belongs to the other.
-            if rakp4 is None or rakp4[1] in INVALID_SESSION or rakp4[1] and self._repeated:
+            # state that belongs to the other. A refusal then proves nothing, so start again.
+            if rakp4 is None or rakp4[1] in INVALID_SESSION or rakp4[1] and self._was_retransmitted:
                 continue
             if rakp4[1]:
                 raise login.refused(rakp4[1])
             if rakp4 != SESSION_OPEN and rakp4[8:] != self._digest(
                     key, console_random + bmc_id + guid)[:suite.length]:
                 raise login.wrong_key()
-            self._established = True
+            self._is_established = True
             return
         raise SessionLost(f"{login.name} dropped the session during each of {MAX_LOGINS} logins")
 
-    def _step(self, kind: int, body: bytes, min_length: int) -> bytes | None:
+    def _login_step(self, kind: int, body: bytes, min_length: int) -> bytes | None:
         """Send one login message. Return the response, or None if the login must be restarted.
 
         For RAKP 1, only the response to the last transmission is valid, because the BMC may choose
-        a new random number each time. A BMC accepts RAKP 3 only once. If only its response was
-        lost, the session is open and the BMC answers requests in it. Such an answer authenticates
-        the BMC just as well, and SESSION_OPEN is returned.
+        a new random number each time.
+
+        A BMC accepts RAKP 3 only once, so a retransmission does not help if the response (RAKP 4)
+        was lost. But the session is then open, so a request is tried in it. An answer authenticates
+        the BMC just as well as RAKP 4, and SESSION_OPEN is returned.
         """
-        sent: dict[int, float] = {}
+        send_times: dict[int, float] = {}
         last_response = None
         for _ in range(STEP_ATTEMPTS):
             self._tag = (self._tag + 1) & 0xff
-            sent[self._tag] = time.monotonic()
+            send_times[self._tag] = time.monotonic()
             message = bytes([self._tag, 0, 0, 0]) + body
             self._send(struct.pack("<BB8xH", 6, kind, len(message)) + message)
             for datagram in self._receive(max(STEP_INTERVAL, 2 * self._round_trip)):
                 response = datagram[16:]
-                if datagram[5] == kind + 1 and response[0] in sent \
+                if datagram[5] == kind + 1 and response[0] in send_times \
                         and (response[1] or len(response) >= min_length):
                     last_response = response
-                    self._round_trip = time.monotonic() - sent[response[0]]
+                    self._round_trip = time.monotonic() - send_times[response[0]]
                     if kind != RAKP1 or response[0] == self._tag:
                         break
             if last_response is not None:
-                self._unanswered.discard(kind)
-                self._repeated = self._repeated or len(sent) > 1
+                self._unanswered_steps.discard(kind)
+                self._was_retransmitted = self._was_retransmitted or len(send_times) > 1
                 return last_response
             if kind == RAKP3 and self._request(APPLICATION, SET_PRIVILEGE, KEEP_PRIVILEGE, 1):
                 return SESSION_OPEN
-        if kind not in self._unanswered:
-            self._unanswered.add(kind)
+        if kind not in self._unanswered_steps:
+            self._unanswered_steps.add(kind)
             return None
         if kind == RAKP1:
             raise LoginRefused(f"{self._login.name} ignores the login of {self._login.user_label}",
@@ -438,7 +462,7 @@ class IpmiSession:
         """Raise the privilege level, because a new session starts at a lower one."""
         code, _ = self.request(APPLICATION, SET_PRIVILEGE, bytes([self._login.level]))
         if code in (0x80, 0x81) and self._login.level == LEVELS["administrator"]:
-            # Some BMCs accept a level during the login and refuse it here.
+            # Some BMCs accept a level during the login and refuse it here. Operator is enough.
             code, _ = self.request(APPLICATION, SET_PRIVILEGE, bytes([LEVELS["operator"]]))
         if code in BUSY:
             raise BadResponse(f"{self._login.name} does not accept logins: {describe_code(code)}")
@@ -462,7 +486,7 @@ class IpmiSession:
                     if attempt == 0:
                         self._round_trip = time.monotonic() - start
                     return response
-            wait = min(wait * GROWTH, MAX_INTERVAL)
+            wait = min(wait * INTERVAL_GROWTH, MAX_INTERVAL)
         return None
 
     def _message(self, function: int, command: int, data: bytes) -> bytes:
@@ -474,12 +498,12 @@ class IpmiSession:
 
     def _encrypt(self, message: bytes) -> bytes:
         """Return the encrypted and signed session packet for a message (13.28, 13.29)."""
-        self._sent += 1
+        self._packets_sent += 1
         padding = -(len(message) + 1) % 16
         iv = os.urandom(16)
         message += bytes(range(1, padding + 1)) + bytes([padding])
         body: bytes = iv + self._cipher(iv).encryptor().update(message)
-        packet = struct.pack("<BB4sIH", 6, 0xc0, self._bmc_id, self._sent, len(body)) + body
+        packet = struct.pack("<BB4sIH", 6, 0xc0, self._bmc_id, self._packets_sent, len(body)) + body
         padding = -(len(packet) + 2) % 4
         packet += b"\xff" * padding + bytes([padding, 7])
         return packet + self._digest(self._integrity_key, packet)[:self._suite.length]

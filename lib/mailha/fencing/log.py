@@ -17,11 +17,12 @@ from mailha.agent.output import Output
 
 HIDDEN = "(secret)"
 
-_MIN_SECRET = 4
-_LONG_SECRET = 8
-"""Lengths in characters. A secret shorter than _MIN_SECRET is not masked, because that would garble
-every message. A secret shorter than _LONG_SECRET is masked only as a whole word, because
-"(secret)istrator" would reveal the password."""
+_MIN_SECRET_LENGTH = 4
+"""A secret with fewer characters is not masked, because that would garble every message."""
+
+_LONG_SECRET_LENGTH = 8
+"""A secret with fewer characters is masked only as a whole word. Otherwise "(secret)istrator" would
+reveal that the password is "admin"."""
 
 _WRITE_TIMEOUT = 1.0
 """Timeout in seconds for writing debug_file."""
@@ -48,7 +49,7 @@ class FenceLog(Output):
         # Terminal output shows invalid UTF-8 as \\xNN, so mask that form too.
         escaped = secret.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
         for text in (secret, secret.encode("utf-8", "backslashreplace").decode(), escaped):
-            if len(text) >= _MIN_SECRET and text not in self._secrets:
+            if len(text) >= _MIN_SECRET_LENGTH and text not in self._secrets:
                 self._secrets.append(text)
         self._secrets.sort(key=len, reverse=True)
 
@@ -57,14 +58,14 @@ class FenceLog(Output):
         self._print(self.one_line(text))
 
     def finding(self, level: str, text: str) -> None:
-        """Print one finding. crm classifies the lines by "ERROR: " and "WARNING: "."""
+        """Print one line with a level. crm classifies the lines by "ERROR: " and "WARNING: "."""
         self._print(f"{level}: {self.one_line(text)}")
 
     def one_line(self, text: str) -> str:
         """Return the text as one printable line of limited length, with all secrets masked."""
         for secret in self._secrets:
             pattern = re.escape(secret)
-            if len(secret) < _LONG_SECRET:
+            if len(secret) < _LONG_SECRET_LENGTH:
                 pattern = rf"(?<![^\W_]){pattern}(?![^\W_])"    # only as a whole word
             text = re.sub(pattern, HIDDEN, text)
         return super().one_line(text)

@@ -7,8 +7,8 @@ The metadata has three consumers:
   long description for a parameter.
 * pcs shows an option under its new name if the old name is "deprecated" and the new name
   "obsoletes" it.
-* Pacemaker passes the node name as plug because that parameter is listed, and uses only the listed
-  actions.
+* Pacemaker calls only the actions that the metadata lists. It passes the node name as plug, because
+  the metadata lists a parameter of that name.
 
 The "on" action has automatic="0", because power fencing needs no unfencing. The old option names
 are listed too, because crmsh and pcs reject any parameter that is not in the metadata.
@@ -23,9 +23,8 @@ from xml.etree.ElementTree import Element, SubElement
 import mailha
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 
-_COLUMN = 34
-_WIDTH = 100
-"""The column of the option descriptions in --help, and the maximum line length."""
+_DESCRIPTION_COLUMN = 34
+_HELP_WIDTH = 100
 
 
 def text(agent: FenceAgent) -> str:
@@ -37,8 +36,8 @@ def text(agent: FenceAgent) -> str:
     for option in agent.options:
         _add_parameter(parameters, option, option.name,
                        {"obsoletes": option.obsoletes[0]} if option.obsoletes else {})
-        for old in option.obsoletes:
-            _add_parameter(parameters, option, old, {"deprecated": "1"})
+        for old_name in option.obsoletes:
+            _add_parameter(parameters, option, old_name, {"deprecated": "1"})
     actions = SubElement(root, "actions")
     for name in ACTIONS:
         SubElement(actions, "action",
@@ -49,11 +48,11 @@ def text(agent: FenceAgent) -> str:
 
 
 def _add_parameter(parameters: Element, option: FenceOption, name: str,
-                   extra: dict[str, str]) -> None:
+                   extra_attributes: dict[str, str]) -> None:
     """Append an option under one of its names."""
     required = "1" if option.required and name == option.name else "0"
     parameter = SubElement(parameters, "parameter",
-                           {"name": name, "unique": "0", "required": required, **extra})
+                           {"name": name, "unique": "0", "required": required, **extra_attributes})
     SubElement(parameter, "getopt", {"mixed": form(option)})
     content = SubElement(parameter, "content", {"type": option.kind})
     if option.default is not None:
@@ -96,10 +95,12 @@ def _format_option(option: FenceOption) -> str:
     if option.default:
         remarks.append(f"default {option.default}")
     remark = f" ({'; '.join(remarks)})" if remarks else ""
-    head = f"  {form(option)}".ljust(_COLUMN - 1)
-    body = textwrap.fill(option.short + remark, _WIDTH, initial_indent=" " * _COLUMN,
-                         subsequent_indent=" " * _COLUMN)
-    return f"{head}\n{body}" if len(head) >= _COLUMN else head + body[_COLUMN - 1:]
+    head = f"  {form(option)}".ljust(_DESCRIPTION_COLUMN - 1)
+    body = textwrap.fill(option.short + remark, _HELP_WIDTH,
+                         initial_indent=" " * _DESCRIPTION_COLUMN,
+                         subsequent_indent=" " * _DESCRIPTION_COLUMN)
+    return f"{head}\n{body}" if len(head) >= _DESCRIPTION_COLUMN \
+        else head + body[_DESCRIPTION_COLUMN - 1:]
 
 
 def version(agent: FenceAgent) -> str:

@@ -3,8 +3,8 @@
 
 Pacemaker's delays (priority-fencing-delay, pcmk_delay_base) let the active node win. But Pacemaker
 waits for the full delay before it calls the agent, even if the other node has no power and there is
-no race. That delay accounted for 8 of the 16 seconds between a power cut and the first message
-delivered afterwards. The race_delay option provides the same delay, but ends it as soon as the BMC
+no race. In a measured failover, that delay took 8 of the 16 seconds from the power cut to the first
+delivered message. The race_delay option provides the same delay, but ends it as soon as the BMC
 reports that the other node is off.
 """
 
@@ -21,48 +21,50 @@ from mailha.node.machine import Machine
 QUERY_TIMEOUT = 3.0
 """Timeout in seconds for each Pacemaker query. A query normally takes less than 0.1 s."""
 
-PAUSE = 1.0
+READING_INTERVAL = 1.0
 """Seconds between two readings of a node that has power."""
 
-CONFIRM = 0.1
-"""Seconds before an "off" reading is repeated. This only ends the delay; the power-off is verified
-separately afterwards."""
+CONFIRMATION_INTERVAL = 0.1
+"""Seconds between an "off" reading and the reading that confirms it. The interval can be short
+because these readings only end the delay; the power-off is verified separately afterwards."""
 
 
 def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
     """Wait until this node may fence the target.
 
-    Returns immediately if the target is not a rival (see :func:`is_rival`). Otherwise it waits for
-    the given number of seconds, counted from the BMC's first response, or until the target is read
-    as off twice in one session.
+    Returns immediately unless the target is a rival, a node that should win the race (see
+    :func:`is_rival`). For a rival, it waits for the given number of seconds, counted from the BMC's
+    first response, or until the target is read as off twice in one session.
 
-    Raises FencingFailed if a rival's BMC is unreachable. When the network comes back, the rival
-    must fence first. Otherwise both nodes could be powered off, with no node left to power one on.
+    Raises FencingFailed if a rival's BMC is unreachable, so that the next attempt begins with the
+    delay again. Without the delay, both nodes could power each other off at the moment when the
+    network comes back, and no node would be left to power one on.
     """
     clock, pause = power.deadline.clock, power.deadline.pause
     end = math.inf
-    rival: bool | None = None
-    off_in_session = 0
+    target_is_rival: bool | None = None
+    session_of_off_reading = 0
     while clock() < end:
         try:
             is_on = power.is_on()
         except FencingFailed as failure:
-            if rival or is_rival(machine, target):
+            if target_is_rival or is_rival(machine, target):
                 if failure.transient or isinstance(failure, FenceTimedOut):
                     raise
                 pause(min(seconds, max(0.0, end - clock())))
             return      # the power command will report the error
         end = min(end, clock() + seconds)
         if is_on:
-            off_in_session = 0
-            rival = is_rival(machine, target) if rival is None else rival
-            if not rival:
+            session_of_off_reading = 0
+            target_is_rival = is_rival(machine,
+                                       target) if target_is_rival is None else target_is_rival
+            if not target_is_rival:
                 return
-        elif off_in_session == power.session:
+        elif session_of_off_reading == power.session:
             return
         else:
-            off_in_session = power.session
-        pause(max(0.0, min(PAUSE if is_on else CONFIRM, end - clock())))
+            session_of_off_reading = power.session
+        pause(max(0.0, min(READING_INTERVAL if is_on else CONFIRMATION_INTERVAL, end - clock())))
 
 
 def is_rival(machine: Machine, target: str) -> bool:
@@ -77,7 +79,7 @@ def is_rival(machine: Machine, target: str) -> bool:
         if pacemaker.node_states(machine, QUERY_TIMEOUT).get(target.lower()) in (
                 pacemaker.ONLINE, pacemaker.STOPPED):
             return False
-        local = pacemaker.own_name(machine, QUERY_TIMEOUT)
+        local_name = pacemaker.own_name(machine, QUERY_TIMEOUT)
         locations = pacemaker.status(machine, QUERY_TIMEOUT).places
         priorities = {
             resource.identifier: max(_parse_priority(value) for value in resource.meta("priority"))
@@ -89,7 +91,8 @@ def is_rival(machine: Machine, target: str) -> bool:
         return sum(priority for name, priority in priorities.items()
                    if node.lower() in map(str.lower, locations.get(name, ())))
 
-    return (-total_priority(target), target.lower()) < (-total_priority(local), local.lower())
+    return (-total_priority(target), target.lower()) < (-total_priority(local_name),
+                                                        local_name.lower())
 
 
 def _parse_priority(value: str | None) -> int:

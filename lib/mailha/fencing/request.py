@@ -6,9 +6,9 @@ meaning. stdin contains "name=value" lines, and "#" starts a comment. If an opti
 last value wins. "-" and "_" are equivalent in a name, double quotes around a value are removed, and
 an unknown name is ignored.
 
-There are two differences. First, spaces around a password are kept, whereas fencing.py strips the
-line. Second, when a line is ignored, only its name is logged, and only if it looks like an option
-name, because the line may be a mistyped password.
+There are two differences from fencing.py. First, spaces around a password are kept, whereas
+fencing.py strips the line. Second, an ignored line is never logged in full, because it may be a
+mistyped password. Only its name is logged, and only if that looks like an option name.
 
 The command line follows getopt(3): "--name=value", "--name value", "-nvalue", combined flags,
 unambiguous abbreviations, and "--".
@@ -23,14 +23,14 @@ from mailha.common import text_files
 from mailha.fencing.declaration import CONNECTION, FenceOption
 from mailha.fencing.failures import InvalidOption
 
-MAX_INPUT = 1 << 20
+MAX_INPUT_BYTES = 1 << 20
 """Maximum number of bytes on stdin."""
 
 NODENAME = "nodename"
 """The extra option in which Pacemaker passes the target node."""
 
 _NAME_CHARS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-")
-_MAX_NAME = 30
+_MAX_NAME_LENGTH = 30
 
 
 @dataclass
@@ -53,11 +53,12 @@ def read_all(descriptor: int) -> bytes:
     """Read all input. Raises InvalidOption if it is too large or cannot be read."""
     try:
         with open(descriptor, "rb", closefd=False) as stream:
-            content = stream.read(MAX_INPUT + 1)
+            content = stream.read(MAX_INPUT_BYTES + 1)
     except OSError as error:
         raise InvalidOption(f"cannot read stdin: {error.strerror}") from None
-    if len(content) > MAX_INPUT:
-        raise InvalidOption(f"stdin has more than {MAX_INPUT} bytes, expected name=value lines")
+    if len(content) > MAX_INPUT_BYTES:
+        raise InvalidOption(
+            f"stdin has more than {MAX_INPUT_BYTES} bytes, expected name=value lines")
     return content
 
 
@@ -80,8 +81,8 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> RawOptions:
         elif name == NODENAME:
             given.nodename = value.strip()
         else:
-            # A Base64 password also looks like a name, except that it has upper-case characters
-            # and nothing after its "=".
+            # A Base64 password on a line of its own also looks like "name=". So show the name only
+            # if it is in lower case and a value follows.
             if name == name.lower() and value.strip("= \t") and _looks_like_a_name(name):
                 given.unknown.append(name)
                 label = f"option {name}"
@@ -107,7 +108,8 @@ def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> 
         if argument == "--" or not argument.startswith("-") or argument == "-":
             rest = pending if argument == "--" else [argument]
             if rest:
-                # fence_ipmilan ignores such arguments, so "fence_ipmilan -a bmc off" reboots.
+                # Reject it. fence_ipmilan ignores it, so "fence_ipmilan -a bmc off" runs the
+                # default action, a reboot.
                 raise InvalidOption("unexpected argument on the command line (not shown, because "
                                     "it may be a password)", remedy="pass the action with -o")
         elif argument.startswith("--"):
@@ -115,7 +117,7 @@ def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> 
             option = _find_option(names, name)
             if option.takes_value and not equals:
                 value = _next_value(pending, f"--{name}")
-            # getopt rejects --lanplus=0, but the intent is clear.
+            # getopt rejects a value for a boolean (--lanplus=0). Accept it: the intent is clear.
             _store(given, option, value if option.takes_value or equals else "1")
         else:
             _parse_flags(given, argument, flags, pending)
@@ -200,4 +202,4 @@ def _next_value(pending: list[str], name: str) -> str:
 
 def _looks_like_a_name(text: str) -> bool:
     """Return True if the text looks like an option name, not a password, and is safe to show."""
-    return 0 < len(text) <= _MAX_NAME and _NAME_CHARS.issuperset(text)
+    return 0 < len(text) <= _MAX_NAME_LENGTH and _NAME_CHARS.issuperset(text)

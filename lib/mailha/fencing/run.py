@@ -52,7 +52,7 @@ def main(agent: FenceAgent) -> NoReturn:
                      begun=loading.start_time())
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, call.interrupt)
-    # An ignored SIGCHLD is inherited from the parent and would hide the exit status of children.
+    # The parent may have set SIGCHLD to "ignore", which would hide the exit status of our children.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     # Skip interpreter shutdown: it is not needed, and it could hang waiting for a thread.
     os._exit(call.perform())
@@ -81,7 +81,7 @@ class FenceCall:
         self._start = clock() if begun is None else begun
         self._phases = Phases(clock)
         self._alarm = ActionAlarm(self._timeout_error)
-        self._given = RawOptions()
+        self._raw_options = RawOptions()
         self._settings: FenceSettings | None = None
         self._action = ""
         self._result: int | BaseException | None = None
@@ -115,14 +115,14 @@ class FenceCall:
         self._set_result(FencingFailed(f"{self._action or 'the agent'} was interrupted by signal "
                                        f"{number} before it finished"))
         self._alarm.arm(2 * fencing_deadline.RESERVE)
-        # No handler up the stack treats this exception as an ordinary failure and continues.
+        # Use an exception that no retry loop can mistake for an ordinary failure of the BMC.
         raise KeyboardInterrupt
 
     def _set_result(self, result: int | BaseException) -> None:
         """Record the result (an exit code or an exception), unless one is already recorded.
 
-        Once the power has been read as off, the node is fenced, even if the power-on or the logout
-        fails afterwards.
+        The first result wins. Once the power has been read as off, the node is fenced, even if the
+        power-on or the logout fails afterwards.
         """
         if self._result is None:
             self._result = result
@@ -136,11 +136,11 @@ class FenceCall:
         else:
             self._alarm.arm(_STDIN_TIMEOUT)
         options = self._agent.options
-        self._given = request.from_arguments(self._arguments, options) if self._arguments \
+        self._raw_options = request.from_arguments(self._arguments, options) if self._arguments \
             else request.from_lines(request.read_all(0), options)
         if is_interactive:
             self._start = self._clock()     # the time spent typing does not count
-        texts = self._given.texts
+        texts = self._raw_options.texts
         for name, show in (("help", metadata.usage), ("version", metadata.version)):
             if texts.get(name, "0").lower() in ("1", "yes", "on", "true"):
                 return self._show(show(self._agent))
@@ -156,7 +156,7 @@ class FenceCall:
             return FAILED if checks.validate_all(self._agent, settings, self._log) else DONE
         settings.require()
         self._check_settings(settings)
-        return self._act(settings)
+        return self._act_on_bmc(settings)
 
     def _show(self, text: str) -> int:
         """Write a document to stdout. Raises errors.Failed if that fails."""
@@ -165,7 +165,7 @@ class FenceCall:
 
     def _load_settings(self) -> FenceSettings:
         """Parse the settings, configure logging from them, and return them."""
-        given, log = self._given, self._log
+        given, log = self._raw_options, self._log
         settings = self._settings = FenceSettings(self._agent, given.texts, hide=log.hide,
                                                   nodename=given.nodename)
         level = settings["verbose_level"]
@@ -190,7 +190,8 @@ class FenceCall:
         checks.require_right_node(settings, self._action, by_fencer=self._by_fencer)
         if self._by_fencer and self._action == "status" \
                 and not (settings["node"] or settings["port_as_ip"]):
-            # The fencer calls status only if it does not know which node the device is for.
+            # The fencer calls status only if it does not know which node the device is for. Without
+            # the node option, the agent cannot tell it either.
             self._log.warning(f"the device at {settings.address()} claims that it can fence every "
                               f"node, this time {settings.nodename or 'an unnamed node'}: set "
                               "pcmk_host_list and node")
@@ -199,17 +200,18 @@ class FenceCall:
                 raise finding
             self._log.debug(finding)
 
-    def _act(self, settings: FenceSettings) -> int:
+    def _act_on_bmc(self, settings: FenceSettings) -> int:
         """Run an action that needs the BMC and return the exit code. Raises FencingFailed."""
         delay = settings["delay"] if self._action in ("off", "reboot") else 0.0
-        seconds = fencing_deadline.time_limit(self._action, settings.largest_timeout())
+        time_limit = fencing_deadline.time_limit(self._action, settings.largest_timeout())
         # Count from the start of the process, which can be slow on a busy machine.
-        self._alarm.arm(self._start + delay + seconds - self._clock())
+        self._alarm.arm(self._start + delay + time_limit - self._clock())
         if delay:
             with self._phases("delay"):
                 self._sleep(max(0.0, self._start + delay - self._clock()))
         deadline = settings.deadline = Deadline(
-            self._start + delay + seconds - fencing_deadline.RESERVE - self._clock(), self._clock,
+            self._start + delay + time_limit - fencing_deadline.RESERVE - self._clock(),
+            self._clock,
             self._sleep)
         deadline.subject = f"{self._action} at {settings.address()}"
         if self._action in _SUCCESS_LINES:
@@ -218,8 +220,8 @@ class FenceCall:
                       settings.address())
         try:
             if self._action in ("off", "reboot") and settings["race_delay"]:
-                self._wait_for_race(power, settings, seconds)
-            code = self._switch(power, settings["power_wait"])
+                self._wait_for_race(power, settings, time_limit)
+            code = self._run_power_action(power, settings["power_wait"])
             self._set_result(code)
             return code
         except BaseException as failure:
@@ -228,20 +230,20 @@ class FenceCall:
         finally:
             power.close()
 
-    def _wait_for_race(self, power: Power, settings: FenceSettings, seconds: float) -> None:
+    def _wait_for_race(self, power: Power, settings: FenceSettings, time_limit: float) -> None:
         """Wait in race.wait(), then restart the deadline so that the action has its full time."""
         max_delay = settings["race_delay"]
-        self._alarm.arm(max_delay + seconds)
-        power.deadline.restart(max_delay + seconds)
+        self._alarm.arm(max_delay + time_limit)
+        power.deadline.restart(max_delay + time_limit)
         with self._phases("race"):
             race.wait(power, Machine(), settings.nodename or settings["node"] or "", max_delay)
-        self._alarm.arm(seconds)
-        power.deadline.restart(seconds - fencing_deadline.RESERVE)
+        self._alarm.arm(time_limit)
+        power.deadline.restart(time_limit - fencing_deadline.RESERVE)
 
-    def _switch(self, power: Power, wait: float) -> int:
+    def _run_power_action(self, power: Power, power_wait: float) -> int:
         """Run the action and return the exit code.
 
-        wait: seconds between off and on in a reboot.
+        power_wait: seconds between off and on in a reboot.
         """
         if self._action == "off":
             transition.off(power)
@@ -250,10 +252,10 @@ class FenceCall:
         elif self._action == "reboot":
             transition.off(power)
             self._set_result(DONE)
-            self._alarm.arm(wait + transition.POWER_ON_TIMEOUT + 2 * fencing_deadline.RESERVE)
-            # This text remains if on_again() fails with an internal error.
+            self._alarm.arm(power_wait + transition.POWER_ON_TIMEOUT + 2 * fencing_deadline.RESERVE)
+            # This text is reported if the next call raises an internal error.
             self._power_on_error = "the power-on command was not sent"
-            self._power_on_error = transition.on_again(power, wait)
+            self._power_on_error = transition.on_again(power, power_wait)
         else:
             with self._phases("read"):
                 is_on = power.is_on()
@@ -320,9 +322,10 @@ class FenceCall:
     def _login_hint(self, settings: FenceSettings) -> str:
         """Return a likely cause of a refused login, to append to the reason."""
         if not settings["username"]:
-            unknown = ", ".join(self._given.unknown)
+            unknown = ", ".join(self._raw_options.unknown)
             return f" (username is not set{f'; unknown and ignored: {unknown}' if unknown else ''})"
-        # fence_ipmilan strips such spaces, so a definition that works with it may contain them.
+        # fence_ipmilan strips spaces around a password, so a definition that works with that agent
+        # may contain stray ones.
         password = settings.cached_secret("password")
         return "" if password == password.strip() else \
             " (the spaces around the given password are part of it)"

@@ -28,7 +28,7 @@ def check(script: str | None, path: str | None) -> None:
     if script and path:
         raise InvalidOption("options password_script and password_file: set only one of them")
     if script:
-        _checked_program(script)
+        _require_safe_program(script)
 
 
 def from_program(command: str, deadline: Deadline) -> str:
@@ -38,22 +38,23 @@ def from_program(command: str, deadline: Deadline) -> str:
     A non-zero exit status is an error, whatever the output is. (fence_ipmilan continues with an
     empty password and then blames the BMC.)
     """
-    program = f"the password script {_checked_program(command)}"
+    script_label = f"the password script {_require_safe_program(command)}"
     timeout = deadline.time_left() * TIME_SHARE
     try:
         result = commands.Children().run(["/bin/sh", "-c", command], timeout=timeout,
                                          environment=os.environ)
     except commands.ChildTimedOut:
         raise FencingFailed(
-            f"{program} did not finish within {timeout:.1f} s and was killed") from None
+            f"{script_label} did not finish within {timeout:.1f} s and was killed") from None
     except commands.ChildFailed as failure:
         problem = commands.describe_exit(failure.exit_code) if failure.exit_code \
             else "cannot be started"
-        raise FencingFailed(f"{program} {problem}", remedy="run it by hand to see why") from None
-    return _parse_password(result.stdout, program + " printed")
+        raise FencingFailed(f"{script_label} {problem}",
+                            remedy="run it by hand to see why") from None
+    return _parse_password(result.stdout, script_label + " printed")
 
 
-def _checked_program(command: str) -> str:
+def _require_safe_program(command: str) -> str:
     """Return the program of a command (its first word). Raises FencingFailed if it is unsafe.
 
     The program runs as root, so other users must not be able to change it.
@@ -113,16 +114,18 @@ def from_file(path: str) -> str:
     return _parse_password(content, source + " contains")
 
 
-def _parse_password(content: bytes, source: str) -> str:
+def _parse_password(content: bytes, message_start: str) -> str:
     """Return the single line of the content. Trailing empty lines are ignored.
 
     Quotes, spaces and "#" are part of the password.
+
+    message_start: how an error message begins, such as "the password file X contains".
     """
     line = text_files.normalize(content).rstrip(b"\r\n")
     if not line:
-        raise FencingFailed(f"{source} no password")
+        raise FencingFailed(f"{message_start} no password")
     if len(line) > MAX_PASSWORD:
-        raise FencingFailed(f"{source} more than {MAX_PASSWORD} bytes, expected a password")
+        raise FencingFailed(f"{message_start} more than {MAX_PASSWORD} bytes, expected a password")
     if b"\n" in line or b"\r" in line or b"\0" in line:
-        raise FencingFailed(f"{source} more than one line or a NUL, expected a password")
+        raise FencingFailed(f"{message_start} more than one line or a NUL, expected a password")
     return line.decode("utf-8", "surrogateescape")

@@ -67,7 +67,7 @@ _EMPTY_OUTPUT_QUIET = 1.0
 _MAX_OUTPUT = 1 << 18
 """Maximum bytes of output from one command."""
 
-_TICK = 0.05
+_POLL_INTERVAL = 0.05
 
 
 class Shell:
@@ -83,11 +83,11 @@ class Shell:
         self._prompt = re.compile(rf"(?:{settings['command_prompt'] or PROMPT}|{PROMPT})[ ]*\Z")
         self._received = b""        # the output since the last input
         self._has_ended = False     # ssh has exited, or its terminal has failed
-        self._pages = 0
+        self._pages_turned = 0
         if any(ord(char) < 32 and char != "\t" or ord(char) == 127 for char in self._secret):
             raise LoginRefused("the password contains a control character, which cannot be entered "
                                "at the ssh prompt", remedy="change the password of the BMC user")
-        # If the time allowed for the first response has passed, this is not the first login.
+        # contact_time_left() is 0 when we log in again late in the action; use RECONNECT_TIMEOUT.
         self._child = _start(ssh.command(
             settings, deadline.contact_time_left() or min(RECONNECT_TIMEOUT, deadline.time_left())))
         try:
@@ -108,9 +108,9 @@ class Shell:
         self._received = b""
         self._send(line.encode() + b"\r")
         start = self._deadline.clock()
-        end = self._wait_limit(max(COMMAND_TIMEOUT, self._settings["shell_timeout"]))
+        end = self._end_of_wait(max(COMMAND_TIMEOUT, self._settings["shell_timeout"]))
         if self._read_to_prompt(end) and not _without_echo(self._text(), line):
-            # A prompt without output may only be a redraw of the command line.
+            # A prompt without output may only be a redraw of the command line, so wait for more.
             self._read_to_prompt(end, _EMPTY_OUTPUT_QUIET)
         text = self._text()
         if self._is_at_prompt(text):
@@ -132,77 +132,80 @@ class Shell:
     def _log_in(self) -> None:
         """Log in and wait for the shell prompt. Raises FencingFailed."""
         start = self._deadline.clock()
-        end = self._wait_limit(max(LOGIN_TIMEOUT, self._settings["login_timeout"]))
-        contact = self._wait_limit(max(RECONNECT_TIMEOUT, self._deadline.contact_time_left()))
-        answers = 0
+        end = self._end_of_wait(max(LOGIN_TIMEOUT, self._settings["login_timeout"]))
+        contact_end = self._end_of_wait(max(RECONNECT_TIMEOUT, self._deadline.contact_time_left()))
+        secrets_sent = 0
         while True:
             if self._has_ended:
                 text = self._text()
-                explain = ssh.session_error if "Authenticated to " in text else ssh.login_error
-                raise explain(text, self._settings)
+                make_error = ssh.session_error if "Authenticated to " in text else ssh.login_error
+                raise make_error(text, self._settings)
             mode = self._mode()
             if mode == "raw":
                 break
             question = ssh.last_line(self._text()).strip()
-            if mode == "asking" and question and not (answers and self._is_same_question()):
-                # A prompt without a final colon may be incomplete.
-                if question.endswith(":") or not self._receive(_TICK):
-                    self._send_secret(question, answers)
-                    answers += 1
-            elif not self._receive(_TICK) \
-                    and self._deadline.clock() > (end if answers else contact):
+            if mode == "asking" and question and not (secrets_sent and self._is_same_question()):
+                # A prompt without a final colon may be incomplete, so first wait for the rest.
+                if question.endswith(":") or not self._receive(_POLL_INTERVAL):
+                    self._send_secret(question, secrets_sent)
+                    secrets_sent += 1
+            elif not self._receive(_POLL_INTERVAL) \
+                    and self._deadline.clock() > (end if secrets_sent else contact_end):
                 raise self._timeout_error(f"{self._address} accepted the connection, but did not "
                                           "complete the login within "
                                           f"{self._deadline.clock() - start:.0f} s")
-        if self._read_to_prompt(end, _FIRST_PROMPT_QUIET, unknown=_UNKNOWN_PROMPT_QUIET):
+        if self._read_to_prompt(end, _FIRST_PROMPT_QUIET, give_up_after=_UNKNOWN_PROMPT_QUIET):
             return
-        last = ssh.last_message(self._text())
-        if not last or self._deadline.end - self._deadline.clock() < 2 * _TICK:
+        last_message = ssh.last_message(self._text())
+        if not last_message or self._deadline.end - self._deadline.clock() < 2 * _POLL_INTERVAL:
             raise self._timeout_error(f"{self._address} accepted the login of {self._user}, but "
                                       "shows no prompt")
         raise BadResponse(f"{self._address} shows an unknown prompt: "
-                          f"{ssh.quoted(last, self._secret)}", transient=False,
+                          f"{ssh.quoted(last_message, self._secret)}", transient=False,
                           remedy="set command_prompt to a regular expression that matches it")
 
-    def _read_to_prompt(self, end: float, quiet: float = 0.0, *, unknown: float = math.inf) -> bool:
-        """Read until a prompt is followed by `quiet` seconds without output; return True if so.
+    def _read_to_prompt(self, end: float, quiet_seconds: float = 0.0, *,
+                        give_up_after: float = math.inf) -> bool:
+        """Read until a prompt is followed by quiet_seconds without output, and return True.
 
-        unknown: give up if an unterminated line is followed by this many seconds without output,
-            because the line is then an unknown prompt.
+        Returns False if no prompt has appeared by the time `end`.
+
+        give_up_after: also return False if an unterminated line is followed by this many seconds
+            without output, because the line is then an unknown prompt.
         """
         silent_since = self._deadline.clock()
         while True:
             text = self._text()
             if self._is_at_prompt(text):
-                if not self._receive(quiet):
+                if not self._receive(quiet_seconds):
                     self._raise_if_ended()
                     return True
-            elif self._turn_page(text) or self._receive(_TICK):
+            elif self._turn_page(text) or self._receive(_POLL_INTERVAL):
                 silent_since = self._deadline.clock()
             else:
                 self._raise_if_ended()
                 now = self._deadline.clock()
-                if now > end or ssh.last_line(text) and now > silent_since + unknown:
+                if now > end or ssh.last_line(text) and now > silent_since + give_up_after:
                     return False
 
     def _is_at_prompt(self, text: str) -> bool:
         return bool(self._prompt.search(ssh.last_line(text)))
 
-    def _wait_limit(self, seconds: float) -> float:
+    def _end_of_wait(self, seconds: float) -> float:
         """Return the time at which to stop waiting.
 
         This is always before the deadline, to leave time for reporting the reason.
         """
-        return min(self._deadline.clock() + seconds, self._deadline.end - _TICK)
+        return min(self._deadline.clock() + seconds, self._deadline.end - _POLL_INTERVAL)
 
     def _timeout_error(self, reason: str) -> FencingFailed:
         """Return the error for a wait that reached its limit or the deadline of the action."""
         remedy = "restart the BMC (racadm racreset)"
-        if self._deadline.clock() < self._deadline.end - 2 * _TICK:
+        if self._deadline.clock() < self._deadline.end - 2 * _POLL_INTERVAL:
             return NoResponse(reason, remedy=remedy)
         return FenceTimedOut(f"{reason}; the action timed out", remedy=remedy)
 
-    def _send_secret(self, question: str, answers: int) -> None:
+    def _send_secret(self, question: str, secrets_sent: int) -> None:
         """Send the secret. Raises LoginRefused if ssh prompts for something else."""
         quoted = ssh.quoted(question, self._secret)
         if _NEW_SECRET.search(question):
@@ -215,7 +218,7 @@ class Shell:
         # Some iDRACs accept the password and then request it again with another method, which ssh
         # logs as a partial success. Any other second prompt means that the password was wrong,
         # and a second wrong attempt may lock the account.
-        if answers and (answers > 2 or "partial success" not in self._text()):
+        if secrets_sent and (secrets_sent > 2 or "partial success" not in self._text()):
             raise ssh.login_refused(self._settings)
         self._received = b""
         self._send(self._secret.encode("utf-8", "surrogateescape") + b"\n")
@@ -224,8 +227,8 @@ class Shell:
         """Return True if the current prompt has already been answered.
 
         A banner can look like a prompt. If it is the last line after ssh has turned off the echo,
-        the secret is sent before the real prompt appears. ssh prints a newline when it has read the
-        secret.
+        the secret is sent before the real prompt appears, and must not be sent again. ssh prints a
+        newline when it has read the secret, so a prompt is new only if a newline came before it.
         """
         return b"\n" not in self._received
 
@@ -238,9 +241,9 @@ class Shell:
         """Send a key if a pager is waiting for one; return True if so."""
         # Search only the end, because the search would take minutes on a very long line.
         match = _PAGER.search(ssh.last_line(text)[-_MAX_PAGER_LINE:])
-        if not match or self._pages > 50:
+        if not match or self._pages_turned > 50:
             return False
-        self._pages += 1
+        self._pages_turned += 1
         self._received += b"\n"         # so that this pager prompt does not match again
         self._send(b"\r" if re.search("enter|return", match[0], re.IGNORECASE) else b" ")
         return True
@@ -293,7 +296,7 @@ class Shell:
 def _start(command: list[str]) -> Any:
     """Start ssh in a new pseudo terminal. Raises FencingFailed."""
     try:
-        # A large terminal keeps the shell from wrapping lines or paging.
+        # A large terminal keeps the BMC's shell from wrapping lines or paging.
         child = pexpect.spawn(command[0], command[1:], timeout=None, env=ssh.ENVIRONMENT,
                               cwd="/", dimensions=(500, 250))
     except pexpect.ExceptionPexpect:

@@ -6,9 +6,10 @@ unrelated settings in root's ~/.ssh/config cannot affect fencing. It never asks 
 unknown host, because a fence agent cannot answer. The command line contains no secrets.
 
 ssh exits with 255 for every error, so the cause must be parsed from its messages. They are in
-English in every locale, and the ones matched here are the same from OpenSSH 7 to 10. The output of
-a BMC's shell arrives on the same terminal. It can contain colours, cursor movements, erased pager
-prompts and CR LF line endings.
+English in every locale, and the ones matched here are the same from OpenSSH 7 to 10.
+
+The output of a BMC's shell arrives on the same terminal as those messages. It can contain colours,
+cursor movements, erased pager prompts and CR LF line endings, which terminal_text() cleans up.
 """
 
 from __future__ import annotations
@@ -156,7 +157,7 @@ def findings(settings: FenceSettings) -> Iterator[str | FencingFailed]:
     if not (os.path.isfile(program) and os.access(program, os.X_OK)):
         yield missing_client(program)
     if settings["identity_file"]:
-        yield from _findings_of_key(settings["identity_file"])
+        yield from _key_file_findings(settings["identity_file"])
     known_hosts = settings["known_hosts_file"]
     if settings["host_key_checking"] == ACCEPT_NEW:
         if not os.path.isdir(os.path.dirname(known_hosts)):
@@ -174,7 +175,7 @@ def missing_client(program: str) -> FencingFailed:
                                 "SUSE) package, or set ssh_path")
 
 
-def _findings_of_key(path: str) -> Iterator[str | FencingFailed]:
+def _key_file_findings(path: str) -> Iterator[str | FencingFailed]:
     """Yield the problems that prevent ssh from using a key file."""
     try:
         info = os.stat(path)
@@ -214,7 +215,8 @@ SESSIONS = re.compile(r"RAC0?218\b|\b(?:maximum|max\.?|too many|no (?:more|free)
                       r"[^\n]{0,200}\b(?:sessions?|connections?|logins?|users)\b|"
                       r"\bsessions?\b[^\n]{0,200}"
                       r"\b(?:limit|exceeded|exhausted|in use|not available)\b", re.IGNORECASE)
-"""Matches a BMC's message that no session is free. RAC0218 comes from other iDRAC interfaces."""
+"""Matches a BMC's message that no session is free. RAC0218 is the error code that an iDRAC's other
+interfaces use for this."""
 
 _STATISTICS = re.compile(r"Transferred: |Bytes per second: |Authenticated ")
 
@@ -224,10 +226,10 @@ def login_error(text: str, settings: FenceSettings) -> FencingFailed:
 
     text: all output from ssh and the BMC.
     """
-    return next(_reasons(text, settings))
+    return next(_matching_errors(text, settings))
 
 
-def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
+def _matching_errors(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
     """Yield the errors that match the output of ssh, the most certain one first."""
     address, key = settings.address(), settings["identity_file"]
 
@@ -261,11 +263,11 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
     if re.search(r"timed out (?:during|waiting)|Connection (?:to [^\n]* )?timed out", text):
         yield NoResponse(f"{address} accepted the connection, but does not respond",
                          remedy="if this persists, restart the BMC")
-    last = quoted(last_message(text), settings.secret("password"))
+    quoted_last_line = quoted(last_message(text), settings.secret("password"))
     if re.search(r"(?:invalid format|invalid characters|Bad packet length|[Pp]rotocol mismatch|"
                  r"Protocol major versions|does not contain an SSH|Corrupted MAC|"
                  r"no SSH identification|message authentication code|banner line)", text):
-        yield BadResponse(f"{address} is not an SSH server: {last}",
+        yield BadResponse(f"{address} is not an SSH server: {quoted_last_line}",
                           remedy="check that ipport is the BMC's SSH port")
 
     match = re.search(r"[Nn]o matching ([\w ]+?)(?: method| type)? found\.?"
@@ -300,11 +302,12 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
                                  "sessions (racadm getssninfo, closessn)")
 
     yield BadResponse(f"ssh to {address} exited before the login"
-                      + (f": {last}" if last_message(text) else ", without a message"),
+                      + (f": {quoted_last_line}" if last_message(text) else ", without a message"),
                       remedy="try to log in with ssh by hand from this node")
 
 
-def _no_common_encryption(address: str, kind: str, offer: str, with_key: bool) -> NoCommonCipher:
+def _no_common_encryption(address: str, kind: str, offer: str,
+                          uses_identity_file: bool) -> NoCommonCipher:
     """Return the error for a BMC that offers only old algorithms. The remedy names the ssh option.
 
     kind: the kind of algorithm, as ssh calls it.
@@ -312,11 +315,11 @@ def _no_common_encryption(address: str, kind: str, offer: str, with_key: bool) -
     """
     name = {"key exchange": "KexAlgorithms", "host key": "HostKeyAlgorithms",
             "cipher": "Ciphers", "MAC": "MACs"}.get(kind, "KexAlgorithms")
-    first = offer.split(",")[0] or "NAME"
-    option = f"-o {name}=+{first}"
-    if name == "HostKeyAlgorithms" and with_key:
+    first_algorithm = offer.split(",")[0] or "NAME"
+    option = f"-o {name}=+{first_algorithm}"
+    if name == "HostKeyAlgorithms" and uses_identity_file:
         # A BMC with an old host key algorithm also requires that algorithm for the client's key.
-        option += f" -o PubkeyAcceptedAlgorithms=+{first}"
+        option += f" -o PubkeyAcceptedAlgorithms=+{first_algorithm}"
     return NoCommonCipher(f"{address} has no {kind} that ssh on this node accepts"
                           + (f"; it offers {offer[:100]}" if offer else ""),
                           remedy=f"update the BMC, or set ssh_options='{option}'")
@@ -353,7 +356,7 @@ def login_refused(settings: FenceSettings) -> LoginRefused:
 
 
 def no_session(text: str, settings: FenceSettings) -> SessionsExhausted:
-    """Return the error for output that matches SESSIONS."""
+    """Return the error for output that matches NO_FREE_SESSION."""
     line = next(filter(SESSIONS.search, text.splitlines()), "")
     return SessionsExhausted(f"{settings.address()} has no free session: "
                              f"{quoted(line, settings.secret('password'))}",
@@ -373,7 +376,7 @@ _SEQUENCES = re.compile(
     r"\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)"        # a title and the like (OSC), up to its end
     r"|\x1b\[[0-?]*[ -/]*[@-~]"                 # colours, cursor (CSI)
     r"|\x1b[ -/]+[0-~]"                         # character sets
-    r"|\x1b[0-Z\\^-~]"                          # the short ones
+    r"|\x1b[0-Z\\^-~]"                          # two-character sequences
     r"|\x1b(?:[\[\]][^\x07]{0,80})?\Z")         # an incomplete sequence at the end
 """The escape sequences of ECMA-48."""
 

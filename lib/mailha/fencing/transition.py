@@ -22,23 +22,26 @@ from mailha.fencing.failures import (FenceTimedOut, FencingFailed, LoginRefused,
                                      PowerCommandRefused, PrivilegeTooLow)
 
 SPACING = 0.5
-"""Promise: two readings, this many seconds apart, prove that a node is off."""
+"""Guarantee: two "off" readings, this many seconds apart, prove that a node is off."""
 
 FIRST_PAUSE = 0.05
 MAX_PAUSE = 1.0
-"""Seconds between readings while the node is not in the requested state; doubled each time."""
+"""Seconds between readings while the node is not in the requested state. The pause doubles each
+time, from FIRST_PAUSE up to MAX_PAUSE."""
 
-FIRST_RESEND = 2.0
-"""Seconds before a command is repeated; doubled each time. Many BMCs accept but ignore an "on" that
-comes soon after "off"."""
+FIRST_RESEND_DELAY = 2.0
+"""Seconds before a command is repeated; doubled each time. Repeating is necessary because many BMCs
+accept but ignore an "on" that comes soon after "off"."""
 
-FIRST_RETRY = 0.25
-MAX_RETRY = 2.0
-"""Seconds before a login is tried again; doubled each time."""
+FIRST_RETRY_PAUSE = 0.25
+MAX_RETRY_PAUSE = 2.0
+"""Seconds before a failed request is tried again with a new login. The pause doubles each time,
+from FIRST_RETRY_PAUSE up to MAX_RETRY_PAUSE."""
 
 POWER_ON_TIMEOUT = 10.0
-"""Promise: after the power-off of a reboot, the node must be read as on within this many seconds.
-During this time the cluster does not start the resources elsewhere."""
+"""Guarantee: after the power-off of a reboot, the agent tries for at most this many seconds to
+power the node on. The limit is short because the cluster waits for the agent before it starts the
+resources elsewhere."""
 
 MIN_LOGIN_TIME = 0.5
 """A new login is attempted only if more than this many seconds remain."""
@@ -77,7 +80,8 @@ class Power:
     def _send(self, bmc: PowerSession, on: bool) -> None:
         """Send a power command. Before the first "off", poll the power state for the log.
 
-        The cluster cannot tell a power cut from a hung node, but this log field shows which it was.
+        The cluster cannot tell a power cut from a hung node. The log field found=off or found=on
+        shows which it was, and `mailha why` reads that field.
         """
         if not (on or self._has_polled):
             self._has_polled = True
@@ -98,7 +102,7 @@ class Power:
 
         counter: the log field that counts these requests.
         """
-        pause = FIRST_RETRY
+        pause = FIRST_RETRY_PAUSE
         last_failure: FencingFailed | None = None
         while True:
             try:
@@ -112,8 +116,8 @@ class Power:
                     raise last_failure from None
                 raise
             except FencingFailed as failure:
-                # BMCs can reject a valid user for a few seconds during a power change
-                # (openbmc 1812).
+                # BMCs can reject a valid user for a few seconds during a power change (OpenBMC
+                # issue 1812). So after an accepted command, a rejection is retried too.
                 is_transient = failure.transient or self._command_accepted and isinstance(
                     failure, (LoginRefused, PrivilegeTooLow))
                 if not is_transient:
@@ -125,7 +129,7 @@ class Power:
                     raise
                 last_failure = failure
                 self.deadline.pause(pause)
-                pause = min(pause * 2, MAX_RETRY)
+                pause = min(pause * 2, MAX_RETRY_PAUSE)
 
     def _session(self) -> PowerSession:
         """Return the current session, logging in if there is none."""
@@ -143,9 +147,9 @@ class PowerCommand:
     def __init__(self, power: Power, on: bool) -> None:
         self._power = power
         self._on = on
-        self._resend = FIRST_RESEND
+        self._resend_delay = FIRST_RESEND_DELAY
         self._pause = FIRST_PAUSE
-        self._due = 0.0
+        self._resend_time = 0.0
         self.refusal: PowerCommandRefused | None = None
 
     def send(self) -> None:
@@ -161,8 +165,8 @@ class PowerCommand:
             if not refusal.maybe_done:
                 raise
             self.refusal = refusal
-        self._due = self._power.deadline.clock() + self._resend
-        self._resend *= 2
+        self._resend_time = self._power.deadline.clock() + self._resend_delay
+        self._resend_delay *= 2
         self._pause = FIRST_PAUSE
 
     def wait(self) -> None:
@@ -171,9 +175,9 @@ class PowerCommand:
         Raises FencingFailed.
         """
         deadline = self._power.deadline
-        deadline.pause(min(self._pause, max(0.0, self._due - deadline.clock())))
+        deadline.pause(min(self._pause, max(0.0, self._resend_time - deadline.clock())))
         self._pause = min(self._pause * 2, MAX_PAUSE)
-        if deadline.clock() >= self._due:
+        if deadline.clock() >= self._resend_time:
             self.send()
 
     def refused(self) -> str:
@@ -193,7 +197,7 @@ def off(power: Power) -> None:
 def _verify_off(power: Power, command: PowerCommand) -> None:
     deadline = power.deadline
     was_on: bool | None = None
-    came_back = False
+    came_back_on = False
     first_off: tuple[int, float] | None = None      # session and time of the first "off" reading
     try:
         while True:
@@ -201,7 +205,7 @@ def _verify_off(power: Power, command: PowerCommand) -> None:
             now = deadline.clock()
             if was_on:
                 if first_off is not None:
-                    came_back, first_off = True, None
+                    came_back_on, first_off = True, None
                     command.send()      # the node, or a person, turned the power on again
                 command.wait()
             elif first_off is None or first_off[0] != power.session:
@@ -212,11 +216,11 @@ def _verify_off(power: Power, command: PowerCommand) -> None:
             else:
                 deadline.pause(first_off[1] + SPACING - now)
     except FenceTimedOut:
-        if not (was_on or came_back):
+        if not (was_on or came_back_on):
             raise
         detail = f"{deadline.seconds:.0f} s after the power-off command{command.refused()}"
         raise FencingFailed(
-            f"the node at {power.address} keeps powering on again {detail}" if came_back
+            f"the node at {power.address} keeps powering on again {detail}" if came_back_on
             else f"the node at {power.address} is still on {detail}",
             remedy="check the BMC; if it requests an ACPI shutdown, set HandlePowerKey=ignore in "
                    "that node's logind.conf, or raise power_timeout") from None
@@ -242,17 +246,17 @@ def on(power: Power) -> None:
             remedy="check whether the BMC can power it on by other means") from None
 
 
-def on_again(power: Power, wait: float) -> str:
+def on_again(power: Power, power_wait: float) -> str:
     """Power the node on after the power-off of a reboot, and wait until it is read as on.
 
-    wait: seconds before the command is sent.
+    power_wait: seconds before the command is sent.
 
     Returns the error text, or "" on success. It does not raise, because the node is already fenced.
     """
-    power.deadline.restart(wait + POWER_ON_TIMEOUT)
+    power.deadline.restart(power_wait + POWER_ON_TIMEOUT)
     try:
         with power.phases("wait"):
-            power.deadline.pause(wait)
+            power.deadline.pause(power_wait)
         on(power)
     except FencingFailed as failure:
         return str(failure)

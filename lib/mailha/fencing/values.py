@@ -12,7 +12,7 @@ from mailha.agent.values import (Boolean, Choice, Host, Invalid, Seconds, canoni
                                  quote_value)
 from mailha.fencing.failures import NameUnknown
 
-MAX_TIME = 3600
+MAX_SECONDS = 3600
 """The longest allowed time, in seconds. Fencing never waits for an hour, so a larger value was
 probably meant as milliseconds."""
 
@@ -46,12 +46,12 @@ def parse_number(text: str) -> float:
 def parse_delay(text: str) -> float:
     """Parse a delay in seconds. A negative value means 0, as in Pacemaker. Raises Invalid."""
     return 0.0 if parse_number(text) and text.strip().startswith("-") \
-        else Seconds(0, MAX_TIME).parse(text)
+        else Seconds(0, MAX_SECONDS).parse(text)
 
 
 def parse_timeout(text: str) -> float:
-    """Parse a timeout in seconds, and cap a huge value ("forever") at MAX_TIME. Raises Invalid."""
-    return min(Seconds(0, 2**31 - 1).parse(text), float(MAX_TIME))
+    """Parse a timeout in seconds; a huge value ("forever") becomes MAX_SECONDS. Raises Invalid."""
+    return min(Seconds(0, 2**31 - 1).parse(text), float(MAX_SECONDS))
 
 
 def parse_choice(text: str, choices: tuple[str, ...]) -> str:
@@ -63,8 +63,8 @@ def parse_choice(text: str, choices: tuple[str, ...]) -> str:
 def parse_address(text: str) -> str:
     """Parse a BMC's numeric address or host name (returned in lower case). Raises Invalid.
 
-    Unlike the name of a mail server, this name may contain underscores, which are common in
-    /etc/hosts. An IPv6 address may have a zone or brackets. The name is not resolved.
+    Unlike mailha.agent.values.Host, this accepts underscores in a name, which are common in
+    /etc/hosts. An IPv6 address may have a zone ("%eth0") or brackets. The name is not resolved.
     """
     value = text.strip()
     if value.startswith("[") and value.endswith("]"):

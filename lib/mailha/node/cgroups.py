@@ -13,9 +13,9 @@ import os
 
 from mailha.common import errors
 
-# Reading a group that is being removed fails with ENODEV. A threaded group fails with EOPNOTSUPP,
-# and its parent lists its processes (Documentation/admin-guide/cgroup-v2.rst, "Threads").
-_GONE = (errno.ENOENT, errno.ENODEV, errno.EOPNOTSUPP)
+# After these errors a group counts as empty. ENODEV: the group is being removed. EOPNOTSUPP: it is
+# a threaded group, whose processes its parent lists (Documentation/admin-guide/cgroup-v2.rst).
+_EMPTY_GROUP_ERRORS = (errno.ENOENT, errno.ENODEV, errno.EOPNOTSUPP)
 
 
 class Cgroups:
@@ -62,7 +62,7 @@ class Cgroups:
                         pending += [entry.path for entry in entries
                                     if entry.is_dir(follow_symlinks=False)]
             except OSError as error:
-                if error.errno not in _GONE:
+                if error.errno not in _EMPTY_GROUP_ERRORS:
                     raise self._failure(directory, error) from None
         return sorted(pids)
 
@@ -93,7 +93,7 @@ class Cgroups:
             with open(path, "rb") as file:
                 return file.read()
         except OSError as error:
-            if error.errno in _GONE:
+            if error.errno in _EMPTY_GROUP_ERRORS:
                 return b""
             raise self._failure(path, error) from None
 
@@ -105,9 +105,11 @@ class Cgroups:
 def default_path(unit: str) -> str:
     """Return the default control group of a service, which applies if it does not set Slice=.
 
-    If this group is populated, it belongs to the unit. Otherwise the caller must query the unit's
-    ControlGroup property. The instances of a template share a slice (systemd.unit(5)); special
-    characters in the name of that slice are escaped.
+    If this group contains processes, they belong to the unit. If it is empty, the unit may use
+    another group, so the caller must query the unit's ControlGroup property.
+
+    The instances of a template share a slice (systemd.unit(5)); special characters in the name of
+    that slice are escaped.
     """
     prefix, is_instance, _ = unit.partition("@")
     if not is_instance:

@@ -27,8 +27,8 @@ from mailha.common import errors
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LC_ALL": "C", "SYSTEMD_BUS_TIMEOUT": "1h"}
-"""The default environment of a child. systemctl normally gives up after 25 s, which is too early on
-a busy machine, so the caller sets the timeout instead."""
+"""The default environment of a child. SYSTEMD_BUS_TIMEOUT keeps systemctl from giving up after
+25 s, which is too early on a busy machine. The timeout that the caller passes applies instead."""
 
 MAX_OUTPUT = 64 << 20
 """A program that prints more than this many bytes is killed, before it uses up all memory."""
@@ -41,7 +41,7 @@ _GRACE = 0.5
 forever."""
 
 _RESULT, _EXCEPTION = b"+", b"-"
-"""The first byte of the result that a function in a child sends to the parent."""
+"""The first byte that a forked function sends to the parent: a result follows, or an error text."""
 
 
 class ChildFailed(errors.Failed):
@@ -67,7 +67,7 @@ class ChildFailed(errors.Failed):
 
 
 class ChildTimedOut(ChildFailed):
-    """A child timed out and was killed, or cannot be killed (state D)."""
+    """A child timed out. It was killed, unless it is stuck in the kernel (process state D)."""
 
 
 class ChildMissing(ChildFailed):
@@ -238,9 +238,9 @@ def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes
             remaining = max(0.0, deadline - time.monotonic())
             return (*child.communicate(timeout=min(_POLL_INTERVAL, remaining)), False)
         except subprocess.TimeoutExpired as error:
-            printed = len(error.stdout or b"") + len(error.stderr or b"")
+            output_size = len(error.stdout or b"") + len(error.stderr or b"")
             if child.poll() is None and (time.monotonic() >= deadline
-                                         or printed > MAX_OUTPUT):
+                                         or output_size > MAX_OUTPUT):
                 _kill(child.pid)
                 is_killed = True
     try:

@@ -42,15 +42,15 @@ a stack of eight."""
 REMOVED = " (deleted)"
 """The suffix that the kernel adds to the path of an open file that has been removed."""
 
-NO_FILE = "mount the disk itself, not a file"
+BACKING_FILE_REMEDY = "mount the disk itself, not a file"
 """The remedy for any problem with a loop device's backing file."""
 
 # Kinds of devices that are treated in a special way.
 MEMORY = "memory"
 NBD = "network block device"
 
-_COMPOSED = ("md", "bcache")
-"""The kinds of devices that consist of other devices, as all device mapper devices also do."""
+_COMPOSITE_KINDS = ("md", "bcache")
+"""The kinds of devices that must have components. So must every device mapper device."""
 
 
 class Chain:
@@ -83,7 +83,7 @@ class DiskFault(NamedTuple):
 
 def follow(machine: Machine, table: MountTable, mount: Mount,
            kinds: Sequence[FileSystemKind]) -> Chain:
-    """Follow the devices under a mount whose type is accepted.
+    """Follow the devices under a mount. The caller has already accepted its file system type.
 
     table: this process's mount table, used to locate the backing files of loop devices.
     kinds: the kinds of file system on which a backing file is allowed.
@@ -125,16 +125,16 @@ class _Walk:
         self._kinds = kinds
         self._chain = Chain()
         self._seen: set[str] = set()
-        self._leaves = 0
-        self._dead: list[str] = []
+        self._disk_count = 0
+        self._dead_disks: list[str] = []
 
     def from_mount(self, mount: Mount) -> Chain:
         """Return the devices under a mount; see :func:`follow`."""
         kind = mounts.kind_of(mount.fstype)
         if kind in (mounts.DISK, mounts.CLUSTER):
-            self._chain.numbers = self._numbers(mount)
+            self._chain.numbers = self._device_numbers(mount)
             for number in self._chain.numbers:
-                self._device(number, 0)
+                self._visit_device(number, 0)
             self._check_dead_disks()
         elif kind is mounts.POOL:
             self._chain.names.append(f"{mount.fstype} {mount.source}")
@@ -144,28 +144,30 @@ class _Walk:
 
     def _check_dead_disks(self) -> None:
         """Record a fault only if all disks are dead, because a mirror survives the loss of one."""
-        if self._dead and len(self._dead) == self._leaves:
-            self._fault("; ".join(self._dead),
-                        "find the cause in the kernel log, reconnect the disk, and mount it again")
+        if self._dead_disks and len(self._dead_disks) == self._disk_count:
+            self._add_fault("; ".join(self._dead_disks),
+                            "find the cause in the kernel log, reconnect the disk, and mount it "
+                            "again")
         else:
-            self._chain.warnings.extend(f"{dead}; other disks remain" for dead in self._dead)
+            self._chain.warnings.extend(f"{dead}; other disks remain" for dead in self._dead_disks)
 
-    def _numbers(self, mount: Mount) -> list[str]:
+    def _device_numbers(self, mount: Mount) -> list[str]:
         """Return the numbers of the devices that hold a file system."""
+        # Major number 0 (btrfs, for example) is not a real device, so use the mount's source then.
         if not mount.device.startswith("0:"):
             return [mount.device]
         number = number_of(self._machine, mount.source)
         if not number:
-            self._fault(f"its device {mount.source} is gone",
-                        "find the cause in the kernel log, and mount it again")
+            self._add_fault(f"its device {mount.source} is gone",
+                            "find the cause in the kernel log, and mount it again")
             return []
-        return _members(self._machine, number) if mount.fstype == "btrfs" else [number]
+        return _btrfs_members(self._machine, number) if mount.fstype == "btrfs" else [number]
 
-    def _fault(self, reason: str, remedy: str) -> None:
+    def _add_fault(self, reason: str, remedy: str) -> None:
         """Record why the mount is unusable."""
         self._chain.faults.append(DiskFault(reason, remedy))
 
-    def _device(self, number: str, depth: int) -> None:
+    def _visit_device(self, number: str, depth: int) -> None:
         """Describe a device, and continue with the devices that it consists of."""
         if number in self._seen:
             return
@@ -176,37 +178,40 @@ class _Walk:
             if not self._machine.files.names(NUMBERS):
                 raise errors.Failed(f"cannot identify block device {number}: {NUMBERS} is empty",
                                     remedy="mount /sys")
-            self._fault(f"its device {number} is gone", "find the cause in the kernel log, "
-                        "unmount the file system, and mount it again")
+            self._add_fault(f"its device {number} is gone", "find the cause in the kernel log, "
+                            "unmount the file system, and mount it again")
             return
         parent, name = link.split("/")[-2:]
         # A disk's parent directory is "block" or, for NVMe, the directory of its controller.
-        partition = parent != "block" and text(self._machine, f"{base}/partition") != ""
-        state = state_of(self._machine, base, link, name, partition)
+        is_partition = parent != "block" and text(self._machine, f"{base}/partition") != ""
+        state = state_of(self._machine, base, link, name, is_partition)
         self._chain.names.append(f"{name} ({state.words})" if state.words else name)
         self._chain.warnings.extend(state.warnings)
         if depth == 0:
             self._chain.damage = damage(self._machine, name) or self._chain.damage
         if depth == 0 and text(self._machine, f"{base}/ro") == "1":
-            self._fault(f"its device {name} is read-only",
-                        "look for its errors in the kernel log; a DRBD device must be primary here")
+            self._add_fault(f"its device {name} is read-only",
+                            "look for its errors in the kernel log; a DRBD device must be "
+                            "primary here")
         if state.words == MEMORY and mounts.MEMORY not in self._kinds:
-            self._fault(f"{name} is in memory and loses its data without power", "use a disk")
+            self._add_fault(f"{name} is in memory and loses its data without power", "use a disk")
         if depth >= MAX_DEPTH:
-            self._fault(f"more than {MAX_DEPTH} devices are stacked under {name}",
-                        "check them with 'lsblk --inverse'")
-        elif partition:
-            self._device(text(self._machine, f"{NAMES}/{parent}/dev"), depth + 1)
+            self._add_fault(f"more than {MAX_DEPTH} devices are stacked under {name}",
+                            "check them with 'lsblk --inverse'")
+        elif is_partition:
+            self._visit_device(text(self._machine, f"{NAMES}/{parent}/dev"), depth + 1)
         elif name.startswith("loop"):
-            self._loop(base, name, depth)
-        elif not self._slaves(base, name, depth, virtual=VIRTUAL in link,
-                              needs_slaves=name.startswith("dm-") or state.words in _COMPOSED):
-            self._leaves += 1
+            self._visit_backing_file(base, name, depth)
+        elif not self._visit_components(base, name, depth, virtual=VIRTUAL in link,
+                                        needs_slaves=name.startswith("dm-")
+                                        or state.words in _COMPOSITE_KINDS):
+            self._disk_count += 1
             if state.dead:
-                self._dead.append(f"{name} {state.dead}")
+                self._dead_disks.append(f"{name} {state.dead}")
 
-    def _slaves(self, base: str, name: str, depth: int, *, virtual: bool, needs_slaves: bool
-                ) -> bool:
+    def _visit_components(self, base: str, name: str, depth: int, *, virtual: bool,
+                          needs_slaves: bool
+                          ) -> bool:
         """Continue with the components of a device. Return False if it has none.
 
         virtual: True if the device is not hardware.
@@ -217,40 +222,40 @@ class _Walk:
         for slave in slaves:
             number = text(self._machine, f"{base}/slaves/{slave}/dev")
             if number:
-                self._device(number, depth + 1)
+                self._visit_device(number, depth + 1)
             else:
-                self._leaves += 1
-                self._dead.append(f"{slave}, a component of {name}, is gone")
+                self._disk_count += 1
+                self._dead_disks.append(f"{slave}, a component of {name}, is gone")
         if needs_slaves and not slaves:
-            self._fault(f"{name} has no underlying disk",
-                        "check it with 'lsblk' and 'dmsetup table'")
+            self._add_fault(f"{name} has no underlying disk",
+                            "check it with 'lsblk' and 'dmsetup table'")
         return bool(slaves)
 
-    def _loop(self, base: str, name: str, depth: int) -> None:
+    def _visit_backing_file(self, base: str, name: str, depth: int) -> None:
         """Continue with the mount that holds a loop device's backing file. It must be local."""
         file = text(self._machine, f"{base}/loop/backing_file")
         if not file.startswith("/") or file.endswith(REMOVED):
-            self._fault(f"the backing file of {name} is gone: {file or 'it has none'}",
-                        NO_FILE)
+            self._add_fault(f"the backing file of {name} is gone: {file or 'it has none'}",
+                            BACKING_FILE_REMEDY)
             return
         # The path comes from the kernel, so it contains no links.
         mount = self._table.find(file)
         kind = mounts.kind_of(mount.fstype)
         self._chain.names.append(f"'{file}' on {mount.fstype} {mount.source}")
         if not mounts.is_local(mount) or kind is mounts.MEMORY and kind not in self._kinds:
-            self._fault(f"the backing file of {name}, '{file}', is on {mount.fstype} "
-                        f"'{mount.source}' at '{mount.mount_point}', which is {kind.words}",
-                        NO_FILE)
+            self._add_fault(f"the backing file of {name}, '{file}', is on {mount.fstype} "
+                            f"'{mount.source}' at '{mount.mount_point}', which is {kind.words}",
+                            BACKING_FILE_REMEDY)
         elif kind in (mounts.DISK, mounts.CLUSTER):
-            for number in self._numbers(mount):
-                self._device(number, depth + 1)
+            for number in self._device_numbers(mount):
+                self._visit_device(number, depth + 1)
 
 
-def _members(machine: Machine, number: str) -> list[str]:
+def _btrfs_members(machine: Machine, number: str) -> list[str]:
     """Return the numbers of all devices in the btrfs file system that uses the given device."""
     name = name_of(machine, number)
-    for identity in machine.files.names("/sys/fs/btrfs"):
-        directory = f"/sys/fs/btrfs/{identity}/devices"
+    for uuid in machine.files.names("/sys/fs/btrfs"):
+        directory = f"/sys/fs/btrfs/{uuid}/devices"
         members = machine.files.names(directory)
         if name in members:
             return [text(machine, f"{directory}/{member}/dev") or member for member in members]
@@ -271,21 +276,22 @@ def _link_target(path: str, target: str) -> str:
 # The kind and the state of one block device
 
 # The kinds of devices by their path in /sys/devices, by name, and by device mapper UUID.
-_PLACES = (("/session", "iSCSI"), ("/rport-", "Fibre Channel"), ("/end_device-", "SAS"),
-           ("/usb", "USB"), ("/virtio", "virtio"), ("/vbd-", "Xen"), ("/ata", "SATA"))
+_KINDS_BY_PATH = (("/session", "iSCSI"), ("/rport-", "Fibre Channel"), ("/end_device-", "SAS"),
+                  ("/usb", "USB"), ("/virtio", "virtio"), ("/vbd-", "Xen"), ("/ata", "SATA"))
 
-_NAMES = (("drbd", "DRBD"), ("nbd", NBD), ("rbd", "Ceph RBD"), ("loop", "loop"), ("md", "md"),
-          ("bcache", "bcache"), ("zram", MEMORY), ("ram", MEMORY), ("zd", "ZFS volume"),
-          ("sr", "optical disk"), ("ubd", "user-mode Linux"))
+_KINDS_BY_NAME = (("drbd", "DRBD"), ("nbd", NBD), ("rbd", "Ceph RBD"), ("loop", "loop"),
+                  ("md", "md"),
+                  ("bcache", "bcache"), ("zram", MEMORY), ("ram", MEMORY), ("zd", "ZFS volume"),
+                  ("sr", "optical disk"), ("ubd", "user-mode Linux"))
 
-_MAPPED = (("LVM-", "LVM"), ("CRYPT-", "encrypted"), ("mpath-", "multipath"))
+_KINDS_BY_DM_UUID = (("LVM-", "LVM"), ("CRYPT-", "encrypted"), ("mpath-", "multipath"))
 
-_DEAD = ("offline", "transport-offline", "cancel", "deleted", "dead", "deleting",
-         "deleting (no IO)")
+_DEAD_STATES = ("offline", "transport-offline", "cancel", "deleted", "dead", "deleting",
+                "deleting (no IO)")
 """The kernel's states for a disk that does not recover automatically, for both SCSI (scsi_sysfs.c)
 and NVMe (nvme/host/sysfs.c). "blocked" and "connecting" are temporary."""
 
-_ALIVE = ("", "running", "created", "live", "new", "Connected", "Reconfigured")
+_WORKING_STATES = ("", "running", "created", "live", "new", "Connected", "Reconfigured")
 """The states of a working disk. The last two are Xen's (xenbus_probe.c)."""
 
 
@@ -311,43 +317,43 @@ def state_of(machine: Machine, base: str, link: str, name: str, partition: bool)
     """
     if partition:
         return DeviceState("")
-    words = _kind(machine, base, link, name)
+    description = _kind(machine, base, link, name)
     dead = ""
     warnings = []
-    # Check only virtual devices, because the directory of removed hardware disappears.
+    # Only a virtual device can be left with size 0. Removed hardware disappears from /sys.
     if VIRTUAL in link and text(machine, f"{base}/size") == "0":
         dead = "has size 0: nothing is attached to it"
-    if words == NBD:
+    if description == NBD:
         warnings.append(f"{name} is a network block device: writes fail or block while its server "
                         "is down")
     state = text(machine, f"{base}/device/state")
-    if state in _DEAD:
+    if state in _DEAD_STATES:
         dead = f"is {state}"
-    elif state not in _ALIVE:
+    elif state not in _WORKING_STATES:
         warnings.append(f"{name} is not responding at the moment: it is {state}")
     if name.startswith("dm-") and text(machine, f"{base}/dm/suspended") == "1":
         warnings.append(f"{name} is suspended: writes to it wait until it is resumed "
                         "('dmsetup info')")
-    return DeviceState(words, dead, warnings)
+    return DeviceState(description, dead, warnings)
 
 
 def _kind(machine: Machine, base: str, link: str, name: str) -> str:
     """Return the kind of a whole device, for display; "" for a plain disk."""
     if name.startswith("dm-"):
-        identity = text(machine, f"{base}/dm/uuid")
+        uuid = text(machine, f"{base}/dm/uuid")
         label = text(machine, f"{base}/dm/name")
-        for prefix, words in _MAPPED:
+        for prefix, words in _KINDS_BY_DM_UUID:
             # kpartx adds the prefix "part1-" to the UUID of the whole device.
-            if identity.startswith(prefix) or identity.partition("-")[2].startswith(prefix):
+            if uuid.startswith(prefix) or uuid.partition("-")[2].startswith(prefix):
                 return f"{words} {label}".rstrip()
         return f"device mapper {label}".rstrip()
     if name.startswith("nvme"):
         transport = text(machine, f"{base}/device/transport")
         return f"NVMe over {transport}" if transport not in ("", "pcie") else "NVMe"
-    for prefix, words in _NAMES:
+    for prefix, words in _KINDS_BY_NAME:
         if name.startswith(prefix) and name[len(prefix):len(prefix) + 1].isdigit():
             return words
-    for part, words in _PLACES:
+    for part, words in _KINDS_BY_PATH:
         if part in link:
             return words
     return ""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Convert dataclasses to and from JSON, for records in files and replies from another node.
+"""Convert dataclasses to and from JSON, for files on this node and replies from another node.
 
 Unknown keys are ignored, because a later release may add fields.
 """
@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 
 T = TypeVar("T")
 
-_PLAIN: dict[type[Any], tuple[type[Any], ...]] = {
+_JSON_TYPES: dict[type[Any], tuple[type[Any], ...]] = {
     str: (str,), bool: (bool,), int: (int,), float: (int, float)}
 
 
@@ -30,7 +30,7 @@ def load(kind: type[T], data: Any) -> T:
 
 
 def read(machine: Machine, path: str, kind: type[T]) -> T | None:
-    """Return the record in a file; None if it is missing or damaged."""
+    """Return the dataclass instance in a JSON file; None if the file is missing or damaged."""
     try:
         return load(kind, json.loads(machine.files.read(path)))
     except (OSError, errors.Failed, ValueError, TypeError):
@@ -38,7 +38,7 @@ def read(machine: Machine, path: str, kind: type[T]) -> T | None:
 
 
 def write(machine: Machine, path: str, record: Any) -> None:
-    """Write a record that only root can read. Raises errors.Failed."""
+    """Write a dataclass instance to a JSON file that only root can read. Raises errors.Failed."""
     machine.files.make_directory(os.path.dirname(path))
     machine.files.write_atomic(path, json.dumps(dataclasses.asdict(record)).encode(), 0o600)
 
@@ -54,14 +54,17 @@ def _convert(kind: Any, value: Any) -> Any:
     if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(value, dict):
         return kind(**{field.name: _convert(_type_of(kind, field.name), value[field.name])
                        for field in dataclasses.fields(kind) if field.name in value})
-    if isinstance(value, _PLAIN.get(kind, ())):
+    if isinstance(value, _JSON_TYPES.get(kind, ())):
         return value
     raise TypeError(f"{value!r} is not of type {kind}")
 
 
 @functools.lru_cache(maxsize=None)
 def _type_of(kind: type[Any], name: str) -> Any:
-    """Return the type of a field. typing.get_type_hints() fails for "X | None" in Python 3.9."""
+    """Return the type of a field.
+
+    " | None" is handled here, because typing.get_type_hints() fails for it in Python 3.9.
+    """
     owner = next(base for base in kind.__mro__ if name in getattr(base, "__annotations__", {}))
     text, optional, _ = owner.__annotations__[name].partition(" | None")
     hint = typing.get_type_hints(type("Holder", (), {"__annotations__": {name: text}}),

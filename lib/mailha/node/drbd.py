@@ -16,7 +16,8 @@ RESOURCES = "/sys/kernel/debug/drbd/resources"
 """Below this directory, DRBD 9 provides a file in the same format for each volume and peer."""
 
 ESTIMATE_STEP = 300
-"""The estimated end of a sync is rounded up to this many seconds, so that it stays stable."""
+"""The estimated end of a sync is rounded up to a multiple of this many seconds, so that the message
+does not change with every reading."""
 
 STATUS = ("drbdsetup", "status", "all", "--statistics")
 
@@ -32,7 +33,8 @@ DIFFER = "the copies differ"
 class Mirror(NamedTuple):
     """The state of a DRBD resource.
 
-    own, peer: the disk states on this node and, if known, on the other nodes.
+    own: the disk state of each volume on this node.
+    peer: the disk states on the other nodes, as far as they are known.
     done: the progress of the slowest sync in percent; "" if no sync is running.
     out_of_sync: the amount of data that is known to differ, in KiB.
     """
@@ -93,7 +95,8 @@ def status(machine: Machine, timeout: float) -> dict[str, Mirror]:
 def describe_problem(machine: Machine, mirror: Mirror) -> str:
     """Describe a replication problem, such as "no second copy until about 14:30"; "" if none.
 
-    Both disks stay UpToDate even if 'drbdadm verify' has found blocks that differ.
+    Blocks that 'drbdadm verify' has found to differ are a problem too, although both disks stay
+    UpToDate.
     """
     if not mirror.why_behind:
         return f"{DIFFER} in {mirror.out_of_sync} KiB" if mirror.out_of_sync else ""

@@ -45,7 +45,7 @@ class Files:
         descriptor = os.open(self._root + path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         with open(descriptor, "rb") as file:
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
-                # A FIFO would look empty here, but other programs would block on it forever.
+                # Reject a FIFO. It would look empty here, but other programs would block on it.
                 raise OSError(errno.EINVAL, "it is a FIFO, not a regular file", path)
             data = file.read(limit + 1)
         if len(data) > limit:
@@ -165,8 +165,8 @@ class Files:
         """Lock the file, creating it if needed. Return None if another process holds the lock.
 
         This is an fcntl lock. The kernel releases it when the process ends, so it is never stale.
-        Unlike a flock(2) lock, it is not inherited by a forked child, which could hang on a dead
-        disk for hours.
+        Unlike a flock(2) lock, it is not inherited by a forked child. A child that hangs on a dead
+        disk would otherwise hold the lock for hours.
 
         Raises errors.Failed.
         """
@@ -269,7 +269,7 @@ one."""
 def pack(lines: Iterable[str], *, end: bool = True) -> bytes:
     """Return the content of a state file: the format line, the given lines, and an "end" line.
 
-    end: False for the few files in /run that have never had an "end" line.
+    end: False omits the "end" line, for the few files in /run whose format does not have one.
     """
     return "\n".join([FORMAT, *lines, *(["end"] if end else []), ""]).encode(
         "utf-8", "surrogateescape")

@@ -6,8 +6,8 @@ all hang, some of them unkillably, if the path or one of its parents is on a dea
 /proc/self/mountinfo does not hang.
 
 Symbolic links are not resolved, because that would access the file system. If they matter, resolve
-the path first with :func:`mailha.node.paths.resolve`, which follows links only on accepted file
-systems.
+the path first with :func:`mailha.node.paths.resolve`, which follows links only on the file systems
+that its caller considers safe to access.
 """
 
 from __future__ import annotations
@@ -159,7 +159,7 @@ class MountTable:
         return chain
 
     def along(self, path: str) -> list[Mount]:
-        """Return the visible mounts along a path. Accessing the path touches all of them.
+        """Return the visible mounts along a path. An access to the path hangs if any is dead.
 
         Raises the same errors as :meth:`find`.
         """
@@ -226,7 +226,8 @@ class Mount:
     def read_only(self) -> bool:
         """True if this mount or the whole file system is read-only.
 
-        An image such as squashfs is mounted "rw" and has "ro" only in its superblock options.
+        Both option lists are checked, because an image such as squashfs is mounted "rw" and has
+        "ro" only in its superblock options.
         """
         return "ro" in self.options.split(",") or "ro" in self.super_options.split(",")
 
@@ -286,8 +287,8 @@ AUTOMOUNT = FileSystemKind("automount",
 KERNEL = FileSystemKind("kernel", "a kernel pseudo file system that cannot store files", False)
 UNKNOWN = FileSystemKind("unknown", "of a type that is not known to be suitable for mail", False)
 
-# A type that is not listed here is rejected. A list of only the unsuitable types would not work,
-# because new network file systems appear every year.
+# A type that is not listed here is UNKNOWN, and is rejected for mail. A list of only the unsuitable
+# types would not work, because new network file systems appear every year.
 _KINDS = {
     DISK: "ext2 ext3 ext4 xfs btrfs f2fs jfs nilfs2 reiserfs",
     CLUSTER: "gfs2 ocfs2",

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Query and compare the versions of installed packages.
 
-The comparison exists to protect the data, so it differs from a package manager's ordering in two
-ways. The epoch ("1:10.0.6") is ignored, because it makes a lower version count as newer and would
-hide exactly the downgrade that must be detected. The package revision ("-0+deb12u1") is ignored,
-because it only marks a rebuild of the same software.
+The comparison exists to keep older software away from data that a newer version has written. So it
+differs from a package manager's ordering in two ways. The epoch (the "1:" in "1:10.0.6") is
+ignored, because it makes a lower version count as newer and would hide exactly the downgrade that
+must be detected. The package revision ("-0+deb12u1") is ignored, because it only marks a rebuild of
+the same software.
 """
 
 from __future__ import annotations
@@ -36,15 +37,15 @@ def version(machine: Machine, package: str, timeout: float) -> Version | None:
     timeout: the total time allowed for querying both databases, in seconds.
 
     Raises errors.NotInstalled if the installation was interrupted. Raises PackageQueryFailed if a
-    database does not respond. That happens on an overloaded node, and must not get the resource
-    banned from it.
+    database does not respond, as happens on an overloaded node. That is a separate error because
+    NotInstalled would ban the resource from the node.
     """
     deadline = machine.clock.monotonic() + timeout
     last_error = None
     for index, query in enumerate((_DPKG, _RPM)):
-        share = max(0.1, (deadline - machine.clock.monotonic()) / (2 - index))
+        query_timeout = max(0.1, (deadline - machine.clock.monotonic()) / (2 - index))
         try:
-            installed = _query(machine, (*query, package), package, share)
+            installed = _query(machine, (*query, package), package, query_timeout)
         except ChildFailed as error:
             last_error = error
             continue
@@ -60,7 +61,7 @@ def _query(machine: Machine, query: tuple[str, ...], package: str, timeout: floa
            ) -> Version | None:
     """Return the version in one database, or None. Raises ChildFailed if the query fails."""
     try:
-        finished = machine.children.run(query, timeout=timeout)
+        result = machine.children.run(query, timeout=timeout)
     except ChildMissing:
         return None
     except ChildFailed as error:
@@ -68,7 +69,7 @@ def _query(machine: Machine, query: tuple[str, ...], package: str, timeout: floa
         if error.exit_code == 1:
             return None
         raise
-    for line in reversed(finished.stdout.decode("utf-8", "replace").splitlines()):
+    for line in reversed(result.stdout.decode("utf-8", "replace").splitlines()):
         state, _, text = line.strip().partition(" ")
         if state == "half-installed":
             raise errors.NotInstalled(f"the package {package} {text} is half installed",
@@ -99,7 +100,7 @@ class Version:
             raise VersionUnreadable(f"'{self.text[:80]}' is not a valid version",
                                     remedy="expected a version such as 8.7.25.0-0+123.1")
         self.software = match.group(2)
-        self._key = _key(self.software)
+        self._key = _sort_key(self.software)
 
     @property
     def release(self) -> tuple[int, int]:
@@ -132,10 +133,10 @@ class Version:
 
 
 _DOT = (ord(".") + 256, 0)
-"""The weights that _key assigns to a dot before a number."""
+"""The weights that _sort_key() assigns to a dot before a number."""
 
 
-def _key(software: str) -> tuple[tuple[tuple[int, ...], int], ...]:
+def _sort_key(software: str) -> tuple[tuple[tuple[int, ...], int], ...]:
     """Return the sort key of a version: pairs of text and number, in the order of dpkg.
 
     "~" sorts first, then the end of the text, then alphabetic characters, then all others.

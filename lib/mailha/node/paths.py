@@ -104,15 +104,15 @@ def resolve_each(machine: Machine, paths: Sequence[str], *, timeout: float,
         results: dict[str, str | errors.MailhaError] = {}
         directories: dict[str, str] = {}
         for path in paths:
-            # Cache the parent directories: thousands of partitions share only a few.
+            # Cache the parent directories: thousands of Cyrus partitions share only a few.
             directory, _, name = path.rpartition("/")
             try:
                 if directory not in directories:
                     directories[directory] = follow(table, directory or "/", accept, readlink)
                 results[path] = follow(table, name, accept, readlink, directories[directory])
-            except MountRejected as refused:
-                refused.rest += f"/{name}" if directory not in directories else ""
-                results[path] = refused
+            except MountRejected as rejection:
+                rejection.rest += f"/{name}" if directory not in directories else ""
+                results[path] = rejection
             except errors.MailhaError as error:
                 results[path] = error
         return pickle.dumps(results)

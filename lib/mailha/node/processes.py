@@ -250,7 +250,7 @@ class Process:
         """Return True if the process is running this program, directly or through an interpreter.
 
         executable: the path with all links resolved, as the kernel reports it. The script path on
-            the command line may contain links.
+            the command line may contain links, so it is resolved for the comparison.
         """
         if self.executable == executable or not is_interpreter(self.executable):
             return self.executable == executable
@@ -269,14 +269,14 @@ def is_interpreter(executable: str) -> bool:
 
 def script_of(arguments: list[str]) -> str:
     """Return the script on an interpreter's command line: the first non-option argument."""
-    skip = False
+    skip_next = False
     for argument in arguments[1:]:
-        if skip:
-            skip = False
+        if skip_next:
+            skip_next = False
         elif argument in ("-c", "-m", "-"):
             return ""
         elif argument in ("-W", "-X", "--check-hash-based-pycs"):
-            skip = True
+            skip_next = True
         elif not argument.startswith("-"):
             return argument
     return ""
@@ -286,9 +286,10 @@ def parse_stat(data: bytes) -> tuple[str, str, int, int, bool] | None:
     """Parse /proc/PID/stat into (command, state, parent, start time, is a thread).
 
     Returns None if the data is malformed. The command is in parentheses and may contain spaces and
-    parentheses, so it ends at the last ")" (proc(5)). /proc does not list thread ids, but they can
-    be opened. A thread is recognized by its missing exit signal (CLONE_THREAD in the kernel's
-    fork.c).
+    parentheses, so it ends at the last ")" (proc(5)).
+
+    /proc/ID/stat also exists for the id of a thread, although /proc does not list it. A thread is
+    recognized by its missing exit signal (CLONE_THREAD in the kernel's fork.c).
     """
     opening, closing = data.find(b"("), data.rfind(b")")
     fields = data[closing + 1:].split()
@@ -309,19 +310,21 @@ def parse_cgroup(data: bytes) -> str:
     If the unified hierarchy is mounted but unused, every process is in its root "/", and
     name=systemd has the right group.
     """
-    unified = named = ""
+    unified_group = systemd_group = ""
     for line in data.split(b"\n"):
         parts = line.split(b":", 2)
         if len(parts) == 3 and parts[0] == b"0":
-            unified = os.fsdecode(parts[2])
+            unified_group = os.fsdecode(parts[2])
         elif len(parts) == 3 and parts[1] == b"name=systemd":
-            named = os.fsdecode(parts[2])
-    path = named if unified in ("", "/") and named else unified
+            systemd_group = os.fsdecode(parts[2])
+    path = systemd_group if unified_group in ("", "/") and systemd_group else unified_group
     return path[:-len(DELETED)] if path.endswith(DELETED) else path
 
 
 def configuration_of(arguments: Sequence[str], default: str, option: str = "-c") -> str:
-    """Return the file that a command line passes with the option or --config, or the default.
+    """Return the configuration file that a command line names with `option` or --config.
+
+    Returns the default if it names none.
 
     Handles all getopt forms: "-c FILE", "-cFILE", and "-dc FILE" after options without a value.
     """

@@ -27,8 +27,8 @@ ANY_ADDRESS = "any"
 """Matches any address, for services where only the port is known."""
 
 # The flags of a listening socket: __SO_ACCEPTCON in linux/net.h, the only flag that /proc shows.
-_ACCEPTS = b"00010000"
-_LISTENS = b" " + _ACCEPTS + b" "
+_LISTENING_FLAGS = b"00010000"
+_LISTENING_FIELD = b" " + _LISTENING_FLAGS + b" "
 
 
 class Sockets:
@@ -60,9 +60,9 @@ class Sockets:
         inodes: dict[str, list[int]] = {}
         for line in table.split(b"\n"):
             # Most lines are connections and need not be split.
-            if _LISTENS in line:
+            if _LISTENING_FIELD in line:
                 fields = line.split(None, 7)
-                if len(fields) == 8 and fields[3] == _ACCEPTS:
+                if len(fields) == 8 and fields[3] == _LISTENING_FLAGS:
                     inodes.setdefault(os.fsdecode(fields[7]), []).append(int(fields[6]))
         return inodes
 
@@ -114,7 +114,7 @@ class Sockets:
 
 # Address formats, and the addresses that a listener serves
 
-_MAPPED = bytes(10) + b"\xff\xff"
+_IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 
 def canonical(address: str) -> str:
@@ -129,7 +129,7 @@ def canonical(address: str) -> str:
             data = inet_pton(family, text)
         except (OSError, ValueError):
             continue
-        if data[:12] == _MAPPED and len(data) == 16:
+        if data[:12] == _IPV4_MAPPED_PREFIX and len(data) == 16:
             return inet_ntop(AF_INET, data[12:])
         return inet_ntop(family, data)
     return ""
@@ -223,12 +223,12 @@ def connect(endpoint: Endpoint, timeout: float) -> ClientSocket:
         except ConnectionFailed as error:
             if error.cause not in ("refused", "unreachable"):
                 raise
-            first = error
+            ipv4_error = error
         try:
             return _connect(("::1", endpoint[1]), max(0.001, deadline - time.monotonic()))
         except ConnectionFailed as error:
-            # On a machine without IPv6, only the first error is meaningful.
-            raise (error if error.cause in ("timeout", "reset") else first) from None
+            # A machine may lack IPv6, so report the IPv4 error unless something seems to be at ::1.
+            raise (error if error.cause in ("timeout", "reset") else ipv4_error) from None
     return _connect(endpoint, timeout)
 
 

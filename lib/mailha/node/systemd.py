@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Control systemd through systemctl, and implement sd_notify(3) for mailha's service.
+"""Control systemd through systemctl, and implement sd_notify(3) for the config-sync sender.
 
 While PID 1 re-executes itself (systemctl daemon-reexec, every systemd upgrade), connections break
 and systemd does not respond. That means "try again", never "not running" (Pacemaker pull requests
@@ -37,7 +37,7 @@ class UnitMasked(UnitError):
     """The unit is masked, so it cannot be started."""
 
 
-_NO_OPERATION = ("/bin/true", "/usr/bin/true")
+_NO_OP_PROGRAMS = ("/bin/true", "/usr/bin/true")
 
 
 class Unit(NamedTuple):
@@ -81,7 +81,8 @@ class Unit(NamedTuple):
     @property
     def is_wrapper(self) -> bool:
         """True if the unit only runs /bin/true, like Debian's postgresql.service."""
-        return bool(self.commands) and all(command[0] in _NO_OPERATION for command in self.commands)
+        return bool(self.commands) and all(command[0] in _NO_OP_PROGRAMS
+                                           for command in self.commands)
 
 
 _PROPERTIES = ("Id", "LoadState", "ActiveState", "SubState", "Job", "ControlGroup", "ExecStart",
@@ -99,12 +100,12 @@ class Systemd:
     """
 
     def __init__(self, root: str = "", timeout: float = DEFAULT_TIMEOUT) -> None:
-        self._marker = root + "/run/systemd/system"
+        self._runtime_directory = root + "/run/systemd/system"
         self.timeout = timeout
 
     def running(self) -> bool:
         """Return True if systemd is the init system, as sd_booted(3) does."""
-        return os.path.isdir(self._marker)
+        return os.path.isdir(self._runtime_directory)
 
     def units(self, names: Sequence[str], *, timeout: float | None = None) -> dict[str, Unit]:
         """Return the state of each unit, keyed by the requested name.
@@ -131,8 +132,8 @@ class Systemd:
     def active(self, names: Sequence[str], *, timeout: float | None = None) -> dict[str, Unit]:
         """Return the units that are loaded and active, with only their name and state.
 
-        This is a single request for any number of units, whereas units() makes systemd collect all
-        properties of each unit. Aliases are not resolved.
+        This is cheaper than units(): it is a single request for any number of units, whereas
+        units() makes systemd collect all properties of each unit. Aliases are not resolved.
         """
         output = self._systemctl(self._deadline(timeout), "list-units", "--full", "--plain",
                                  "--no-legend", "--", *filter(_is_loadable, names))
@@ -246,7 +247,7 @@ class Systemd:
             time.sleep(pause)
 
 
-_UNREACHABLE = "connect|timed out|broken pipe|activate|not provided"
+_UNREACHABLE_PATTERN = "connect|timed out|broken pipe|activate|not provided"
 
 
 def _parse_refusal(error: ChildFailed) -> UnitError | None:
@@ -260,7 +261,8 @@ def _parse_refusal(error: ChildFailed) -> UnitError | None:
         return UnitMasked(reason)
     if "not loaded" in text or "not found" in text:
         return NoSuchUnit(reason)
-    return None if not text or re.search(_UNREACHABLE, text, re.IGNORECASE) else UnitError(reason)
+    return None if not text or re.search(_UNREACHABLE_PATTERN, text,
+                                         re.IGNORECASE) else UnitError(reason)
 
 
 def _job_of(properties: dict[str, list[str]]) -> str:
