@@ -39,8 +39,14 @@ TIMEOUT = 30.0
 REPLY_TIMEOUT = 15.0
 """Timeout for one reply, and for connecting to each of the server's addresses, in seconds."""
 
-SMTP_PORT, SUBMISSION_PORT, TLS_PORT = 25, 587, 465
-"""The default port without a login, the default with a login, and the port for implicit TLS."""
+SMTP_PORT = 25
+"""The relay's default port if no login is configured."""
+
+SUBMISSION_PORT = 587
+"""The relay's default port if a login is configured."""
+
+TLS_PORT = 465
+"""The port on which TLS starts immediately, without STARTTLS."""
 
 LONGEST_QUOTE = 300
 """The maximum number of characters of a server's reply that an error message quotes."""
@@ -49,9 +55,9 @@ _ADDRESS = re.compile(r"[\w!#$%&'*+/=^`{|}~-]+(\.[\w!#$%&'*+/=^`{|}~-]+)*@[\w-]+
                       re.ASCII)
 _HOST_NAME = re.compile(r"([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
 
-_PRIVATE_CA = ("use the host name in the certificate; install a private CA on both nodes as "
-               "/usr/local/share/ca-certificates/NAME.crt and run 'update-ca-certificates' (RHEL: "
-               "/etc/pki/ca-trust/source/anchors, 'update-ca-trust'; SUSE: /etc/pki/trust/anchors)")
+_CA_REMEDY = ("use the host name in the certificate; install a private CA on both nodes as "
+              "/usr/local/share/ca-certificates/NAME.crt and run 'update-ca-certificates' (RHEL: "
+              "/etc/pki/ca-trust/source/anchors, 'update-ca-trust'; SUSE: /etc/pki/trust/anchors)")
 
 
 @dataclass
@@ -212,7 +218,8 @@ class _Relay:
         context = ssl.create_default_context()
         if not self._user:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        # With a local_hostname, smtplib does not query DNS for the name of this node.
+        # "-" is a placeholder for local_hostname, which is set below. Without it, smtplib would
+        # query DNS for the name of this node.
         smtp = smtplib.SMTP_SSL(self._host, self._port, "-", timeout=REPLY_TIMEOUT,
                                 context=context) \
             if self._port == TLS_PORT else smtplib.SMTP(self._host, self._port, "-", REPLY_TIMEOUT)
@@ -287,13 +294,14 @@ class _Relay:
         message.set_content(_printable_lines(alert.body), cte="quoted-printable")
         return bytes(message)
 
-    def _refusal(self, subject: str, reply: tuple[int, bytes | str], remedy: str) -> errors.Failed:
+    def _refusal(self, refused_item: str, reply: tuple[int, bytes | str],
+                 remedy: str) -> errors.Failed:
         code, text = reply
         quote = _quote(text, [self._login, _base64(self._password), self._password])
         if code < 0:
             return errors.Failed(f"{self.title} does not speak SMTP",
                                  remedy="check the port in alert-relay")
-        return errors.Failed(f"{self.title} refused {subject}: '{code} {quote}'", remedy=(
+        return errors.Failed(f"{self.title} refused {refused_item}: '{code} {quote}'", remedy=(
             "the error is temporary: try again" if 400 <= code < 500 else remedy))
 
 
@@ -315,7 +323,8 @@ class _Webhook:
         self._target = (url.path or "/") + (f"?{url.query}" if url.query else "")
         self._headers = {"Content-Type": "application/json",
                          "User-Agent": f"mailha/{mailha.__version__}"}
-        # An error page may echo all or part of the URL. Short parts, like "api", are not secret.
+        # An error page may echo all or part of the URL, so collect the parts to mask in error
+        # messages. Short parts, like "api", are not secret.
         secrets = [part for part in (self._target[1:], url.path[1:], url.query) if len(part) > 2]
         secrets += [part for part in re.split("[/?&=]", self._target) if len(part) > 5]
         if url.username is not None:
@@ -361,14 +370,17 @@ _PATHS: dict[str, Callable[[WatchSettings], _Relay | _Webhook]] = {
 def header(text: str) -> str:
     """Make a string safe for use in a header.
 
-    Encoded words are broken up, because Python would decode them, and they may contain a line
-    break.
+    RFC 2047 encoded words ("=?...") are broken up. Python would decode them, and a line break
+    hidden in one could inject another header.
     """
     return errors.one_line(text).replace("=?", "= ?")
 
 
 def _document(machine: Machine, alert: Alert) -> bytes:
-    """Return the JSON for a webhook. Chat servers display "text" and treat "<...>" as markup."""
+    """Return the JSON for a webhook.
+
+    Chat servers display "text" and treat "<...>" in it as markup, so that value is escaped.
+    """
     subject, body = errors.one_line(alert.subject), _printable_lines(alert.body)
     text = f"{subject}\n\n{body}".replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
     return json.dumps({"format": 1, "text": text, "subject": subject, "body": body,
@@ -439,14 +451,14 @@ def _network_error(title: str, setting: str, error: OSError) -> errors.Failed:
     """
     if isinstance(error, ssl.SSLCertVerificationError):
         return errors.Failed(f"the certificate of {title} is not trusted: "
-                             f"{error.verify_message.rstrip('.')}", remedy=_PRIVATE_CA)
+                             f"{error.verify_message.rstrip('.')}", remedy=_CA_REMEDY)
     if isinstance(error, ssl.SSLError):
         return errors.Failed(f"TLS with {title} failed: {error.reason or error}",
                              remedy=f"check the port in {setting}")
     if isinstance(error, socket.gaierror):
         return errors.Failed(f"cannot resolve the name of {title}: {error.strerror}",
                              remedy=f"check {setting} and /etc/resolv.conf")
-    # smtplib wraps the timeout in its own exception.
+    # smtplib wraps a timeout in its own exception, so check the cause too.
     if isinstance(error, socket.timeout) or isinstance(error.__context__, socket.timeout):
         return errors.Failed(f"{title} did not respond within {REPLY_TIMEOUT:g} s",
                              remedy=f"check {setting} and the firewall")

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The mailha-alert alert agent: sends an email when a failover occurs or a resource fails.
 
-Clusters set up by earlier releases use it. It reports events through the local sendmail, whereas
-`mailha watch` reports states, over a path that does not depend on the cluster.
+Clusters set up by earlier releases use this agent. It reports single events through the local
+sendmail. Its successor, `mailha watch`, reports problems for as long as they last, and uses a relay
+or a webhook that does not depend on the cluster.
 
 Pacemaker calls the agent as user hacluster, once for each event and recipient, and passes the event
 in the environment. The alert's "service" attribute names the mail server's resource.
@@ -43,20 +44,26 @@ SENDMAIL_TIMEOUT = 5.0
 QUERY_TIMEOUT = 2.0
 """Timeout for a Pacemaker query, in seconds."""
 
-SENT = "/run/crm/mailha-alert"
+SENT_DIRECTORY = "/run/crm/mailha-alert"
 """Holds a file for each message sent since boot. Pacemaker creates /run/crm for user hacluster."""
 
 QUIET = 3600.0
 """Minimum seconds between identical messages, so that a flapping monitor cannot flood a mailbox."""
 
-QUIET_START = 600.0
-"""Like QUIET, but for start messages. It is shorter, because they name the active node."""
+START_REPEAT_INTERVAL = 600.0
+"""Like REPEAT_INTERVAL, but for the messages that the mail server has started.
 
-PROBE, CANCELLED = "0", "1"
-"""The interval of a probe, and the status of an operation that was cancelled."""
+It is shorter, because these messages tell the administrator which node is active now.
+"""
 
-RUNS = "the mail server runs"
-"""The history key shared by all messages that name the active node."""
+PROBE_INTERVAL = "0"
+"""The "interval" of a monitor operation that is a probe."""
+
+STATUS_CANCELLED = "1"
+"""The "status" of an operation that was cancelled."""
+
+STARTED_KEY = "the mail server runs"
+"""The key in SentMessages that all messages about the mail server's start share."""
 
 TEST = "test"
 """The kind of event for a test message. Pacemaker has no such event."""
@@ -69,14 +76,14 @@ class SentMessages:
         self._machine = machine
         self._recipient = recipient
 
-    def is_new(self, key: str, quiet: float) -> bool:
-        """Record a message and return True, unless it was sent in the last `quiet` seconds."""
+    def is_new(self, key: str, min_interval: float) -> bool:
+        """Record a message and return True, unless it was sent within `min_interval` seconds."""
         path = self._path(key)
         try:
             last = self._machine.files.modified(path)
-            if last is not None and abs(self._machine.clock.wall() - last) < quiet:
+            if last is not None and abs(self._machine.clock.wall() - last) < min_interval:
                 return False
-            self._machine.files.make_directory(SENT)
+            self._machine.files.make_directory(SENT_DIRECTORY)
             self._machine.files.write_atomic(path, b"")
         except MailhaError:
             pass        # a duplicate is better than a lost message
@@ -90,23 +97,24 @@ class SentMessages:
             pass
 
     def _path(self, key: str) -> str:
-        return f"{SENT}/{hashlib.sha256(f'{self._recipient} {key}'.encode()).hexdigest()}"
+        return f"{SENT_DIRECTORY}/{hashlib.sha256(f'{self._recipient} {key}'.encode()).hexdigest()}"
 
 
 def describe(event: Mapping[str, str], local_node: str) -> str:
     """Return the summary of an event, or "" if it needs no alert.
 
-    The summary serves as the subject, on which administrators may filter, and as the history key.
+    The summary is the subject of the message. Keep its wording stable, because administrators may
+    filter on it. It is also the key by which SentMessages recognises a repeated message.
     """
     kind, node = event.get("kind", ""), event.get("node", "")
     if kind == TEST:
         return "test: alerts about this cluster arrive here"
     if kind == "fencing":
-        return "" if _short(node) == _short(local_node) else _fencing(event, node)
-    return _resource(event, node) if kind == "resource" else ""
+        return "" if _short(node) == _short(local_node) else _describe_fencing(event, node)
+    return _describe_operation(event, node) if kind == "resource" else ""
 
 
-def _fencing(event: Mapping[str, str], node: str) -> str:
+def _describe_fencing(event: Mapping[str, str], node: str) -> str:
     """Describe the result of a fencing operation; return "" if the node was powered on."""
     # "Operation reboot of bob by alice for pacemaker-controld.812@alice: OK (ref=...)"
     match = re.search(r"Operation (\w+) of .*?: (.*?)(?: \(ref=.*)?$", event.get("desc", ""))
@@ -117,10 +125,11 @@ def _fencing(event: Mapping[str, str], node: str) -> str:
     return f"{node} cannot be switched off, so what ran there starts nowhere else: {match[2]}"
 
 
-def _resource(event: Mapping[str, str], node: str) -> str:
+def _describe_operation(event: Mapping[str, str], node: str) -> str:
     """Describe the result of a resource's operation; return "" if it needs no alert."""
     task, resource, code = event.get("task", ""), event.get("rsc", ""), event.get("rc", "")
-    if task == "monitor" and event.get("interval") == PROBE or event.get("status") == CANCELLED:
+    if task == "monitor" and event.get("interval") == PROBE_INTERVAL \
+            or event.get("status") == STATUS_CANCELLED:
         return ""
     if code in (str(DEGRADED), str(DEGRADED + 1)):
         return f"{resource} on {node} is degraded: it works, and needs an administrator"
@@ -176,7 +185,7 @@ def wait_for_mail_server(machine: Machine, service: str, fenced_node: str) -> st
         machine.clock.sleep(1.0)
 
 
-def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
+def read_exit_reason(machine: Machine, event: Mapping[str, str]) -> str:
     """Return the exit reason of a failed operation, or ""."""
     machine.clock.sleep(1.0)        # the event arrives before its reason is recorded
     try:
@@ -188,17 +197,19 @@ def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
                  if (failure.resource, failure.node, failure.action) == operation), "")
 
 
-def failover(machine: Machine, history: SentMessages, service: str, fenced_node: str) -> str:
-    """Describe the state of the mail server after a node was fenced.
+def wait_and_describe_failover(machine: Machine, history: SentMessages, service: str,
+                               fenced_node: str) -> str:
+    """Wait for the mail server to start after a node was fenced, and describe its state.
 
-    The start of the mail server is a separate event. Its message is suppressed during the wait.
+    Pacemaker reports that start as a separate event, which would cause a second message. To prevent
+    it, the start is recorded as already reported. The record is removed if the wait times out.
     """
-    history.forget(RUNS)
-    history.is_new(RUNS, QUIET_START)
+    history.forget(STARTED_KEY)
+    history.is_new(STARTED_KEY, START_REPEAT_INTERVAL)
     node = wait_for_mail_server(machine, service, fenced_node)
     if node:
         return f"{service} runs on {node}"
-    history.forget(RUNS)
+    history.forget(STARTED_KEY)
     return f"{service} does not run yet"
 
 
@@ -212,14 +223,17 @@ def main() -> int:
         return 0
     machine = Machine()
     history = SentMessages(machine, recipient)
-    key, quiet = (RUNS, QUIET_START) if has_started(event) else (summary, QUIET)
-    if event["kind"] != TEST and not history.is_new(key, quiet):
+    key, min_interval = (STARTED_KEY, START_REPEAT_INTERVAL) if has_started(event) \
+        else (summary, QUIET)
+    if event["kind"] != TEST and not history.is_new(key, min_interval):
         return 0
     reason = ""
     if event["kind"] == "fencing" and event.get("rc") == "0" and event["service"]:
-        summary += f"; {failover(machine, history, event['service'], event.get('node', ''))}"
+        outcome = wait_and_describe_failover(machine, history, event["service"],
+                                             event.get("node", ""))
+        summary += f"; {outcome}"
     elif event["kind"] == "resource" and not has_started(event):
-        reason = reason_of(machine, event)
+        reason = read_exit_reason(machine, event)
     try:
         machine.children.run([SENDMAIL, "-i", "-t"], timeout=SENDMAIL_TIMEOUT, stdin=bytes(
             compose(recipient, event.get("timestamp", ""), summary, reason)))

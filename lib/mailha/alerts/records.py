@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The timer's record of alerts, and how the nodes share it.
+"""What mailha-watch.timer remembers about alerts between its runs, and how the nodes share it.
 
-The all-clear may be sent by a different node from the one that sent the alert. The ledger is
-therefore also stored in a private node attribute, which Pacemaker distributes but never writes to
-the CIB.
+The ledger lists the problems that the administrator has been alerted to. The all-clear may be sent
+by a different node from the one that sent the alert, so both nodes need the ledger. It is therefore
+also stored in a private node attribute, which Pacemaker distributes but never writes to the CIB.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mailha.site.watch_settings import RUN_DIRECTORY, STATE_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/alerts.json"
 LEDGER = f"{STATE_DIRECTORY}/ledger.json"
-"""A copy of the ledger that survives a reboot. If the disk is full, it merely becomes outdated."""
+"""A copy of the ledger that survives a reboot. A failure to write it does not stop the alerts."""
 
 ATTRIBUTE_NAME = "mailha-alerts"
 TIMEOUT = 5.0

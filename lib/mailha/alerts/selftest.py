@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Send a test alert from this node or from another node.
 
-To compare the settings, the caller passes digests of its own settings to the other node, on ssh's
-standard input. The reply contains only the names of the settings that differ, so that no node
-prints the digest of a password.
+The test also checks that both nodes have the same alert settings. The caller passes digests of its
+own settings to the other node, on ssh's standard input. The reply contains only the names of the
+settings that differ, so that no node prints the digest of a password.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class AlertTestResult:
 
     sent: a description of each delivery path that accepted the alert.
     warnings: messages about unknown settings.
-    has_timer: True if the timer is enabled.
+    has_timer: True if mailha-watch.timer, which sends the real alerts, is enabled.
     different: the settings that differ from the caller's.
     """
 

@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Decide when to alert: once for a new problem, daily while it lasts, and once when it ends.
 
-The timer calls decide() every minute. A problem must be seen in two consecutive runs before it is
-reported, and be absent from two before it counts as resolved. One that gets worse counts as new.
+mailha-watch.timer runs a check every minute, and each run calls decide(). A problem must be seen in
+two consecutive runs before it is reported, and be absent from two before it counts as resolved. A
+problem that gets worse counts as new.
+
+Problems are tracked by topic, such as "mail", "standby" or "fencing"; each topic has at most one.
 """
 
 from __future__ import annotations
@@ -12,24 +15,31 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Sequence
 
 WARN, AWAY, DANGER = 1, 2, 3
-"""Severities. A missing node ranks above a warning that the administrator already knows about."""
+"""The severities, in rising order. AWAY means that a node is offline or in standby.
 
-REMINDER = 24 * 3600.0
+AWAY ranks above WARN so that a missing node triggers a new alert even if a warning on the same
+topic has already been reported.
+"""
+
+REMINDER_INTERVAL = 24 * 3600.0
+"""Seconds between reminders about a problem that lasts."""
 
 DOWNGRADE_DELAY = 300.0
-"""Seconds to wait before reporting that a critical problem has become a warning. Pacemaker's
-monitors take two minutes to notice a repair, and the all-clear usually follows in that time.
+"""Seconds to wait before reporting that a critical problem has become a warning.
+
+Pacemaker's monitors take two minutes to notice a repair. The warning usually disappears in that
+time, so the administrator gets one all-clear instead of two messages.
 """
 
 MAX_RUNS = 30
-"""The number of runs to remember. Together they span more than the longest grace period."""
+"""The number of runs to remember. They must span more than the longest Problem.grace."""
 
 
 class Problem(NamedTuple):
     """The current problem for one topic.
 
     grace: the delay before it is reported, in seconds.
-    is_confirmed: True if it has already been seen twice.
+    is_confirmed: True if the check itself has already seen it twice, so no second run is needed.
     is_fading: True if it keeps an existing alert open but does not trigger a new one.
     is_outage: True if users are not getting mail.
     lags: True if it stays visible for several minutes after it has been fixed.
@@ -72,6 +82,7 @@ class Reported:
 class Ledger:
     """The problems reported so far. Both nodes keep a ledger; the one with the higher serial wins.
 
+    serial: a counter that rises with each alert and each change to `reported`.
     sent: the time of the last alert.
     fenced: the time of the last fencing operation that was reported.
     """
@@ -116,28 +127,32 @@ def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monoton
         problem.topic: problem.severity for problem in observation.problems
         if not problem.is_fading or problem.topic in ledger.reported}, observation.is_whole)]
     present = {problem.topic: problem for problem in observation.problems}
-    before = dict(ledger.reported)
+    previously_reported = dict(ledger.reported)
     is_lagging = any(problem.lags for problem in observation.problems)
-    # Problems with a common cause end at different times, but should get a single all-clear.
+    # Problems with a common cause end at different times, but should get a single all-clear. So
+    # delay it while a lagging problem is visible, or if a problem has only just disappeared.
     delay = DOWNGRADE_DELAY if is_lagging or len(runs) > 1 \
         and set(runs[-2].severities) - set(present) \
         else 0.0
-    ended = [ledger.reported.pop(topic).headline for topic in before
+    ended = [ledger.reported.pop(topic).headline for topic in previously_reported
              if len(runs) > 1 and all(run.is_whole and topic not in run.severities
-                                      for run in runs[-2:]) and _age(runs, topic, 0, 0) >= delay]
+                                      for run in runs[-2:])
+             and _seconds_in_range(runs, topic, 0, 0) >= delay]
     for topic, reported in list(ledger.reported.items()):
-        if topic in present and _age(runs, topic, 1, reported.severity - 1) >= DOWNGRADE_DELAY:
+        if topic in present \
+                and _seconds_in_range(runs, topic, 1, reported.severity - 1) >= DOWNGRADE_DELAY:
             ended += [reported.headline] * (reported.severity > WARN)
             ledger.reported[topic] = Reported(present[topic].severity, present[topic].headline)
     new = [problem for problem in observation.problems if _is_new(problem, ledger, runs)]
     # Do not distract the administrator during an outage. The alert at its end lists what remains.
-    is_down = any(problem.is_outage and problem not in new and problem.topic in ledger.reported
-                  for problem in observation.problems)
+    in_reported_outage = any(problem.is_outage and problem not in new
+                             and problem.topic in ledger.reported
+                             for problem in observation.problems)
     ledger.reported.update((problem.topic, Reported(problem.severity, problem.headline))
                            for problem in new)
-    subject = (new[0].headline if new and not is_down
+    subject = (new[0].headline if new and not in_reported_outage
                else _other_subject(ledger, runs, observation, ended, now))
-    if subject or ledger.reported != before:
+    if subject or ledger.reported != previously_reported:
         ledger.serial += 1
     if not subject:
         return None
@@ -156,9 +171,10 @@ def _other_subject(ledger: Ledger, runs: Sequence[Run], observation: RunObservat
         remaining = [problem.headline for problem in observation.problems if not problem.is_fading]
         return f"resolved: {_short(ended[0])}; still open: {_short(remaining[0])}" if remaining \
             else f"all clear: {observation.all_well}"
-    if ongoing and abs(now - ledger.sent) >= REMINDER:
+    if ongoing and abs(now - ledger.sent) >= REMINDER_INTERVAL:
         return f"reminder: {ongoing[0]}"
-    # A fenced node may be back before two runs have noticed its absence.
+    # A fenced node may be back before two runs have noticed its absence. No problem is reported
+    # then, so report the fencing itself, once two runs have found nothing new.
     if observation.fencing and observation.fencing[0] > ledger.fenced and len(runs) > 1 and all(
             run.is_whole and set(run.severities) <= set(ledger.reported) for run in runs[-2:]):
         return observation.fencing[1]
@@ -177,10 +193,10 @@ def _is_new(problem: Problem, ledger: Ledger, runs: Sequence[Run]) -> bool:
     lowest = reported.severity + 1 if reported else 1
     is_repeated = len(runs) > 1 and runs[-2].severities.get(problem.topic, 0) >= lowest
     return (is_repeated or problem.is_confirmed) \
-        and _age(runs, problem.topic, lowest, DANGER) >= problem.grace
+        and _seconds_in_range(runs, problem.topic, lowest, DANGER) >= problem.grace
 
 
-def _age(runs: Sequence[Run], topic: str, lowest: int, highest: int) -> float:
+def _seconds_in_range(runs: Sequence[Run], topic: str, lowest: int, highest: int) -> float:
     """Return how many seconds a topic's severity has been in the given range, or -1."""
     age = -1.0
     for run in reversed(runs):

@@ -6,15 +6,29 @@ receiver exits when the connection ends. Every file is installed atomically, and
 overwritten or deleted file is kept. Node-specific files (host name, disks, cluster) are never
 copied.
 
+Terms used throughout the package:
+
+sender      the process on the active node; the resource starts it as mailha-sync@RESOURCE.service
+peer        a node that the sender sends to, normally the standby
+generation  a counter that rises with each start of a sender, so that an outdated sender is refused
+manifest    each node's list of the replicated files, in the versions that both nodes last had
+kept copy   the backup that the receiver makes before it overwrites or deletes a file
+withheld    not sent, because the file contains the node's own name or address
+site        everything that moves with the mail; /etc/mailha/site.json lists it, and the resource
+            parameter profile=site replicates its configuration
+
+Modules:
+
 agent, settings, cluster      the resource agent, and the settings that it passes to the sender
 selection, profile, profiles  which paths are replicated
 node_identity, withheld       which files are node-specific
 inotify, scanning, digests    find and read the changed files
-sending, source, replica      the sender, its files, and its thread for each peer
+sending, source, replica      the sender, its local files, and one thread for each peer
 link, ssh, protocol           the connection to a peer, which may run a different release
 pairing, peers                the key exchange and the list of peers
 generation                    which node may send
-receiving, installing         the receiver; safe_paths contains its file operations
+receiving, installing         the receiver
+safe_paths                    file operations that do not follow symbolic links
 comparing, manifest           how the nodes differ, and the state they last agreed on
 kept, restoring               the copies of overwritten and deleted files
 hooks                         the commands that run after a change

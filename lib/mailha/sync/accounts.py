@@ -2,15 +2,16 @@
 """Replicate users, passwords, /etc/hosts entries and SSH keys from the active node.
 
 The account files cannot simply be copied, because each node has its own system accounts. The active
-node exports the shared entries to one file, config-sync copies that file, and the standby merges
-it.
+node writes the shared entries to one file, the export. config-sync copies that file, and the
+standby merges it into its own account files. A "human" account is one with an id in HUMAN_IDS.
 
-The merge has three inputs: the export, this node's files, and the base, which is the state that
-this node last merged or exported. Only differences between the export and the base are applied.
+As in a three-way merge, there are three inputs: the export, this node's files, and the base, which
+is the state that this node last merged or exported. Only differences between the export and the
+base are applied, so entries that were added only on this node survive.
 
 An entry that conflicts with this node's files, such as a user whose uid is already in use, is
-marked as pending. Every merge retries it, and every export passes it on unchanged; otherwise the
-other node would delete the user after a failover.
+marked as pending, and every merge retries it. If this node becomes active, its export includes the
+pending entry unchanged. Otherwise the other node would take the user for deleted, and delete it.
 """
 
 from __future__ import annotations
@@ -71,8 +72,11 @@ passed_on: the keys are "TABLE:NAME", for the users and groups that are pending 
 class _Base(NamedTuple):
     """The state after the last merge or export on this node.
 
-    administrators: the node's administrators before its first merge or export.
+    administrators: the node's administrators before its first merge or export. A merge never
+        deletes them or removes them from a group, so that they can still log in.
     digest: the digest of the last merged export.
+    tables: the entries that were merged or exported.
+    pending: the entries that could not be merged, because they conflict with this node's files.
     known_keys: for each user, the SSH keys that came from an active node.
     """
 
@@ -195,7 +199,7 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
         if node == _node_name(machine):
             # This node's files are at least as new as its own export.
             incoming = _combined(base.tables, base.pending)
-        # Record this node's administrators before the merge adds others.
+        # On the first merge, this saves who the administrators are before others are added.
         _write_base(machine, base)
         with _locked(machine, SHADOW_LOCK):
             merger = _Merger(machine, base, incoming)
@@ -211,7 +215,8 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
                                                 base.known_keys)
         _write_base(machine, _Base(base.administrators, _digest(text), tables, merger.pending,
                                    known_keys))
-    # Any user can cause a key failure, and only administrators need to log in to the standby.
+    # Warn only about the SSH keys of administrators: only they need to log in to the standby, and
+    # any other user could degrade the resource just by making ~/.ssh a symbolic link.
     admins = administrators(machine) if failures else []
     return merger.warnings + [reason for user, reason in failures.items() if user in admins]
 
@@ -221,7 +226,7 @@ class _Merger:
 
     def __init__(self, machine: Machine, base: _Base, incoming: Tables) -> None:
         self._machine = machine
-        self._protected = base.administrators
+        self._administrators = base.administrators
         self._base = base.tables
         self._incoming = incoming
         self._files = {name: _AccountFile(machine, name) for name in FIELDS}
@@ -244,7 +249,7 @@ class _Merger:
 
     def _delete(self) -> None:
         users, groups = self._rows["passwd"], self._rows["group"]
-        deleted = {name for name in self._removed("passwd") if name not in self._protected
+        deleted = {name for name in self._removed("passwd") if name not in self._administrators
                    and (name not in users or _is_human(users[name]))}
         for name in deleted:
             users.pop(name, None)
@@ -252,33 +257,36 @@ class _Merger:
         for row in (*groups.values(), *self._rows["gshadow"].values()):
             if not deleted.isdisjoint(_members(row)):
                 row[3] = ",".join(name for name in _members(row) if name not in deleted)
-        # A renamed group keeps its gid, so users can keep that gid as their primary group.
-        renamed = {line.split(":")[2] for line in self._incoming["group"].values()}
-        primary = {row[3] for name, row in users.items() if name not in self._incoming["passwd"]}
+        # Do not delete the primary group of a user who exists only on this node. The exception is
+        # a group that was merely renamed: the export still has its gid, under the new name.
+        exported_gids = {line.split(":")[2] for line in self._incoming["group"].values()}
+        local_primary_gids = {row[3] for name, row in users.items()
+                              if name not in self._incoming["passwd"]}
         for name in self._removed("group"):
             group = groups.get(name)
-            if group is None or (_is_human(group) and group[2] not in primary - renamed
-                                 and set(_members(group)).isdisjoint(self._protected)):
+            if group is None or (_is_human(group)
+                                 and group[2] not in local_primary_gids - exported_gids
+                                 and set(_members(group)).isdisjoint(self._administrators)):
                 groups.pop(name, None)
                 self._rows["gshadow"].pop(name, None)
 
-    def _update(self, table: str, secrets: str) -> None:
+    def _update(self, table: str, shadow_table: str) -> None:
         """Add and change users or groups, together with their lines in the shadow file."""
-        owners: dict[str, list[str]] = {}
+        names_by_id: dict[str, list[str]] = {}
         for name, row in self._rows[table].items():
-            owners.setdefault(row[2], []).append(name)
-        blocked = {line.split(":")[2] for line in self.pending["group"].values()}
+            names_by_id.setdefault(row[2], []).append(name)
+        pending_gids = {line.split(":")[2] for line in self.pending["group"].values()}
         for name, line in self._incoming[table].items():
             row, conflict = line.split(":"), ""
             if line != self._base[table].get(name):
-                conflict = self._conflict(table, row, owners.get(row[2], []))
-                if not conflict and table == "passwd" and row[3] in blocked \
+                conflict = self._find_id_conflict(table, row, names_by_id.get(row[2], []))
+                if not conflict and table == "passwd" and row[3] in pending_gids \
                         and name not in self._rows[table]:
                     conflict = f"its group with gid {row[3]} is not copied"
             if conflict:
                 self.warnings.append(f"{'user' if table == 'passwd' else 'group'} {name} is not "
                                      f"copied: {conflict}")
-            for part in (table, secrets):
+            for part in (table, shadow_table):
                 value = self._incoming[part].get(name)
                 if value is not None and conflict:
                     self.pending[part][name] = value
@@ -289,15 +297,16 @@ class _Merger:
                         new[3] = self._rows[part][name][3]
                     self._rows[part][name] = new
 
-    def _conflict(self, table: str, row: list[str], owners: Iterable[str]) -> str:
+    def _find_id_conflict(self, table: str, row: list[str], names_with_id: Iterable[str]) -> str:
         """Return why an account cannot use its uid or gid on this node, or "" if it can."""
         name, number = row[0], row[2]
         kind, command = ("uid", "usermod -u") if table == "passwd" else ("gid", "groupmod -g")
         local = self._rows[table].get(name)
         if local is not None and local[2] == number:
             return ""
-        for owner in owners:
-            # The active node may have two names for one id.
+        for owner in names_with_id:
+            # Sharing an id is no conflict if both names have that id on the active node too,
+            # unless one of the two is only pending there.
             if _id_in(self._incoming[table], owner) != number or any(
                     f"{table}:{account}" in self._incoming["passed_on"]
                     for account in (name, owner)):
@@ -314,7 +323,7 @@ class _Merger:
             if add and (group not in self._rows["group"] or user not in self._rows["passwd"]
                         or group in self.pending["group"] or user in self.pending["passwd"]):
                 self.pending["members"][key] = ""
-            elif add or user not in self._protected:
+            elif add or user not in self._administrators:
                 for row in (self._rows["group"].get(group), self._rows["gshadow"].get(group)):
                     if row is not None and add != (user in _members(row)):
                         others = [name for name in _members(row) if name != user]
@@ -336,9 +345,9 @@ def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[st
     """Return the entries in this node's files, and the entries that are still pending."""
     rows = {name: _AccountFile(machine, name).rows for name in FIELDS}
     tables = _no_tables()
-    for table, secrets in (("passwd", "shadow"), ("group", "gshadow")):
+    for table, shadow_table in (("passwd", "shadow"), ("group", "gshadow")):
         for name in [name for name, row in rows[table].items() if _is_human(row)]:
-            for part in (table, secrets):
+            for part in (table, shadow_table):
                 if name in rows[part]:
                     row = rows[part][name]
                     tables[part][name] = ":".join(row if table == "passwd" else [*row[:3], ""])
@@ -354,11 +363,11 @@ def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[st
                       if text and user in tables["passwd"]}
 
     pending = _no_tables()
-    for table, secrets in (("passwd", "shadow"), ("group", "gshadow")):
+    for table, shadow_table in (("passwd", "shadow"), ("group", "gshadow")):
         for name in base.pending[table]:
             if _id_in(tables[table], name) != _id_in(base.pending[table], name):
                 tables["passed_on"][f"{table}:{name}"] = ""
-                for part in (table, secrets):
+                for part in (table, shadow_table):
                     tables[part].pop(name, None)
                     if name in base.pending[part]:
                         pending[part][name] = base.pending[part][name]
@@ -419,12 +428,12 @@ def _export_text(machine: Machine, tables: Tables) -> str:
 def _parse(text: str) -> tuple[str, Tables]:
     """Return the exporter's name and the tables. Raises errors.Failed."""
     try:
-        members = json.loads(text)
-        if members["format"] != FORMAT:
-            raise errors.Failed(f"{FILE} has format {members['format']}, but this release of "
+        document = json.loads(text)
+        if document["format"] != FORMAT:
+            raise errors.Failed(f"{FILE} has format {document['format']}, but this release of "
                                 f"mailha reads format {FORMAT}",
                                 remedy="install the same release on both nodes")
-        tables: Tables = {table: dict(members[table]) for table in TABLES}
+        tables: Tables = {table: dict(document[table]) for table in TABLES}
         for table in TABLES:
             for key, value in tables[table].items():
                 row = value.split(":")
@@ -433,7 +442,7 @@ def _parse(text: str) -> tuple[str, Tables]:
                         or (table in FIELDS and not (_is_entry(table, row) and row[0] == key)) \
                         or (table in ("passwd", "group") and not _is_human(row)):
                     raise ValueError(f"invalid entry {key!r} in {table}")
-        return str(members["node"]), tables
+        return str(document["node"]), tables
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise errors.Failed(f"{FILE} is damaged: {error}",
                             remedy="remove it; the active node will write it again") from None

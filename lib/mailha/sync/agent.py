@@ -1,8 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ocf:mailha:config-sync: the configuration follows the active node.
 
-start increments the generation and starts the sender. It does not contact any peer, because the
-mail service must not wait for the other node, which may have just failed.
+The work is done by the sender, a systemd service that sends changed files to the other nodes (the
+peers). This agent controls that service.
+
+start increments the generation (a counter that lets the peers refuse an earlier sender) and starts
+the sender. It does not contact any peer, because the mail service must not wait for the other node,
+which may have just failed.
 
 stop validates nothing. It succeeds once the sender's lock is free; the lock is released when the
 process exits. An unsent change does not make the stop fail: a failed stop would fence the node, and
@@ -75,21 +79,22 @@ If true, the standby applies changes to /etc/sysctl.conf or /etc/sysctl.d immedi
 )
 
 MAX_CIB_TIMEOUT = 20.0
-TIME_SHARE = 0.4
+STEP_TIME_SHARE = 0.4
 """The fraction of the remaining time that one step of the start action may use.
 
-The steps are querying the cluster, writing to the shared disk, and running the pending hooks. A
-lookup table that cannot be built must not make the start fail.
+The steps are querying the cluster, writing to the shared disk, and running the pending hooks (see
+mailha.sync.hooks). Without this limit, a hook that hangs, such as postmap, would make the whole
+start time out.
 """
 
 SHORT_CIB_TIMEOUT = 2.0
 """Timeout for a cluster query whose result is optional, in seconds."""
 
 MIN_TIME_LEFT = 3.0
-"""Time that must be left for the sender after all other steps, in seconds."""
+"""start and stop give up waiting for the sender when fewer seconds than this are left."""
 
-KILL_AFTER = 8.0
-"""Seconds before the sender gets SIGKILL. It normally exits within 5 seconds (sending.FLUSH)."""
+SIGKILL_DELAY = 8.0
+"""Seconds from SIGTERM to SIGKILL. The sender normally exits within sending.FLUSH_TIMEOUT."""
 
 MAX_REPLY_TIMEOUT = 30.0
 """How long a monitor waits for the sender, in seconds; capped at 70% of the remaining time."""
@@ -114,14 +119,15 @@ def start(call: Call, machine: Machine) -> None:
     _require_unit(call, machine)
     places = SyncPlaces(call.resource)
     if control.sender_pid(machine, call.resource):
-        # systemd may have restarted it a moment ago, after a crash.
+        # systemd may have just restarted the sender after a crash, so wait until it responds.
         _wait_for_sender(call, machine)
         call.log.info("the sender is already running")
         return
-    new_settings = settings_of(call, _configuration(call, machine), generation=0)
+    new_settings = settings_of(call, _read_cib(call, machine), generation=0)
     selected = selection.select(machine, new_settings)
     new_settings.generation = next_generation(call, machine, new_settings.node)
-    # The unit can write only to directories that exist now, and a reload may change the profile.
+    # The sender's unit can write only to directories that exist when it starts. Create this one
+    # for every profile, because a later reload may switch to profile=site, which needs it.
     machine.files.make_directory(accounts.DIRECTORY, 0o700)
     _merge_accounts(call, machine, new_settings)
     _run_pending_hooks(call, machine, new_settings, selected)
@@ -132,7 +138,7 @@ def start(call: Call, machine: Machine) -> None:
     try:
         _wait_for_sender(call, machine)
     except errors.MailhaError:
-        # After a failed start, systemd must not start the sender later.
+        # The unit does not start without this file, so systemd cannot revive the sender later.
         machine.files.remove(places.settings)
         raise
     call.log.info(f"sending with generation {new_settings.generation} to "
@@ -146,9 +152,9 @@ def reload(call: Call, machine: Machine) -> None:
     case it keeps its old settings.
     """
     old_settings = settings.read(machine, call.resource)
-    new_settings = settings_of(call, _configuration(call, machine),
+    new_settings = settings_of(call, _read_cib(call, machine),
                                generation=old_settings.generation)
-    selection.select(machine, new_settings)
+    selection.select(machine, new_settings)         # only to validate the parameters
     _merge_accounts(call, machine, new_settings)
     _apply_settings(call, machine, old_settings, new_settings)
     call.log.info("the changed parameters are in effect")
@@ -157,16 +163,16 @@ def reload(call: Call, machine: Machine) -> None:
 def stop(call: Call, machine: Machine) -> None:
     """Stop the sender and verify that it has exited. Raises errors.Failed if it survives SIGKILL.
 
-    The signal goes directly to the process. While Pacemaker is stopping, systemd would delay a stop
-    job until Pacemaker has exited, and Pacemaker waits for this agent. Removing the settings file
-    prevents a new sender from starting.
+    The signal goes directly to the process, because `systemctl stop` could deadlock: while
+    Pacemaker is stopping, systemd delays the stop job until Pacemaker has exited, and Pacemaker
+    waits for this agent. Removing the settings file prevents systemd from restarting the sender.
     """
     try:
         machine.files.remove(SyncPlaces(call.resource).settings)
     except errors.MailhaError as error:
         call.log.warning(f"{error}; until this is fixed, the sender's unit can be started by hand")
-    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.time_left() / 2)
-    sent = None
+    kill_at = machine.clock.monotonic() + min(SIGKILL_DELAY, call.time_left() / 2)
+    last_signal = None
     while True:
         sender = machine.processes.read(control.sender_pid(machine, call.resource))
         if sender is None:
@@ -175,8 +181,8 @@ def stop(call: Call, machine: Machine) -> None:
             raise errors.Failed(f"the sender (process {sender.pid}) has survived SIGKILL",
                                 remedy=f"see where it hangs: cat /proc/{sender.pid}/stack")
         signal_number = signal.SIGTERM if machine.clock.monotonic() < kill_at else signal.SIGKILL
-        if (sender.pid, signal_number) != sent:
-            sent = sender.pid, signal_number
+        if (sender.pid, signal_number) != last_signal:
+            last_signal = sender.pid, signal_number
             machine.processes.signal(sender, signal_number)
         machine.clock.sleep(POLL_INTERVAL)
     if call.in_cluster:
@@ -209,7 +215,7 @@ def monitor(call: Call, machine: Machine) -> None:
             raise errors.NotRunning("the sender is stopped") from None
         raise errors.Failed("the sender is dead", remedy=journal) from None
     if call.in_cluster:
-        _follow_cluster(call, machine)
+        _update_peers_and_addresses(call, machine)
     if code != errors.SUCCESS:
         raise errors.Degraded(reason)
 
@@ -233,7 +239,7 @@ def next_generation(call: Call, machine: Machine, node: str) -> int:
     """
     minimum = SyncState(machine, SyncPlaces(call.resource)).generation + 1
     directory = call.parameters["generation_dir"]
-    timeout = call.time_left() * TIME_SHARE
+    timeout = call.time_left() * STEP_TIME_SHARE
     if directory:
         _require_mount(machine, directory)
         return increment_in_file(machine, directory, call.resource, node, minimum, timeout)
@@ -276,14 +282,14 @@ def _require_unit(call: Call, machine: Machine) -> None:
                                   remedy="reinstall the package, or run systemctl daemon-reload")
 
 
-def _configuration(call: Call, machine: Machine) -> Cib | None:
+def _read_cib(call: Call, machine: Machine) -> Cib | None:
     """Return the CIB, or None outside a cluster. Raises errors.Failed."""
     if not call.in_cluster:
         return None
-    return read(machine, min(MAX_CIB_TIMEOUT, call.time_left() * TIME_SHARE))
+    return read(machine, min(MAX_CIB_TIMEOUT, call.time_left() * STEP_TIME_SHARE))
 
 
-def _follow_cluster(call: Call, machine: Machine) -> None:
+def _update_peers_and_addresses(call: Call, machine: Machine) -> None:
     """Pass the cluster's current nodes and floating addresses to the sender."""
     try:
         old_settings = settings.read(machine, call.resource)
@@ -309,7 +315,11 @@ def _apply_settings(call: Call, machine: Machine, old_settings: SyncSettings,
 
 
 def _merge_accounts(call: Call, machine: Machine, new_settings: SyncSettings) -> None:
-    """Merge the other node's last export. The sender cannot export until this has been done."""
+    """With profile=site, merge the users and passwords last received from the other node.
+
+    Until they are merged, the sender refuses to export this node's accounts, because its export
+    would overwrite them. See mailha.sync.accounts.
+    """
     if new_settings.profile != SITE:
         return
     try:
@@ -321,12 +331,12 @@ def _merge_accounts(call: Call, machine: Machine, new_settings: SyncSettings) ->
 
 def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings,
                        selected: Selection) -> None:
-    """Run the hooks that are still pending for the last changes that this node received."""
+    """Run the commands, such as postmap, still pending for changes received as the standby."""
     profile = selection.profile(new_settings)
     try:
         failures = hooks.run_due(
             machine, call.resource, selected, list(profile.services) if profile else [],
-            sysctl=new_settings.apply_sysctl, timeout=call.time_left() * TIME_SHARE)
+            sysctl=new_settings.apply_sysctl, timeout=call.time_left() * STEP_TIME_SHARE)
         for name, reason in failures.items():
             call.log.warning(f"{name}: {reason}")
     except errors.MailhaError as error:
@@ -348,7 +358,7 @@ def _wait_for_sender(call: Call, machine: Machine) -> None:
         if (active in ("failed", "inactive") and unit and not unit.job) \
                 or call.time_left() < MIN_TIME_LEFT:
             try:
-                # systemd records only the exit code, not the reason.
+                # systemd records only the exit code, so the sender writes its error to a file.
                 reason = os.fsdecode(machine.files.read(SyncPlaces(call.resource).ended))
             except (OSError, errors.MailhaError):
                 reason = f"its unit is {active}"

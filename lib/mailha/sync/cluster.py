@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 from mailha.sync.settings import SyncSettings
 
 NONE = "none"
-"""The empty profile."""
+"""The value of the "profile" parameter that replicates only the paths in "include"."""
 
 ADDRESS_AGENTS = {"ocf:heartbeat:IPaddr2": "ip", "ocf:heartbeat:IPaddr": "ip",
                   "ocf:heartbeat:IPv6addr": "ipv6addr", "ocf:heartbeat:IPsrcaddr": "ipaddress",
@@ -23,7 +23,7 @@ ADDRESS_AGENTS = {"ocf:heartbeat:IPaddr2": "ip", "ocf:heartbeat:IPaddr": "ip",
 """The agents for floating addresses, each with the parameter that holds the address."""
 
 ATTRIBUTES = ("state", "lag", "differing", "conflicts")
-"""The node attributes mailha-sync-RESOURCE-NAME, which crm_mon -A shows for the sender's node."""
+"""The values of NAME in the node attributes mailha-sync-RESOURCE-NAME, which crm_mon -A shows."""
 
 UPDATE_TIMEOUT = 5.0
 """Timeout for updating one attribute, in seconds. The sender carries on after a timeout."""
@@ -67,9 +67,9 @@ def set_attributes(machine: Machine, resource: str, attributes: Mapping[str, str
     shown: the current attribute values; updated in place.
     """
     for name, value in attributes.items():
-        # Each change makes Pacemaker run its scheduler.
+        # Each update makes Pacemaker run its scheduler, so skip the unchanged values.
         if shown.get(name) != value:
-            if not _update(machine, resource, name, "-B", value, "-d", "2s"):
+            if not _run_attrd_updater(machine, resource, name, "-B", value, "-d", "2s"):
                 return
             shown[name] = value
 
@@ -77,14 +77,14 @@ def set_attributes(machine: Machine, resource: str, attributes: Mapping[str, str
 def delete_attributes(machine: Machine, resource: str) -> None:
     """Delete the attributes of a resource. Stop at the first error."""
     for name in ATTRIBUTES:
-        if not _update(machine, resource, name, "-D"):
+        if not _run_attrd_updater(machine, resource, name, "-D"):
             return
 
 
-def _update(machine: Machine, resource: str, name: str, *change: str) -> bool:
+def _run_attrd_updater(machine: Machine, resource: str, name: str, *options: str) -> bool:
     try:
         machine.children.run(["/usr/sbin/attrd_updater", "-n", f"mailha-sync-{resource}-{name}",
-                              *change], timeout=UPDATE_TIMEOUT)
+                              *options], timeout=UPDATE_TIMEOUT)
         return True
     except errors.MailhaError:
         return False

@@ -2,16 +2,18 @@
 """Compare this node with the sender's list of files, and decide what to change.
 
 Deletions are dangerous: if /etc is not mounted on the sender, all files appear to have been
-deleted. The receiver therefore deletes only files that were replicated. It also limits the number
-of deletions and never empties a directory, unless the administrator forces it.
+deleted. The receiver therefore deletes only files that were replicated, which are those in its
+manifest. It also limits the number of deletions and never empties a directory, unless the
+administrator forces it.
 
-A file that this node would not send is neither deleted nor replaced, unless it is the version that
-both nodes agreed on.
+A file that contains this node's own name or address is neither deleted nor replaced, because the
+other node has no copy of it. The exception is a version that the manifest shows both nodes once had
+(the "agreed" version).
 
 profile=site copies all of /etc, even though each node has its own operating system installation.
-Outside the site's own directories, the following differences are therefore normal and are not
-reported: a path that exists only on this node, a file that this node's package manager has changed,
-and a file whose owner does not exist here.
+Outside the directories of the mail site's own packages, the following differences are therefore
+normal and are not reported: a path that exists only on this node, a file that this node's package
+manager has changed, and a file whose owner does not exist here.
 """
 
 from __future__ import annotations
@@ -37,11 +39,18 @@ from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 from mailha.sync.withheld import identifying_files
 
 DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
-"""How a path differs, from the sender's point of view. These values are part of the protocol."""
+"""How a path differs. These values are part of the protocol.
+
+They take the sender's point of view, although this module runs on the receiver: ONLY_HERE means
+only on the sender, and ONLY_THERE means only on the receiver.
+"""
 
 AGREED, FOREIGN = "agreed", "foreign"
-"""The state of a local file: it is the agreed version, or it was never replicated. The other
-possible values are listed in mailha.sync.kept.OPEN."""
+"""The state of the receiver's version of a file; the protocol sends it under the key "known".
+
+AGREED: the version that both nodes last had. FOREIGN: the file was never replicated. A file that
+was changed locally has one of the states in mailha.sync.kept.NEEDS_REVIEW instead.
+"""
 
 EMPTIED, TOO_MANY = "emptied", "too-many-deletions"
 """The problem codes for deletions that the administrator must confirm."""
@@ -50,11 +59,11 @@ WITHHELD = "withheld"
 """The problem code for a file that is left alone because it identifies this node."""
 
 MIN_DELETION_LIMIT = 10
-"""This many paths may always be deleted within RECENT seconds."""
+"""This many paths may always be deleted within DELETION_WINDOW."""
 MAX_DELETION_LIMIT = 100
-"""The maximum number of deletions. They are also limited to LARGEST_SHARE of all replicated
-paths."""
-LARGEST_SHARE = 0.2
+"""More deletions than this within DELETION_WINDOW always need confirmation."""
+MAX_DELETED_FRACTION = 0.2
+"""Between those two limits: the fraction of all replicated paths that may be deleted."""
 FORCE = "'mailha sync push --force'"
 
 
@@ -64,7 +73,7 @@ class TreeComparison:
     present: the local entries, by path.
     changed: the entries to install.
     gone: the paths to delete, deepest first.
-    lost: the deleted paths, excluding those that were merely renamed.
+    lost: the paths that count against the deletion limit; a path that was merely renamed does not.
     local_state: the state of the local file for each changed or deleted path; see AGREED.
     foreign: the paths that exist only on this node and are left alone.
     equal: the fingerprints of the paths that are in sync; None if a path exists on neither node.
@@ -99,8 +108,8 @@ class TreeComparison:
         self.leftovers = [path for path in scan.left_out
                           if fnmatch(os.path.basename(path), TEMPORARY)]
         local_senders = _local_senders(machine, request.resource)
-        self.skipped = self._without_owner() if request.selection.site else set()
-        self._occupied: set[str] = set()
+        self.skipped = self._paths_with_unknown_owner() if request.selection.site else set()
+        self._directories_to_keep: set[str] = set()
         self._keep_directories_of(untouched)
         for path, entry in request.entries.items():
             if path in self.skipped:
@@ -143,8 +152,8 @@ class TreeComparison:
         """Return True if a path may belong to a node's operating system and not to the site."""
         return path.startswith(CONFIGURATION) and not self._request.selection.is_strict(path)
 
-    def _without_owner(self) -> set[str]:
-        """Return the sender's operating system files whose owner does not exist on this node."""
+    def _paths_with_unknown_owner(self) -> set[str]:
+        """Return the sender's operating system files whose owner or group is unknown here."""
         users = set(account_names(self._machine, "/etc/passwd").values())
         groups = set(account_names(self._machine, "/etc/group").values())
         unowned = {path for path, entry in self._request.entries.items()
@@ -155,7 +164,7 @@ class TreeComparison:
 
     def _keep_directories_of(self, paths: Iterable[str]) -> None:
         """Record that the given paths stay, so that their parent directories are not deleted."""
-        self._occupied.update(ancestors(paths))
+        self._directories_to_keep.update(ancestors(paths))
 
     @cached_property
     def _system_paths(self) -> set[str]:
@@ -174,15 +183,16 @@ class TreeComparison:
                 UNDELETED if self._state.was_sender and path in self._manifest else AGREED
 
     def _compare_absent(self, path: str) -> None:
+        """Decide what to do with a path that the sender does not have."""
         present = self.present.get(path)
         if present is None:
             self.equal[path] = None
             return
         state = self._local_state(path, present)
         if not self._request.selection.is_strict(path) and (
-                path not in self._manifest or path in self._occupied
+                path not in self._manifest or path in self._directories_to_keep
                 or path in self._system_paths):
-            self.equal[path] = None             # from now on the path belongs to this node
+            self.equal[path] = None             # not deleted; it is dropped from the manifest
             self._keep_directories_of([path])
         elif state == FOREIGN:
             self.foreign.append(path)
@@ -191,27 +201,29 @@ class TreeComparison:
             self.gone.append(path)
 
     def _protect_withheld(self, selection: Selection) -> None:
-        """Turn each change to a file that this node would withhold into a problem."""
-        unshared = [path for path in (*self.changed, *self.gone, *self.foreign)
-                    if path in self.present
-                    and self.present[path].fingerprint not in self._manifest.fingerprints(path)]
-        words = identifying_files(self._machine, SyncPlaces(self._request.resource), selection,
-                                  unshared)
-        for path, word in words.items():
+        """Report a problem instead of changing a file that contains this node's name or address."""
+        not_agreed = [path for path in (*self.changed, *self.gone, *self.foreign)
+                      if path in self.present
+                      and self.present[path].fingerprint not in self._manifest.fingerprints(path)]
+        identifiers = identifying_files(self._machine, SyncPlaces(self._request.resource),
+                                        selection, not_agreed)
+        for path, identifier in identifiers.items():
             if self.changed.pop(path, None):
                 self.withheld[path] = DIFFERS
-                reason = (f"the peer's file contains its own '{word}' and is not replaced; copy "
-                          "the correct version by hand, or 'exclude' it")
+                reason = (f"the peer's file contains its own '{identifier}' and is not replaced; "
+                          "copy the correct version by hand, or 'exclude' it")
             else:
                 self.withheld[path] = ONLY_THERE
-                reason = (f"only the peer has the file; it contains the peer's '{word}' and is not "
-                          f"deleted; copy it to {self._request.node} by hand, or 'exclude' it")
+                reason = (f"only the peer has the file; it contains the peer's '{identifier}' and "
+                          f"is not deleted; copy it to {self._request.node} by hand, or "
+                          "'exclude' it")
             self.problems[path] = WITHHELD, reason
         spared = {*self.withheld, *ancestors(self.withheld)}
         self.gone = [path for path in self.gone if path not in spared]
         self.foreign = [path for path in self.foreign if path not in spared]
 
     def _local_state(self, path: str, present: SyncEntry) -> str:
+        """Classify the local version of a file: AGREED, FOREIGN, UNSENT or CONFLICT."""
         fingerprints = self._manifest.fingerprints(path)
         if present.fingerprint in fingerprints:
             return AGREED
@@ -224,34 +236,34 @@ class TreeComparison:
         return UNSENT if self._state.was_sender and self._state.complete else FOREIGN
 
     def _limit_deletions(self) -> None:
-        """Turn deletions that look like a mistake into problems."""
+        """Report a problem instead of deleting, if the deletions look like a mistake."""
         manifest, gone = self._manifest, frozenset(self.gone)
-        renamed = Counter(entry.fingerprint for path, entry in self.changed.items()
-                          if path not in self.present)
+        new_fingerprints = Counter(entry.fingerprint for path, entry in self.changed.items()
+                                   if path not in self.present)
         for path in self.gone:
             fingerprint = self.present[path].fingerprint
-            if renamed[fingerprint]:
-                renamed[fingerprint] -= 1
+            if new_fingerprints[fingerprint]:
+                new_fingerprints[fingerprint] -= 1
             elif path in manifest:
                 self.lost.append(path)
         already_deleted = manifest.recently_deleted()
         recent, total = already_deleted + len(self.lost), already_deleted + len(manifest)
         if self.lost and recent > MIN_DELETION_LIMIT and (recent > MAX_DELETION_LIMIT
-                                                          or recent > LARGEST_SHARE * total):
+                                                          or recent > MAX_DELETED_FRACTION * total):
             reason = (f"{recent} of {total} paths would be deleted within {RECENT:g} s; if that is "
                       f"intended, run {FORCE}")
             self.problems.update((path, (TOO_MANY, reason)) for path in gone)
         for root in self._request.selection.directories:
-            inside = root + "/"
-            replicated = [path for path in manifest.paths() if path.startswith(inside)]
+            prefix = root + "/"
+            replicated = [path for path in manifest.paths() if path.startswith(prefix)]
             if any(path in gone for path in replicated) and not any(
-                    path.startswith(inside) for path in self._request.entries) \
+                    path.startswith(prefix) for path in self._request.entries) \
                     and all(path in gone or path in self.equal for path in replicated):
                 reason = (f"{root} is empty on {self._request.node}, so all replicated files in it "
                           "would be deleted; check for a missing mount, and if the deletion is "
                           f"intended, run {FORCE}")
                 self.problems.update((path, (EMPTIED, reason)) for path in gone
-                                     if path == root or path.startswith(inside))
+                                     if path == root or path.startswith(prefix))
         self.gone = [path for path in self.gone if path not in self.problems]
 
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The control socket of a running sender. Only root can use it.
+"""The control socket of the sender, config-sync's process on the active node. Only for root.
 
 A request is one line of JSON with the key "do". The reply is one line of JSON that contains either
 "done", or "error" and "remedy". The exception is "monitor", whose reply is a code and a reason in
-plain text. This is the format of release 0.1.0, which must still work because an update does not
-restart the sender. A sender from that release also sends progress lines before its reply.
+plain text, as in release 0.1.0. An update does not restart the sender, so a new client may talk to
+a sender from that release. Such a sender also sends progress lines, which query() skips.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ def query(machine: Machine, resource: str, request: Mapping[str, Any], timeout: 
 
     Raises NoSender, SenderUnresponsive, or errors.Failed with the sender's error.
     """
-    for line in _lines(machine, resource, request, timeout):
+    for line in _request_reply_lines(machine, resource, request, timeout):
         answer: dict[str, Any] = json.loads(line)
         if "error" in answer:
             raise errors.Failed(str(answer["error"]), remedy=str(answer.get("remedy", "")))
@@ -115,7 +115,8 @@ def query(machine: Machine, resource: str, request: Mapping[str, Any], timeout: 
 
 def query_monitor(machine: Machine, resource: str, timeout: float) -> tuple[int, str]:
     """Return the monitor's exit code and reason. Raises NoSender or SenderUnresponsive."""
-    for line in _lines(machine, resource, {"do": "monitor", "timeout": timeout * 0.8}, timeout):
+    for line in _request_reply_lines(machine, resource,
+                                     {"do": "monitor", "timeout": timeout * 0.8}, timeout):
         code, _, reason = os.fsdecode(line).strip().partition(" ")
         if not code.isdigit():
             raise SenderUnresponsive("the sender's reply is invalid")
@@ -123,8 +124,8 @@ def query_monitor(machine: Machine, resource: str, timeout: float) -> tuple[int,
     raise NoSender("the sender has just exited")
 
 
-def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
-           ) -> Iterator[bytes]:
+def _request_reply_lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
+                         ) -> Iterator[bytes]:
     """Yield the lines of the sender's reply. Raises NoSender or SenderUnresponsive."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
         connection.settimeout(timeout)

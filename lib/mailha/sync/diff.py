@@ -30,7 +30,7 @@ CIB_TIMEOUT = 2.0
 
 
 class SyncDiff:
-    """A read-only comparison of one path, or of EVERYTHING. Raises errors.MailhaError.
+    """A read-only comparison of one path, or of all files ("/"). Raises errors.MailhaError.
 
     scan: the local files at and below the path.
     """
@@ -99,7 +99,7 @@ def preview_settings(machine: Machine, resource: str, profile: str, include: str
 
 
 def planned_action(difference: Mapping[str, str]) -> str:
-    """Return what a start would do with a path on a peer.
+    """Return what starting the resource would do to a path on a peer.
 
     The result is "created", "replaced", "deleted", "left alone" or "withheld".
     """

@@ -25,7 +25,8 @@ MIN_SIZE = 64 << 10
 MIN_AGE = 5.0
 """How long a file must be unchanged before its digest is cached, in seconds.
 
-Two writes in quick succession may leave the same ctime.
+Two writes in quick succession may leave the same ctime, so a digest that was cached between them
+would be wrong but look valid.
 """
 
 

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keep the export of this node's accounts up to date. Used by the sender with profile=site."""
+"""Keep the file with this node's exported accounts up to date; see mailha.sync.accounts.
+
+Only the sender of config-sync uses this, and only with profile=site.
+"""
 
 from __future__ import annotations
 

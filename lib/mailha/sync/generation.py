@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The generation: a fencing token that increases with each start of a sender.
+"""The generation: a counter that rises with each start of config-sync's sender.
 
 It is stored where only the active node can write: on the shared disk or, if there is none, in a
 cluster property. The sender with the higher generation was started later. A receiver refuses any
 generation older than the newest that it has seen, so a formerly active node cannot overwrite files
-when it comes back. Within one generation, the newest connection wins.
+when it comes back. The receiver also numbers a sender's connections (sessions) and accepts only the
+newest, so a delayed request from before a reconnection cannot undo later changes.
 
-A node also records whether it was the last sender. If it was, any local differences are changes
-that it never sent.
+A node also records whether it was the last sender. If it was, and it now receives, then any local
+differences are changes that it could not send before the failover.
 """
 
 from __future__ import annotations
@@ -35,8 +36,8 @@ LARGEST = 65536
 _CONTENT = re.compile(rb"format 1\ngeneration ([0-9]{1,15})\nnode .*\nend\n")
 
 FORMAT = 1
-_HIGHEST = 2 ** 62
-_PAUSE = 0.01
+_COUNTER_LIMIT = 2 ** 62
+_LOCK_POLL_INTERVAL = 0.01
 
 LOCK_TIMEOUT = 15.0
 """How long to wait while another process installs files for the same resource, in seconds."""
@@ -65,17 +66,17 @@ def increment_in_file(machine: Machine, directory: str, resource: str, node: str
                 return b""
             number, size = int(match[1]) + 1, len(content)
         number = max(number, minimum)
-        before, after = b"format 1\ngeneration %d\nnode " % number, b"\nend\n"
+        prefix, suffix = b"format 1\ngeneration %d\nnode " % number, b"\nend\n"
         try:
-            write_atomic(full_path, before + os.fsencode(node) + after, 0o600)
+            write_atomic(full_path, prefix + os.fsencode(node) + suffix, 0o600)
         except OSError as error:
-            free = size - len(before + after)
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or free < 0:
+            name_length = size - len(prefix + suffix)
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) or name_length < 0:
                 raise
             # The disk is full, so overwrite the file in place. It fits within one sector, which a
             # disk writes atomically. The node name is only informational, so truncate or pad it.
             with open(os.open(full_path, os.O_WRONLY | os.O_NOFOLLOW), "wb", buffering=0) as file:
-                file.write(before + os.fsencode(node)[:free].ljust(free) + after)
+                file.write(prefix + os.fsencode(node)[:name_length].ljust(name_length) + suffix)
                 os.fsync(file.fileno())
         return b"%d" % number
 
@@ -98,8 +99,8 @@ def increment_in_cluster(machine: Machine, resource: str, minimum: int, timeout:
     timeout: the timeout for each of the two crm_attribute calls, in seconds.
     """
     name = f"{PROPERTY}-{resource}"
-    call = ["crm_attribute", "--type", "crm_config", "--name", name]
-    output = machine.children.run([*call, "--query", "--quiet", "--default", "0"],
+    argv = ["crm_attribute", "--type", "crm_config", "--name", name]
+    output = machine.children.run([*argv, "--query", "--quiet", "--default", "0"],
                                   timeout=timeout).stdout.strip()
     if not output.isdigit():
         raise errors.Failed(
@@ -107,7 +108,7 @@ def increment_in_cluster(machine: Machine, resource: str, minimum: int, timeout:
             remedy="set it higher than any earlier generation: "
                    f"'crm_attribute --name {name} --update NUMBER'")
     number = max(int(output) + 1, minimum)
-    machine.children.run([*call, "--update", str(number)], timeout=timeout)
+    machine.children.run([*argv, "--update", str(number)], timeout=timeout)
     return number
 
 
@@ -117,7 +118,7 @@ class StateDamaged(errors.Failed):
 
 @contextmanager
 def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
-    """Lock a resource's state, manifest and kept copies, and create their directory.
+    """Lock a resource's state file, manifest and kept copies, and create their directory.
 
     The lock is held only while files are installed, and the kernel releases it when the process
     exits. Raises errors.Failed after LOCK_TIMEOUT.
@@ -133,7 +134,7 @@ def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
                 f"process {files.lock_holder(machine.root + places.lock)} held {places.lock} for "
                 f"{LOCK_TIMEOUT:g} s",
                 remedy="find out why the process is hanging, or kill it (this is safe)")
-        machine.clock.sleep(_PAUSE)
+        machine.clock.sleep(_LOCK_POLL_INTERVAL)
     try:
         yield
     finally:
@@ -160,7 +161,7 @@ class SyncState:
         try:
             record = json.loads(machine.files.read(self._path, LARGEST))
             if record["format"] != FORMAT or not isinstance(record["node"], str) or not all(
-                    isinstance(record[name], int) and 0 <= record[name] < _HIGHEST
+                    isinstance(record[name], int) and 0 <= record[name] < _COUNTER_LIMIT
                     for name in ("generation", "session")):
                 raise ValueError
         except FileNotFoundError:
@@ -180,7 +181,8 @@ class SyncState:
     def admit(self, generation: int, node: str) -> None:
         """Accept a sender in a new session.
 
-        Raises Refused if its generation is older, or belongs to another node.
+        Raises Refused if the sender's generation is older than the newest seen, or if another node
+        has already used the same generation.
         """
         if generation < self.generation:
             raise Refused(

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Run the hooks on the standby after a change: reload services, and build lookup tables.
 
-A hook has a short name, such as "daemon-reload" or "reload apache", so that the manifest can store
-the pending hooks. The receiver, not the sender, decides which program a name stands for. A hook
-must never write a replicated file, because the nodes would then differ.
+A hook is a command that puts a received file into effect. It has a short name, such as
+"daemon-reload" or "reload apache". The names of the hooks that have yet to run are stored in the
+manifest (mailha.sync.manifest), so they survive a crash. The receiver, not the sender, decides
+which program a name stands for. A hook must never write a replicated file, because the nodes would
+then differ.
 
 A service that the cluster manages is never reloaded, because it does not run on the standby.
 """
@@ -30,11 +32,12 @@ TIMEOUT = 60.0
 DAEMON_RELOAD, SYSCTL, ACCOUNTS, RELOAD = "daemon-reload", "sysctl", "accounts", "reload "
 """The hook names. RELOAD is a prefix and is followed by the service name."""
 
-_UNITS = ("/etc/systemd/system/", "/usr/local/lib/systemd/system/", "/usr/lib/systemd/system/",
-          "/lib/systemd/system/")
-_SYSCTL = ("/etc/sysctl.conf", "/etc/sysctl.d/")
-# These drop-ins mark a unit that the cluster manages: our guard, and Pacemaker's override.
-_MANAGED = ("/zz-mailha.conf", "pacemaker.conf")
+_UNIT_DIRECTORIES = ("/etc/systemd/system/", "/usr/local/lib/systemd/system/",
+                     "/usr/lib/systemd/system/", "/lib/systemd/system/")
+_SYSCTL_PATHS = ("/etc/sysctl.conf", "/etc/sysctl.d/")
+# These systemd drop-ins mark a unit that the cluster manages: mailha's guard, which keeps the unit
+# from starting on the standby, and Pacemaker's override.
+_CLUSTER_DROP_INS = ("/zz-mailha.conf", "pacemaker.conf")
 
 # A request does not contain the name of the profile, so the receiver uses all profiles.
 SERVICES = {"nginx": ReloadedService(("nginx.service",), ("/etc/nginx/",)),
@@ -65,9 +68,9 @@ class Hooks:
         """Return the names of the hooks that must run after these paths have changed."""
         names = set()
         for path in paths:
-            if path.startswith(_UNITS):
+            if path.startswith(_UNIT_DIRECTORIES):
                 names.add(DAEMON_RELOAD)
-            elif path.startswith(_SYSCTL):
+            elif path.startswith(_SYSCTL_PATHS):
                 if self._sysctl:
                     names.add(SYSCTL)
             elif path == accounts.FILE:
@@ -122,7 +125,7 @@ class Hooks:
         units = self._machine.systemd.units(service.units, timeout=max(0.1, self._time_left()))
         for unit in units.values():
             if unit.active == "active" and not any(
-                    path.endswith(_MANAGED) for path in unit.files):
+                    path.endswith(_CLUSTER_DROP_INS) for path in unit.files):
                 self._command("systemctl", "reload", unit.name)
 
     def _time_left(self) -> float:
@@ -143,7 +146,8 @@ def run_due(machine: Machine, resource: str, selection: Selection, services: Seq
     Raises errors.Failed.
     """
     places = SyncPlaces(resource)
-    # The sender also needs this, because its unit can write only to existing directories.
+    # Create the directories even if no hook is pending: the agent calls this function before it
+    # starts the sender, whose unit can write only to directories that already exist.
     places.make(machine)
     manifest = Manifest(machine, places)
     if not manifest.hooks:
@@ -157,7 +161,8 @@ def run_due(machine: Machine, resource: str, selection: Selection, services: Seq
     after = scanner.scan(tables, deep=False).entries
     with locked(machine, places):
         manifest = Manifest(machine, places)
-        # A hook may also rebuild replicated tables. That must not count as a local change.
+        # As a side effect, a hook may have rebuilt a replicated table. Accept the new fingerprint,
+        # or the next comparison would report the table as changed on the standby.
         manifest.expect({path: entry.fingerprint for path, entry in after.items()
                          if entry != before.get(path)}, {}, ())
         manifest.agree({}, done=due - failures.keys())

@@ -17,9 +17,9 @@ _MULTICAST = ("ff", *(f"{first}." for first in range(224, 240)))
 
 def shared(machine: Machine, contents: Contents, text: str) -> list[str]:
     """Return the lines to replicate, with the floating address in place of this node's address."""
-    fixed = _fixed_addresses(machine)
+    fixed_addresses = _fixed_addresses(machine)
     lines = (_shared_fields(line, contents) for line in text.split("\n"))
-    return [_exported(fields, fixed, contents) for fields in lines if fields]
+    return [_exported(fields, fixed_addresses, contents) for fields in lines if fields]
 
 
 def merged(machine: Machine, contents: Contents, text: str, base: Collection[str],
@@ -29,15 +29,16 @@ def merged(machine: Machine, contents: Contents, text: str, base: Collection[str
     removed = {line for line in base if line not in incoming}
     if not added and not removed:
         return text
-    fixed = _fixed_addresses(machine)
-    # A name may have one line for IPv4 and one for IPv6.
+    fixed_addresses = _fixed_addresses(machine)
+    # A name may have one line for IPv4 and one for IPv6, so an added line replaces the name only
+    # in lines of the same address family. The pairs are (is IPv6, name).
     replaced = {(":" in line.split()[0], name.lower())
                 for line in added for name in line.split()[1:]}
     lines, present = [], set()
     for line in text.removesuffix("\n").split("\n") if text else []:
         fields = _shared_fields(line, contents)
         if fields:
-            exported = _exported(fields, fixed, contents)
+            exported = _exported(fields, fixed_addresses, contents)
             if " ".join(fields) in incoming or (exported in incoming and exported in base):
                 present.add(" ".join(fields))
             else:
@@ -66,9 +67,10 @@ def _shared_fields(line: str, contents: Contents) -> list[str]:
     return fields
 
 
-def _exported(fields: list[str], fixed: Collection[str], contents: Contents) -> str:
+def _exported(fields: list[str], fixed_addresses: Collection[str], contents: Contents) -> str:
+    """Return a line as it is exported: the floating address replaces this node's own address."""
     floating = ":" in fields[0] and contents.address6 or contents.address
-    address = floating if floating and canonical(fields[0]) in fixed else fields[0]
+    address = floating if floating and canonical(fields[0]) in fixed_addresses else fields[0]
     return " ".join([address, *fields[1:]])
 
 

@@ -24,10 +24,10 @@ IN_ATTRIB, IN_CLOSE_WRITE, IN_MOVED_FROM, IN_MOVED_TO, IN_CREATE, IN_DELETE = (
 IN_UNMOUNT, IN_Q_OVERFLOW, IN_IGNORED, IN_ISDIR = 0x2000, 0x4000, 0x8000, 0x40000000
 IN_ONLYDIR, IN_DONT_FOLLOW, IN_EXCL_UNLINK = 0x1000000, 0x2000000, 0x4000000
 
-_WATCHED = (IN_ATTRIB | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CREATE | IN_DELETE
-            | IN_ONLYDIR | IN_DONT_FOLLOW | IN_EXCL_UNLINK)
+_WATCH_MASK = (IN_ATTRIB | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CREATE | IN_DELETE
+               | IN_ONLYDIR | IN_DONT_FOLLOW | IN_EXCL_UNLINK)
 _EVENT = struct.Struct("iIII")
-_BUFFER = 1 << 20
+_BUFFER_SIZE = 1 << 20
 
 
 class DirectoryWatcher:
@@ -71,7 +71,7 @@ class DirectoryWatcher:
         watches = {}
         for directory in self._directories_below(roots):
             watch: int = self._libc.inotify_add_watch(
-                self._descriptor, os.fsencode(self._prefix + directory), _WATCHED)
+                self._descriptor, os.fsencode(self._prefix + directory), _WATCH_MASK)
             if watch >= 0:
                 watches[watch] = directory.rstrip("/")
             elif ctypes.get_errno() in (errno.ENOSPC, errno.ENOMEM):
@@ -96,7 +96,7 @@ class DirectoryWatcher:
         """Return the files that have changed since the last call. May include EVERYTHING."""
         changes: set[str] = set()
         try:
-            data = os.read(self._descriptor, _BUFFER)
+            data = os.read(self._descriptor, _BUFFER_SIZE)
         except BlockingIOError:
             return changes
         offset = 0

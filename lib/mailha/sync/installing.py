@@ -49,12 +49,13 @@ class Installation:
         self._staging = staging
         self._done: dict[str, str | None] = {}
         # True if the received files have the sender's SELinux labels.
-        self._labelled = any(LABEL in entry.attributes for entry in request.entries.values())
+        self._has_selinux_labels = any(LABEL in entry.attributes
+                                       for entry in request.entries.values())
         self.wanted: list[str] = []
         self.problems = dict(comparison.problems)
 
     def run(self, hooks: Hooks) -> None:
-        """Apply the request to this node. The caller must hold the lock. Raises errors.Failed."""
+        """Apply the request. The caller must hold generation.locked(). Raises errors.Failed."""
         for path in self._comparison.leftovers:
             with self._catch_errors(path), parent(self._root, path) as (directory, name):
                 os.unlink(name, dir_fd=directory)
@@ -96,10 +97,10 @@ class Installation:
             if received is not None and received.fingerprint == entry.fingerprint:
                 incoming[path] = entry
             else:
-                self.problems[path] = self._mismatch(entry, received)
+                self.problems[path] = self._describe_mismatch(entry, received)
         return incoming
 
-    def _mismatch(self, entry: SyncEntry, received: SyncEntry | None) -> tuple[str, str]:
+    def _describe_mismatch(self, entry: SyncEntry, received: SyncEntry | None) -> tuple[str, str]:
         if received is None:
             return UNSTABLE, "it did not arrive"
         if (received.kind, received.digest, received.target, received.mode) != (
@@ -121,7 +122,7 @@ class Installation:
                 self._make_parents(os.path.dirname(path))
                 with parent(self._root, path) as (directory, _):
                     name = temporary_name()
-                    clone(self._staging + path, directory, name, labelled=self._labelled)
+                    clone(self._staging + path, directory, name, labelled=self._has_selinux_labels)
                     prepared[path] = name
         sync_to_disk(self._root, [f"{os.path.dirname(path)}/{name}"
                                   for path, name in prepared.items()])
@@ -132,7 +133,7 @@ class Installation:
         if path.startswith("/etc/") and not os.path.lexists(self._root + path):
             self._make_parents(os.path.dirname(path))
             with parent(self._root, path) as (directory, name):
-                clone(self._staging + path, directory, name, labelled=self._labelled)
+                clone(self._staging + path, directory, name, labelled=self._has_selinux_labels)
 
     def _make_directory(self, path: str) -> None:
         present = self._comparison.present.get(path)
@@ -142,10 +143,10 @@ class Installation:
             self._kept.keep(path, UNDELETED)
         self._make_parents(os.path.dirname(path))
         with parent(self._root, path) as (directory, name):
-            clone(self._staging + path, directory, name, labelled=self._labelled)
+            clone(self._staging + path, directory, name, labelled=self._has_selinux_labels)
         self._done[path] = self._request.entries[path].fingerprint
 
-    def _rename(self, name: str, path: str) -> None:
+    def _rename(self, temporary: str, path: str) -> None:
         """Keep a copy of the old file, and rename the temporary file to its final name."""
         copy = ""
         with parent(self._root, path) as (directory, final):
@@ -155,11 +156,12 @@ class Installation:
                     os.rmdir(final, dir_fd=directory)
                 elif present is not None or self._comparison.local_state[path] == UNDELETED:
                     copy = self._keep(path, REPLACED)
-                os.rename(name, final, src_dir_fd=directory, dst_dir_fd=directory)
+                os.rename(temporary, final, src_dir_fd=directory, dst_dir_fd=directory)
             except BaseException:
-                os.unlink(name, dir_fd=directory)
+                os.unlink(temporary, dir_fd=directory)
                 if copy:
-                    # Otherwise repeated attempts would push out the older copies.
+                    # The file was not replaced, so drop its copy. Otherwise each failed attempt
+                    # would add one, and the limit per path would remove the older versions.
                     self._kept.remove([copy])
                 raise
         self._done[path] = self._request.entries[path].fingerprint

@@ -4,8 +4,10 @@
 A copy of /etc/postfix/main.cf is named etc/postfix/main.cf~20261121T133501.123456Z~replaced. It is
 a hard link to the old file if the file system allows that. It retains the old owner, mode and
 attributes, and only root can enter its directory. The last word of the name is the reason why it
-was kept; see DESCRIPTIONS. If a deletion was not sent before a failover, the file comes back, and
-an empty copy records the deletion.
+was kept; see DESCRIPTIONS.
+
+If the active node deletes a file but fails before it can send the deletion, the new active node
+later sends the file back. An empty copy ("undeleted") then tells the administrator about it.
 
 The ten newest copies of each replaced or deleted path are kept. There is also an overall limit,
 because a script may create files with new names every day. That limit never removes a copy that
@@ -31,7 +33,8 @@ from mailha.sync.settings import SyncPlaces
 REPLACED, DELETED = "replaced", "deleted"
 CONFLICT, UNSENT, UNDELETED = "conflict", "unsent", "undeleted"
 OPEN = (CONFLICT, UNSENT, UNDELETED)
-"""The reasons that require the administrator to review a copy."""
+"""The reasons that mean that a local change was overwritten, which the administrator must
+review."""
 
 DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
                 CONFLICT: "changed on the standby",
@@ -41,13 +44,16 @@ DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
 """The text for each reason. It describes a copy, or a file that still differs."""
 
 MAX_PER_PATH = 10
-MAX_OPEN = 100
+MAX_UNREVIEWED_PER_PATH = 100
 """The maximum number of copies per path that await review. The newest are kept."""
 
 MAX_BYTES = 1 << 30
 MAX_COPIES = 20000
 MAX_DAYS = 366
+"""MAX_BYTES, MAX_COPIES and MAX_DAYS are the overall limits, for all paths together."""
+
 SAFE_DAYS = 14
+"""The overall limits do not remove a copy that is younger than this."""
 
 RULE = (f"The ten newest copies of each path are kept. The overall limits are {MAX_COPIES} "
         f"copies, {MAX_BYTES >> 20} MiB and {MAX_DAYS} days. These limits never remove a copy "
@@ -55,7 +61,7 @@ RULE = (f"The ten newest copies of each path are kept. The overall limits are {M
 
 _NAME = re.compile(r"(?P<name>.*)~(?P<when>[0-9]{8}T[0-9]{6}\.[0-9]{6}Z)~"
                    rf"(?P<why>{'|'.join(DESCRIPTIONS)})", re.DOTALL)
-_LONGEST = 255
+_MAX_NAME_LENGTH = 255
 _CANNOT_LINK = (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.ENOTSUP)
 
 
@@ -77,7 +83,7 @@ class KeptCopy(NamedTuple):
 
 
 class KeptCopies:
-    """The kept copies of a resource on this node. Hold the lock to change them."""
+    """The kept copies of a resource on this node. Hold generation.locked() to change them."""
 
     def __init__(self, machine: Machine, places: SyncPlaces) -> None:
         self._machine = machine
@@ -103,7 +109,8 @@ class KeptCopies:
         latest[short_name] = _timestamp(timestamp)
         place = f"{self._directory}{folder}/{short_name}~{latest[short_name]}~{why}"
         try:
-            # The top directory may be a link to a larger disk. Only root can write to it.
+            # The directory of the copies may be a symbolic link to a larger disk. It is safe to
+            # follow that one link, because only root can have created it.
             with parent(self._root + self._directory, place[len(self._directory):]) as (
                     copies, copy_name):
                 if why == UNDELETED:
@@ -165,7 +172,8 @@ class KeptCopies:
         for copy in copies:
             kind = copy.path, copy.why in OPEN
             counts[kind] += 1
-            too_many = counts[kind] > (MAX_OPEN if copy.why in OPEN else MAX_PER_PATH)
+            too_many = counts[kind] > (MAX_UNREVIEWED_PER_PATH if copy.why in OPEN
+                                       else MAX_PER_PATH)
             (expired if too_many else remaining).append(copy)
         number, size = len(remaining), sum(copy.size for copy in remaining)
         now = self._machine.clock.wall()
@@ -228,6 +236,6 @@ def _parse_timestamp(when: str) -> float:
 def _shorten(name: str) -> str:
     """Return the first part of a copy's name. A long name is truncated and a digest appended."""
     data = os.fsencode(name)
-    if len(data) <= _LONGEST - 40:
+    if len(data) <= _MAX_NAME_LENGTH - 40:
         return name
     return os.fsdecode(data[:180]) + "~" + hashlib.sha256(data).hexdigest()[:16]

@@ -5,14 +5,15 @@ ssh never prompts. All of a sender's calls share one connection, because opening
 quarter of a second.
 
 Logging in with the key starts mailha.sync.receiving on the peer. The SSH command contains one of
-these verbs:
+these verbs, which say what the peer is to do. Other releases use the same words.
 
 =======  ==========================================================================================
 carry    receive files through rsync, together with a SyncRequest, and install them
-compare  report how the peer differs from a request
-hooks    run the pending hooks
-kept     list the kept copies
-fetch    send one file through rsync
+compare  report how it differs from a SyncRequest that comes without files; if the request has a
+         generation, also apply the deletions and list the files that it needs
+hooks    run the commands that are pending after a change, such as postmap or a reload
+kept     list its copies of overwritten and deleted files
+fetch    send one file back through rsync
 =======  ==========================================================================================
 """
 
@@ -63,16 +64,22 @@ HIGHEST_GENERATION = 2 ** 53
 class SyncRequest:
     """The required state of a peer.
 
-    At and below each path in `whole`, the peer must have the files in `entries` and no others.
+    The field names are JSON keys that other releases read.
 
-    unknown: the paths whose state is unknown, including everything below them.
-    generation: the sender's generation, or 0 for a read-only comparison.
-    session: the session number assigned by the receiver, or 0 to request a new one.
+    whole: the paths that the request describes completely; EVERYTHING stands for all. At and below
+        each of them, the peer must have the files in `entries` and no others.
+    entries: the sender's files, directories and links, by path.
+    unknown: the paths that the sender could not read or does not send. The peer must not conclude
+        that they, or anything below them, were deleted.
+    generation: the number of the sender's start (see mailha.sync.generation), or 0 for a read-only
+        comparison.
+    session: the connection number assigned by the receiver, or 0 to request a new one.
     patterns: the patterns for the packages whose versions must match on both nodes.
     packages: the sender's versions of those packages.
-    services: the services that run on both nodes.
+    services: the services that run on both nodes, which the peer reloads after a change.
     sysctl: True to load changed kernel settings.
-    needed: files that are not sent, but that the service may need in order to start.
+    needed: files that are not sent, but that the service may need in order to start. The peer
+        reports which of them it lacks.
     force: True to ignore the limits on deletions.
     """
 
@@ -125,7 +132,7 @@ class SyncRequest:
 
     @property
     def answer_members(self) -> Members:
-        """The JSON members that the reply to this request must contain."""
+        """The JSON keys, with their types, that the reply to this request must contain."""
         if not self.generation:
             return protocol.COMPARED
         return protocol.APPLIED_ALL if EVERYTHING in self.whole else protocol.APPLIED
@@ -136,7 +143,7 @@ class SyncRequest:
         self.unknown = scan.unknown
 
     def covers(self, path: str) -> bool:
-        """Return True if the request defines the state of a path, which may be "absent"."""
+        """Return True if the request decides a path: it is in `entries`, or it must not exist."""
         return (EVERYTHING in self.whole or within(self.whole, path)) \
             and not within(self.unknown, path)
 
@@ -151,7 +158,7 @@ def within(paths: Container[str], path: str) -> bool:
 
 
 def require_rsync() -> None:
-    """Raise errors.Failed if rsync is not installed, even if there is nothing to copy."""
+    """Raise errors.Failed if rsync is not installed, so that this is noticed before a change."""
     if shutil.which("rsync", path=ENVIRONMENT["PATH"]) is None:
         raise errors.Failed(f"rsync is not installed on {os.uname().nodename}",
                             remedy="install the rsync package")
@@ -199,10 +206,10 @@ class PeerLink:
         file = request_file(places, self.peer.node)
         self._machine.files.write_atomic(file, json.dumps(request.to_message()).encode(), 0o600)
         # Prefix "./", because rsync treats a name that begins with "#" or ";" as a comment.
-        names = b"".join(b"." + os.fsencode(path) + b"\0" for path in (file, *paths))
+        file_list = b"".join(b"." + os.fsencode(path) + b"\0" for path in (file, *paths))
         return self._parse_reply(self._rsync(
             ["carry", places.resource, self.peer.node],
-            [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], names, timeout),
+            [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], file_list, timeout),
             request.answer_members)
 
     def fetch(self, places: SyncPlaces, path: str, target: str, timeout: float) -> None:
@@ -225,12 +232,12 @@ class PeerLink:
             return None
         return ssh_error(self.peer, (result.stderr + result.stdout).decode("utf-8", "replace"))
 
-    def _rsync(self, call: Iterable[str], arguments: Iterable[str], names: bytes, timeout: float
-               ) -> ChildResult:
+    def _rsync(self, remote_words: Iterable[str], arguments: Iterable[str], file_list: bytes,
+               timeout: float) -> ChildResult:
         return self._machine.children.run(
             ["rsync", "--rsh=" + " ".join(command(self.peer, self._socket)),
-             "--rsync-path=" + " ".join([*CALL, *call]), *OPTIONS, *arguments],
-            stdin=names, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
+             "--rsync-path=" + " ".join([*CALL, *remote_words]), *OPTIONS, *arguments],
+            stdin=file_list, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
 
     def _parse_reply(self, result: ChildResult, members: Members) -> dict[str, Any]:
         """Return the peer's reply, or raise the error reported by the peer, ssh or rsync."""

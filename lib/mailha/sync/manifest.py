@@ -1,13 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The manifest: the fingerprint of each replicated path, as agreed by both nodes.
 
-The receiver uses it in three ways. It deletes a path only if the path was replicated. It detects
-local changes, which match neither the agreed nor the pending fingerprint. And on a formerly active
-node, it finds the changes that were not sent.
+A fingerprint is a hash of a file's content, owner, mode and attributes. It is "agreed" once both
+nodes have that version, and "pending" while that version is being installed.
 
-The file is written before each change, with both the old and the new state, and again after the
-change. It therefore always includes the actual state, even after a kill or a power cut. Release
-0.1.0 appended a line in the same format for each change, and its files can still be read.
+The receiver uses the manifest in three ways. It deletes a path only if the path was replicated. It
+detects local changes, which match neither the agreed nor the pending fingerprint. And on a formerly
+active node, it finds the changes that were not sent.
+
+The manifest is written before each change, with both the old and the new fingerprint, and again
+after the change. One of them therefore matches the file even after a kill or a power cut, and an
+interrupted installation is not mistaken for a local change.
+
+Release 0.1.0 appended a line in the same format for each change, and its files can still be read.
 """
 
 from __future__ import annotations
@@ -24,8 +29,11 @@ from mailha.sync.settings import SyncPlaces
 FORMAT = 1
 LARGEST = 1 << 30
 RECENT = 10.0
-"""How long deletions are remembered, in seconds, so that separate deletions are counted
-together."""
+"""How long deletions are remembered, in seconds.
+
+The limit on deletions applies to this period, so it also stops a mass deletion that arrives in
+several small requests.
+"""
 
 _NOTHING = "-"
 """A fingerprint that matches no file."""
@@ -51,7 +59,8 @@ class Manifest:
         except OSError as error:
             raise failure("read", self._path, error) from None
         for line in content.split(b"\n"):
-            # A torn line is skipped, which only makes the decisions more cautious.
+            # Skip a line whose checksum is wrong. That is safe: the receiver is more careful with
+            # a file whose fingerprint it does not know than with an agreed one.
             if line[:9] == b"%08x " % zlib.crc32(line[9:]):
                 self._apply_record(json.loads(line[9:]))
 
@@ -71,9 +80,9 @@ class Manifest:
         return list(self._fingerprints)
 
     def recently_deleted(self) -> int:
-        """Return how many paths were deleted within the last RECENT seconds."""
+        """Return how many paths were deleted within the last DELETION_WINDOW seconds."""
         now = self._machine.clock.wall()
-        # A timestamp may be in the future if the clock has been set back.
+        # Also drop timestamps far in the future, which remain if the clock has been set back.
         self._deleted = [timestamp for timestamp in self._deleted
                          if now - RECENT < timestamp < now + RECENT]
         return len(self._deleted)
@@ -82,8 +91,10 @@ class Manifest:
                ) -> None:
         """Record the files that are about to be installed, and the hooks that they need.
 
-        present: the files that were never replicated and are about to be replaced. After an
-            interruption they must not look like local changes.
+        incoming: the fingerprints of the new files, by path.
+        present: the fingerprints of existing files that were never replicated and are about to be
+            replaced. They are recorded too, so that after an interruption they do not look like
+            local changes.
         Raises errors.Failed.
         """
         self._apply_record({"before": present, "pending": incoming, "hooks": list(hooks)})
@@ -130,7 +141,7 @@ class Manifest:
                                 f"{FORMAT}", remedy="upgrade mailha on this node")
         for path, fingerprint in (*record.get("before", {}).items(),
                                   *record.get("pending", {}).items()):
-            # A file that is about to be deleted may still exist, so it keeps its fingerprints.
+            # None announces a deletion. The file may still exist, so it keeps its fingerprints.
             if fingerprint is not None:
                 fingerprints = tuple(earlier for earlier in self._fingerprints.get(path, ())
                                      if earlier != fingerprint)

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Recognise node-specific files, which are never copied to another node.
 
-Some files are recognised by their path, using the NEVER list. Each entry is an fnmatch(3) pattern
+Some files are recognised by their path, using the NEVER list. Each rule has an fnmatch(3) pattern
 for the whole path, in which "*" also matches "/". A pattern that ends in "/" matches a directory
 and everything below it. The administrator can override a rule by listing the file in the
-``include`` parameter. Absolute rules cannot be overridden. They protect mailha's keys and state,
-and the guards, which are valid only on the node for which they were written.
+``include`` parameter. The rules in ABSOLUTE cannot be overridden. They protect mailha's keys and
+state, and the guards: the systemd drop-ins that keep a unit from starting on the standby, which are
+valid only on the node for which they were written.
 
 Other files are recognised by their content, using the Identity class, because any file may contain
 a node name. A file that contains the node's fully qualified name or one of its fixed addresses is
@@ -163,7 +164,8 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
                         f"/etc/{name}.[0-9]*", f"/etc/n{name}"))),
     *_rules("it controls the administrators' access to this node", "/etc/sudoers*",
             "/etc/sudo*.conf", "/etc/ssh/"),
-    # The site's list contains only the packages that were installed when setup ran.
+    # /etc/mailha/site.json excludes only the packages that were installed when setup ran. These
+    # two are often installed later, so they need built-in rules.
     *_rules("it belongs to this node's web console", "/etc/cockpit/", "/etc/pam.d/cockpit",
             "/etc/motd.d/cockpit", "/etc/systemd/system/cockpit[.-]*"),
     *_rules("it belongs to this node's metrics exporter", *(
@@ -185,12 +187,15 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
 
 UNIT_DIRECTORY = "/etc/systemd/system/"
 LINK_REASON = "it is a link that enables, renames or masks a systemd unit on this node only"
-"""Copying a link that masks a unit would also mask that unit on the active node."""
+"""Why links directly in UNIT_DIRECTORY are not copied.
+
+A link that masks a unit on one node would otherwise mask it on the other node too.
+"""
 
 
 # The word boundaries of a host name. A dot after the name extends it only if another label follows:
 # a final dot ("mail.example.com.") just makes the name absolute.
-_LEFT, _RIGHT = rb"(?<![A-Za-z0-9_.-])", rb"(?![A-Za-z0-9_-]|\.[A-Za-z0-9_])"
+_WORD_START, _WORD_END = rb"(?<![A-Za-z0-9_.-])", rb"(?![A-Za-z0-9_-]|\.[A-Za-z0-9_])"
 _IPV6 = re.compile(rb"(?<![A-Za-z0-9:.])[0-9A-Fa-f]{0,4}:[0-9A-Fa-f:]*:[0-9A-Fa-f.:]*")
 
 
@@ -204,14 +209,15 @@ class Identity:
                  if ":" not in address]
         if "." in self.name:
             words.append(self.name.encode("utf-8", "surrogateescape"))
-        self._words = [(word, re.compile(_LEFT + re.escape(word) + _RIGHT)) for word in words]
+        self._words = [(word, re.compile(_WORD_START + re.escape(word) + _WORD_END))
+                       for word in words]
         self._ipv6 = frozenset(address for address in self.addresses if ":" in address)
 
     def found_in(self, content: bytes) -> str:
         """Return the name or address of this node that occurs in the content, or ""."""
         lowered = content.lower()
         for word, expression in self._words:
-            # The substring search is 100 times faster, and almost never matches.
+            # Try a plain substring search first: it is 100 times faster and rules out most files.
             if word in lowered and expression.search(lowered):
                 return word.decode("utf-8", "surrogateescape")
         if self._ipv6 and b":" in content:

@@ -15,9 +15,12 @@ UCF_REGISTRY = "/var/lib/ucf/registry"
 
 
 def system_paths(machine: Machine, site_packages: Collection[str]) -> set[str]:
-    """Return the paths owned by installed packages other than the site's. Raises errors.Failed."""
-    excepted = frozenset(site_packages)
-    return {path for package, path in _package_paths(machine) if package not in excepted}
+    """Return the paths owned by all installed packages except `site_packages`.
+
+    site_packages: the packages that move with the mail. Raises errors.Failed.
+    """
+    ignored_packages = frozenset(site_packages)
+    return {path for package, path in _package_paths(machine) if package not in ignored_packages}
 
 
 def _package_paths(machine: Machine) -> Iterator[tuple[str, str]]:

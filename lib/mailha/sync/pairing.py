@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Pair two nodes, so that each can send to the other.
 
-A single command can exchange both offers over the administrator's SSH login. Without a login, the
-administrator copies each node's offer to the other node, and must make sure that it is not altered
-on the way. mailha.sync.peers stores the result.
+Each node gives the other an offer: one line with its name, its public key for config-sync, and its
+SSH host keys. A single command can exchange both offers over the administrator's SSH login. Without
+a login, the administrator copies each node's offer to the other node, and must make sure that it is
+not altered on the way. mailha.sync.peers stores the result.
 """
 
 from __future__ import annotations
@@ -21,13 +22,16 @@ from mailha.sync import link, peers
 from mailha.sync.peers import PairingOffer
 from mailha.sync.settings import RUN_DIRECTORY
 
-INSTALLED = "/usr/sbin/mailha"
+DEFAULT_PROGRAM = "/usr/sbin/mailha"
 """The default path of the tool, used unless it was started from a different path."""
 
-NO_COMMAND, NO_LOGIN = 127, 255
-"""The shell's exit code for a missing program, and ssh's exit code for a failed login."""
+EXIT_COMMAND_NOT_FOUND = 127
+"""The shell's exit code for a missing program."""
 
-FROM = "mailha-from"
+EXIT_LOGIN_FAILED = 255
+"""ssh's exit code for a failed login."""
+
+CLIENT_ADDRESS_PREFIX = "mailha-from"
 """The prefix of the output line that shows which client address the SSH login came from."""
 
 
@@ -59,9 +63,10 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
              f"-oControlPath={control_path}", "-oControlPersist=60",
              *(f"-o{option}" for option in ssh_options), "--", address]
     try:
-        output = _run_remote(login, f"echo {FROM} $SSH_CONNECTION; timeout 5 getent ahosts "
-                             f"{own.node}; {program} sync pair --offer").splitlines()
-        # The shell's startup files on the other node may print other lines.
+        output = _run_remote(login, f"echo {CLIENT_ADDRESS_PREFIX} $SSH_CONNECTION; "
+                             f"timeout 5 getent ahosts {own.node}; "
+                             f"{program} sync pair --offer").splitlines()
+        # Pick out the offer: the shell's startup files on the other node may print lines too.
         offer = PairingOffer.from_line("".join(line for line in output
                                                if line.startswith('{"mailha-pair"')))
         if offer.node != own.node:      # accept() gives a better message if it is this node
@@ -111,7 +116,8 @@ def own_offer(machine: Machine) -> PairingOffer:
 def _program() -> str:
     """Return the path of this tool. It must be installed at the same path on the other node."""
     path = os.path.realpath(sys.argv[0])
-    return path if os.path.basename(path) == "mailha" and os.access(path, os.X_OK) else INSTALLED
+    return path if os.path.basename(path) == "mailha" and os.access(path, os.X_OK) \
+        else DEFAULT_PROGRAM
 
 
 def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
@@ -127,10 +133,10 @@ def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
         raise errors.Failed(f"cannot run ssh: {error.strerror}",
                             remedy="install the OpenSSH client") from None
     address = login[-1]
-    if result.returncode == NO_COMMAND:
+    if result.returncode == EXIT_COMMAND_NOT_FOUND:
         raise errors.Failed(f"{_program()} does not exist on {address}",
                             remedy=f"install the same release of mailha on {address}")
-    if result.returncode == NO_LOGIN:
+    if result.returncode == EXIT_LOGIN_FAILED:
         raise errors.Failed(f"cannot log in to {address} as root (see the ssh error above)",
                             remedy=f"make 'ssh root@{address}' work, or copy the offers by hand: "
                                    "'mailha sync pair --offer' on each node and 'mailha sync pair "
@@ -149,7 +155,8 @@ def _return_address(node: str, output: Iterable[str]) -> str:
     output: the lines printed during the login.
     """
     words = [line.split() for line in output]
-    client_address = next((line[1].partition("%")[0] for line in words if line[:1] == [FROM]
+    client_address = next((line[1].partition("%")[0]
+                           for line in words if line[:1] == [CLIENT_ADDRESS_PREFIX]
                            and len(line) > 1), node)
     return node if [client_address] in [line[:1] for line in words] else client_address
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Pause replication: at the administrator's request, or while packages change or differ.
 
-While dpkg or rpm is running, there are files that must not reach the other node. While the package
-versions differ, a configuration that is valid on one node may be invalid on the other. Both
+While dpkg or rpm is running, the files in /etc may be half updated and must not be sent. While the
+package versions differ, a configuration that is valid on one node may be invalid on the other. Both
 conditions are detected from the package manager's files and locks, if possible without running it.
 A pause requested by the administrator survives restarts and reboots, and only the administrator can
 end it.
@@ -26,7 +26,7 @@ FORMAT = 1
 DPKG_STATUS = "/var/lib/dpkg/status"
 RPM_DATABASES = ("/usr/lib/sysimage/rpm", "/var/lib/rpm")
 LARGEST = 256 << 20
-LIST = f"{RUN_DIRECTORY}/.packages"
+VERSIONS_CACHE = f"{RUN_DIRECTORY}/.packages"
 RPM_TIMEOUT = 20.0
 
 
@@ -43,8 +43,8 @@ class Pause:
         """Return why replication is paused, or "" if it is not."""
         if self._reason:
             return self._reason
-        working = running_package_manager(self._machine)
-        return f"paused on this node: {working}" if working else ""
+        message = running_package_manager(self._machine)
+        return f"paused on this node: {message}" if message else ""
 
     def begin(self, reason: str) -> None:
         """Pause until end() is called. Raises errors.Failed."""
@@ -93,14 +93,14 @@ def versions(machine: Machine, patterns: Sequence[str]) -> dict[str, str]:
     """
     signature = _signature(machine)
     try:
-        cache = json.loads(machine.files.read(LIST, LARGEST))
+        cache = json.loads(machine.files.read(VERSIONS_CACHE, LARGEST))
     except (OSError, ValueError, errors.MailhaError):
         cache = {}
     if cache.get("of") != signature:
-        cache = {"of": signature, "versions": _read(machine)}
+        cache = {"of": signature, "versions": _read_versions(machine)}
         try:
             machine.files.make_directory(RUN_DIRECTORY)
-            machine.files.write_atomic(LIST, json.dumps(cache).encode(), 0o600)
+            machine.files.write_atomic(VERSIONS_CACHE, json.dumps(cache).encode(), 0o600)
         except errors.MailhaError:
             pass                # the next call reads the database again
     # profile=site passes hundreds of exact names, which are faster to look up in a set.
@@ -123,7 +123,7 @@ def _signature(machine: Machine) -> list[list[object]]:
     return signature
 
 
-def _read(machine: Machine) -> dict[str, str]:
+def _read_versions(machine: Machine) -> dict[str, str]:
     try:
         return dpkg_versions(machine.files.read(DPKG_STATUS, LARGEST))
     except FileNotFoundError:
@@ -158,6 +158,6 @@ def dpkg_versions(status: bytes) -> dict[str, str]:
 
 
 def difference(local: dict[str, str], remote: dict[str, str]) -> list[str]:
-    """Return a line for each package that differs: "postfix 3.7.6-1 and 3.7.11-1"."""
+    """Return a line for each package that differs, such as "postfix 3.7.6-1 and 3.7.11-1"."""
     return [f"{name} {local.get(name, 'missing')} and {remote.get(name, 'missing')}"
             for name in sorted({*local, *remote}) if local.get(name) != remote.get(name)]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Store the peers of this node, and exchange their keys.
+"""Store the peers (the nodes that config-sync sends to), and exchange keys with them.
 
 Each peer has a small file in /etc/mailha/sync/peers. These files, this node's key and its
 known_hosts are never replicated.
@@ -205,8 +205,8 @@ def accept(machine: Machine, node: str, peer_offer: PairingOffer, address: str, 
     peer = Peer(peer_offer.node, address, port).checked()
     was_paired = peer_offer.node in [paired.node for paired in peers(machine)]
     machine.files.make_directory(DIRECTORY, 0o700)
-    _replace(machine, KNOWN_HOSTS, lambda line: line.partition(" ")[0] == peer.node,
-             [f"{peer.node} {key}" for key in peer_offer.host_keys])
+    _replace_lines(machine, KNOWN_HOSTS, lambda line: line.partition(" ")[0] == peer.node,
+                   [f"{peer.node} {key}" for key in peer_offer.host_keys])
     _authorize_peer(machine, peer.node, peer_offer.key, program)
     write(machine, peer)
     return was_paired
@@ -216,7 +216,7 @@ def forget(machine: Machine, node: str) -> bool:
     """Undo accept(). Return False if the node was not paired. Raises errors.Failed."""
     check_node(node)
     was_paired = machine.files.remove(_path(node))
-    _replace(machine, KNOWN_HOSTS, lambda line: line.partition(" ")[0] == node, [])
+    _replace_lines(machine, KNOWN_HOSTS, lambda line: line.partition(" ")[0] == node, [])
     return _authorize_peer(machine, node, "", "") or was_paired
 
 
@@ -288,15 +288,16 @@ def _authorize_peer(machine: Machine, node: str, key: str, program: str) -> bool
 
 def authorize(machine: Machine, is_ours: Callable[[str], bool], lines: list[str]) -> bool:
     """Replace the matching lines in root's authorized_keys. Return True if any line matched."""
-    # The file may be a symbolic link, which must not be replaced by a regular file.
+    # If the file is a symbolic link, write to its target, so that the link itself survives.
     path = os.path.join(os.path.dirname(AUTHORIZED_KEYS), machine.files.link(AUTHORIZED_KEYS)
                         or AUTHORIZED_KEYS)
     if lines:
         machine.files.make_directory(os.path.dirname(path), 0o700)
-    return _replace(machine, path, is_ours, lines)
+    return _replace_lines(machine, path, is_ours, lines)
 
 
-def _replace(machine: Machine, path: str, is_ours: Callable[[str], bool], lines: list[str]) -> bool:
+def _replace_lines(machine: Machine, path: str, is_ours: Callable[[str], bool],
+                   lines: list[str]) -> bool:
     """Replace the lines of a file that match is_ours. Return True if any line matched."""
     try:
         text = machine.files.read(path, LARGEST_FILE).decode("utf-8", "surrogateescape")

@@ -33,7 +33,8 @@ class TableBuilder:
     def hook_for(self, path: str) -> str:
         """Return the name of the hook for a changed file, or "".
 
-        The manifest stores the name, so it must be the same in all releases.
+        A hook is a command that the standby runs after a change. The names of pending hooks are
+        stored on disk, so they must be the same in all releases.
         """
         raise NotImplementedError
 
@@ -42,8 +43,8 @@ class TableBuilder:
         """Return the command line for a hook, or () if the hook is unknown or needs no command.
 
         why_not: returns why a path is not selected.
-        replicated: the paths in the manifest. A replicated table must not be rebuilt, or the nodes
-            would differ.
+        replicated: the paths that config-sync has copied. A table that is among them must not be
+            rebuilt, or the nodes would differ.
         """
         raise NotImplementedError
 
@@ -59,7 +60,8 @@ class ConfigurationProfile(NamedTuple):
     services: the services to reload on the standby, keyed by the name that the sender passes to the
         receiver.
     tables: the programs that build lookup tables.
-    referrers: glob(7) patterns for the files that refer to other files; see mailha.sync.selection.
+    referrers: glob(7) patterns for the configuration files that are searched for the paths of other
+        files, such as certificates, which are then replicated too; see mailha.sync.selection.
     """
 
     summary: str

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The receiver's replies, and the compatibility rules for nodes that run different releases.
 
-During an update the nodes run different releases. These rules therefore apply within one PROTOCOL:
+Requests and replies are JSON objects; a "member" is one key with its value. During an update the
+nodes run different releases, so these rules apply as long as PROTOCOL stays the same:
 
-* No member of a reply may be removed or change its meaning. New members are listed in ADDED.
+* No member of a reply may be removed or change its meaning. New members go in OPTIONAL_LISTS.
 * Unknown members are ignored, both in requests and in replies.
-* No member may be added to a request, because release 0.2.0 would refuse it. Members may be added
-  to the selection inside the request.
+* No member may be added to a request, because release 0.2.0, unlike later ones, refuses unknown
+  members there. Members may be added to the "selection" object inside the request.
 
 Any other change needs a new PROTOCOL.
 """
@@ -28,13 +29,15 @@ PROTOCOL = 2
 """The protocol version. Nothing is sent to a node that uses a different version."""
 
 CALL = ["mailha", "sync", str(PROTOCOL)]
+"""The first words of the SSH command of every request."""
 ANSWER = f"mailha-sync-{PROTOCOL} "
 """The prefix of the line that contains the peer's reply."""
 
 OLD_REQUEST = "mailha sync receive"
+"""The request that release 0.1.0 sends. Every release answers it, so it can test a connection."""
+
 PREAMBLE = b"\0mailha-sync\0"
-"""The request that release 0.1.0 sends, and the prefix with which every release replies to an
-unknown request."""
+"""The prefix with which every release replies to an unknown request; see banner()."""
 
 UNNAMED_RELEASE = "0.2.0"
 """The only release with this protocol whose replies do not contain the release number."""
@@ -45,25 +48,52 @@ Members = Mapping[str, Any]
 """The members of a reply, each with its type. [T] is a list of T."""
 
 COMPARED: Members = {"differing": [{"path": str, "why": str, "known": str}]}
+"""The reply to a read-only comparison.
+
+why: how the path differs. known: the state of the receiver's file. See mailha.sync.comparing.
+"""
 APPLIED: Members = {**COMPARED, "session": int, "wanted": [str], "due": [str], "skipped": [str],
                     "problems": [{"path": str, "code": str, "reason": str}]}
+"""The reply to a request that may change files.
+
+session: the number of this connection, which the sender repeats in its next requests.
+wanted: the files that the sender must still send.
+due: the commands (hooks) that the receiver has yet to run.
+skipped: the files of the sender's operating system that the receiver ignores.
+problems: the paths that the receiver could not change.
+"""
 APPLIED_ALL: Members = {**APPLIED, "conflicts": int, "unsent": int, "waiting": [str],
                         "crowded": str, "missing": [str]}
+"""The reply to such a request if it covers all files.
+
+conflicts: the number of unreviewed copies of files that were changed on the standby.
+unsent: the number of unreviewed copies of changes that were not sent before a failover.
+waiting: the original paths of some of those copies.
+crowded: a warning that the receiver keeps too many copies, or "".
+missing: the files in the request's "needed" that the receiver lacks.
+"""
 HOOKS: Members = {"hooks": dict}
 COPIES: Members = {"copies": [{"path": str, "when": str, "why": str, "place": str, "size": int}]}
 FETCHED: Members = {"code": int}
 _REFUSED: Members = {"refused": str, "reason": str, "remedy": str}
 _ERROR: Members = {"error": str, "remedy": str}
 
-ADDED = ("skipped", "waiting")
+OPTIONAL_LISTS = ("skipped", "waiting")
 """List members that earlier releases do not send. A missing list is treated as empty."""
 
 
 class Refused(errors.Failed):
     """The receiver refuses this sender.
 
-    code: "generation", "superseded", "active", "replaced" (the receiver is active and was started
-        later), "packages", "busy" or "version".
+    code: one of the following.
+        "generation": the receiver has seen a sender that was started later, or one from another
+            node with the same generation.
+        "superseded": the same sender has opened a newer connection.
+        "replaced": the receiving node runs a sender too, which was started later.
+        "active": the receiving node runs a sender too, which was not started later.
+        "packages": the package versions differ between the nodes.
+        "busy": a package manager is running on the receiving node.
+        "version": the two releases of mailha do not understand each other.
     """
 
     def __init__(self, reason: str, *, code: str, remedy: str = "") -> None:
@@ -90,15 +120,15 @@ def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
     release = errors.printable(str(answer.get("release", UNNAMED_RELEASE))[:40])
     expected = _REFUSED if "refused" in answer else _ERROR if "error" in answer else members
     for name, kind in expected.items():
-        if name in ADDED:
+        if name in OPTIONAL_LISTS:
             answer.setdefault(name, [])
         if not _has_type(answer.get(name), kind):
             raise _not_understood(node, release, f"has no valid '{name}'")
     if expected is _REFUSED:
         raise Refused(answer["reason"], code=answer["refused"], remedy=answer["remedy"])
     if expected is _ERROR:
-        mixed = "" if release == mailha.__version__ else f" ({_releases(node, release)})"
-        raise PeerFailed(f"{node}: {answer['error']}{mixed}", remedy=answer["remedy"])
+        release_note = "" if release == mailha.__version__ else f" ({_releases(node, release)})"
+        raise PeerFailed(f"{node}: {answer['error']}{release_note}", remedy=answer["remedy"])
     return answer
 
 

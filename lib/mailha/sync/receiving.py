@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The receiver: the forced command for the sender's SSH key.
+"""The receiver of config-sync: the command that authorized_keys forces for the sender's key.
 
 Each call serves one request and exits. The receiver validates every request, because the sender may
 be faulty, may have been cut off for an hour, may run a different release, or may no longer be the
 active node. rsync writes into a staging directory, and the receiver installs files from there while
-holding the lock. It is safe to kill the receiver at any time.
+holding the resource's lock. It is safe to kill the receiver at any time.
 
 The reply is one line on stderr, because rsync uses stdout.
 """
@@ -141,7 +141,7 @@ def _fetch(machine: Machine, places: SyncPlaces, name: str, *words: str) -> dict
     with _staging(machine, places) as staging, \
             parent(machine.root + staging, "/file") as (directory, file):
         try:
-            # The rsync client accepts only the file name that it has requested.
+            # The rsync client always requests "file" and accepts no other name, so serve a copy.
             clone(machine.root + path, directory, file)
         except OSError as error:
             raise failure("read", path, error) from None
@@ -160,7 +160,7 @@ def _staging(machine: Machine, places: SyncPlaces) -> Iterator[str]:
 
 
 def _rsync(words: Sequence[str], path: str, *, sender: bool) -> int:
-    """Run the rsync server for the other node, with our own path and only with safe options."""
+    """Run the rsync server on `path`, ignoring the client's path and refusing unsafe options."""
     options = words[1:-2]
     if words[0] != "--server" or not all(map(OPTIONS.fullmatch, options)) \
             or ("--sender" in options) != sender:
@@ -171,7 +171,10 @@ def _rsync(words: Sequence[str], path: str, *, sender: bool) -> int:
 
 
 def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str, Any]:
-    """Compare this node with a request, and install the files that are in `staging`."""
+    """Compare this node with a request, install the files in `staging`, and return the reply.
+
+    mailha.sync.protocol explains the keys of the reply.
+    """
     places = SyncPlaces(request.resource)
     if not request.generation:
         # A read-only comparison stores nothing, because the resource may never be created.
@@ -201,11 +204,11 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
                     and installation.problems.keys() <= comparison.withheld.keys():
                 state.reconciled()
             copies = kept.listing()
-            waiting = [copy for copy in copies if copy.why in OPEN]
-            conflicts = sum(copy.why == CONFLICT for copy in waiting)
+            unreviewed = [copy for copy in copies if copy.why in OPEN]
+            conflicts = sum(copy.why == CONFLICT for copy in unreviewed)
             answer.update(
-                conflicts=conflicts, unsent=len(waiting) - conflicts,
-                waiting=sorted({copy.path for copy in waiting})[:MAX_LISTED_PATHS],
+                conflicts=conflicts, unsent=len(unreviewed) - conflicts,
+                waiting=sorted({copy.path for copy in unreviewed})[:MAX_LISTED_PATHS],
                 crowded=kept.expire(copies), missing=[
                     path for path in request.needed if not os.path.lexists(machine.root + path)])
     return answer
@@ -216,11 +219,11 @@ def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
     require_rsync()
     node = os.uname().nodename
     try:
-        active = files.lock_holder(machine.root + places.sender_lock) is not None
+        runs_sender = files.lock_holder(machine.root + places.sender_lock) is not None
     except OSError as error:
         raise errors.Failed(
             f"cannot check whether a sender is running on {node}: {error.strerror}") from None
-    if active:
+    if runs_sender:
         replaced = request.generation < SyncState(machine, places).generation
         raise Refused(f"{node} is also running a sender for '{places.resource}'",
                       code="replaced" if replaced else "active",

@@ -24,7 +24,7 @@ from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 
 COMPARE_INTERVAL = 30.0
-"""Promise: the nodes are compared at this interval in seconds, with or without inotify events.
+"""Guarantee: the nodes are compared at this interval in seconds, with or without inotify events.
 This is also the longest delay between two failed attempts.
 """
 
@@ -35,7 +35,7 @@ BATCH_DELAY = 0.05
 """Seconds to wait for more changes, because an extra call costs more than an extra file."""
 
 HOOK_DELAY = 1.0
-"""How long no change must occur before the peer runs its hooks, such as a reload, in seconds."""
+"""Seconds without a change before the peer runs its hooks (commands such as a service reload)."""
 
 ANSWER_TIMEOUT = 180.0
 """Seconds to wait for a reply. The peer's disk may be busy."""
@@ -56,8 +56,9 @@ class Replica(threading.Thread):
     replaced: True if the peer is running a sender that was started after this one.
     problems: the paths that the peer cannot install, each with (code, reason).
     differing: the paths that exist only on the peer; see mailha.sync.comparing.
-    conflicts, set_aside: how many of the peer's kept copies need review, because of a conflict and
-        because of an unsent change, respectively.
+    conflicts: how many unreviewed copies the peer keeps of files changed on it as the standby.
+    set_aside: how many unreviewed copies it keeps of changes that it had not sent when it was last
+        the active node.
     waiting: the original paths of some of those copies.
     failed_hooks: the reason for each failed hook.
     crowded: a warning about too many kept copies, or "".
@@ -84,10 +85,11 @@ class Replica(threading.Thread):
         self._source = source
         self._link = PeerLink(source.machine, peer, source.places.resource)
         self._session = 0
-        self._due: list[str] = []
+        self._pending_hooks: list[str] = []
         self._changed = threading.Condition()
-        # The monotonic time of each path's first change. EVERYTHING requests a full comparison.
-        self._waiting: dict[str, float] = {EVERYTHING: time.monotonic()}
+        # The paths to send, each with the monotonic time of its first change. The path EVERYTHING
+        # requests a full comparison.
+        self._queued: dict[str, float] = {EVERYTHING: time.monotonic()}
         self._in_flight: dict[str, float] = {}
         self._compare_at = self._failed_at = 0.0
         self._stopping = self._retry_now = self._force = False
@@ -99,7 +101,7 @@ class Replica(threading.Thread):
         now = time.monotonic()
         with self._changed:
             for path in paths:
-                self._waiting.setdefault(path, now)
+                self._queued.setdefault(path, now)
             self._changed.notify_all()
 
     def compare(self, timeout: float, *, force: bool = False) -> None:
@@ -111,7 +113,7 @@ class Replica(threading.Thread):
         with self._changed:
             self._force = self._force or force
             self.wake()
-            requested_at = self._waiting[EVERYTHING]
+            requested_at = self._queued[EVERYTHING]
             if not self._changed.wait_for(lambda: (EVERYTHING, requested_at) not in self._changes()
                                           or self._failed_at > requested_at, timeout):
                 raise errors.Failed(
@@ -120,7 +122,7 @@ class Replica(threading.Thread):
     def wake(self) -> None:
         """Start a full comparison now, even if the last attempt has just failed."""
         with self._changed:
-            self._waiting[EVERYTHING] = time.monotonic()
+            self._queued[EVERYTHING] = time.monotonic()
             self._retry_now = True
             self._changed.notify_all()
 
@@ -157,8 +159,8 @@ class Replica(threading.Thread):
 
     def age(self) -> float:
         """Return the age of the oldest unacknowledged change, in seconds."""
-        since = [changed_at for path, changed_at in self._changes() if path != EVERYTHING]
-        return time.monotonic() - min(since) if since else 0.0
+        change_times = [changed_at for path, changed_at in self._changes() if path != EVERYTHING]
+        return time.monotonic() - min(change_times) if change_times else 0.0
 
     def _changes(self) -> set[tuple[str, float]]:
         """Return the unacknowledged paths, each with the time of its change.
@@ -166,17 +168,17 @@ class Replica(threading.Thread):
         A path occurs twice if it changed again during its transfer.
         """
         with self._changed:
-            return {*self._waiting.items(), *self._in_flight.items()}
+            return {*self._queued.items(), *self._in_flight.items()}
 
     # Methods that run in this thread
 
     def run(self) -> None:
         """Send changes until the thread is stopped."""
-        pause = RETRY
+        retry_delay = RETRY
         while not self._stopping:
             try:
                 self._step()
-                pause = RETRY
+                retry_delay = RETRY
             # Catch bugs too: if the thread ended, this peer would get no more changes.
             except Exception as error:
                 self._fail(error if isinstance(error, errors.MailhaError) else errors.Failed(
@@ -184,29 +186,30 @@ class Replica(threading.Thread):
                     f"{internal_error.location_of(error)}: {error}",
                     remedy="report it to the authors of mailha"))
                 with self._changed:
-                    self._changed.wait_for(lambda: self._retry_now or self._stopping, pause)
-                pause = min(COMPARE_INTERVAL, 2 * pause)
+                    self._changed.wait_for(lambda: self._retry_now or self._stopping, retry_delay)
+                retry_delay = min(COMPARE_INTERVAL, 2 * retry_delay)
 
     def _step(self) -> None:
         """Wait for the next task and run it. Raises errors.MailhaError."""
         with self._changed:
             self._retry_now = False
-            if not self._waiting and not self._changed.wait_for(
-                    lambda: self._waiting or self._stopping,
-                    HOOK_DELAY if self._due else self._compare_at - time.monotonic()):
-                if self._due:
+            if not self._queued and not self._changed.wait_for(
+                    lambda: self._queued or self._stopping,
+                    HOOK_DELAY if self._pending_hooks else self._compare_at - time.monotonic()):
+                if self._pending_hooks:
                     self._run_hooks()
                     return
-                self._waiting[EVERYTHING] = time.monotonic()
+                self._queued[EVERYTHING] = time.monotonic()
         time.sleep(BATCH_DELAY)
         self._source.drain()
         reason = self._source.pause.reason()
         if reason:
             raise Paused(reason)
         with self._changed:
-            # A changed file does not wait for a comparison.
-            files = self._waiting.keys() - {EVERYTHING} if self._session else set()
-            self._in_flight = {path: self._waiting.pop(path) for path in files or [*self._waiting]}
+            # Send changed files first; a pending full comparison stays queued. Without a session
+            # (at the start or after a failure), only a full comparison will do.
+            files = self._queued.keys() - {EVERYTHING} if self._session else set()
+            self._in_flight = {path: self._queued.pop(path) for path in files or [*self._queued]}
         if not self._stopping:
             self._send(self._source.make_request(
                 files or [EVERYTHING], self._session), compare=not files)
@@ -230,7 +233,7 @@ class Replica(threading.Thread):
 
     def _process_reply(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
         """Update the state from the peer's reply to a request."""
-        self._session, self._due = answer["session"], answer["due"]
+        self._session, self._pending_hooks = answer["session"], answer["due"]
         problems = {item["path"]: (item["code"], item["reason"]) for item in answer["problems"]}
         skipped = {*answer["skipped"],
                    *(path for path, (code, _) in problems.items() if code == WITHHELD)}
@@ -252,7 +255,7 @@ class Replica(threading.Thread):
 
     def _run_hooks(self) -> None:
         """Ask the peer to run its pending hooks. A hook that fails stays pending."""
-        self._due = []
+        self._pending_hooks = []
         request = self._source.make_request([], self._session)
         self.failed_hooks = self._link.query("hooks", request.resource, request.to_message(), HOOKS,
                                              ANSWER_TIMEOUT)["hooks"]
@@ -263,7 +266,7 @@ class Replica(threading.Thread):
         self.replaced = refusal == "replaced"
         self._session = 0
         with self._changed:
-            self._waiting = {EVERYTHING: time.monotonic(), **self._waiting, **self._in_flight}
+            self._queued = {EVERYTHING: time.monotonic(), **self._queued, **self._in_flight}
             self._in_flight = {}
             self._failed_at = time.monotonic()
             self._set_state(PAUSED if isinstance(error, Paused) or refusal == "busy" else

@@ -20,7 +20,7 @@ from mailha.sync.control import Handler
 from mailha.sync.replica import IN_STEP, UNREACHABLE, Replica
 from mailha.sync.source import SyncSource
 
-LAG = 5.0
+LAG_THRESHOLD = 5.0
 """Seconds after which an unacknowledged change is reported."""
 
 CONNECT_WAIT = 5.0
@@ -29,12 +29,15 @@ CONNECT_WAIT = 5.0
 RETRY_WAIT = 2.0
 """How long a monitor waits while an unreachable peer is tried again, in seconds.
 
-The wait is short, because a stop must wait for the monitor, and a dead peer always uses up the full
-time.
+With a dead peer, every monitor waits this long. Pacemaker cannot stop the resource until the
+monitor has finished, so a longer wait would delay a switchover.
 """
 
 SHOWN = 3
+"""The maximum number of paths that a message names."""
+
 MAX_LISTED = 1000
+"""The maximum number of unsent or differing paths in the JSON status."""
 
 
 class SyncReport:
@@ -113,7 +116,7 @@ class SyncReport:
             trouble = trouble or errors.Failed(f"still connecting to {node}")
             waiting = f", {len(paths)} unsent for {age:.0f} s" if paths else ""
             messages.append(str(errors.Failed(trouble.reason + waiting, remedy=trouble.remedy)))
-        elif age > LAG:
+        elif age > LAG_THRESHOLD:
             messages.append(f"{node} has not acknowledged {_format_paths(paths, 1)} "
                             f"for {age:.0f} s")
         if replica.missing:
@@ -133,7 +136,7 @@ class SyncReport:
         if replica.crowded:
             messages.append(f"{node}: {replica.crowded}")
         if replica.conflicts or replica.set_aside:
-            # Earlier releases send only the number of copies.
+            # A peer with an earlier release reports only the number of copies, without their paths.
             path_list = f": {_format_paths(replica.waiting)}" if replica.waiting else ""
             messages.append(f"{node} keeps copies of locally changed files{path_list}; run "
                             f"'mailha sync kept' on {node}")

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""List, fetch and restore the kept copies of this node or of a peer."""
+"""List, fetch and restore the copies that config-sync keeps of overwritten and deleted files.
+
+The copies may be on this node or on a peer; see mailha.sync.kept.
+"""
 
 from __future__ import annotations
 
@@ -65,13 +68,13 @@ def mark_seen(machine: Machine, places: SyncPlaces, path: str) -> int:
     Raises errors.Failed if no copy needs review.
     """
     copies = KeptCopies(machine, places)
-    waiting = [copy for copy in copies.listing(path) if copy.why in OPEN]
-    if not waiting:
+    unreviewed = [copy for copy in copies.listing(path) if copy.why in OPEN]
+    if not unreviewed:
         raise errors.Failed(f"no copy{' of ' + path if path else ''} needs review on this node",
                             remedy="'mailha sync kept --open' lists the copies that do")
     with locked(machine, places):
-        copies.mark_seen(waiting)
-    return len(waiting)
+        copies.mark_seen(unreviewed)
+    return len(unreviewed)
 
 
 def refuse_on_standby(machine: Machine, places: SyncPlaces) -> None:
@@ -97,7 +100,8 @@ def fetched(machine: Machine, places: SyncPlaces, path: str, node: str | None) -
         yield machine.root
         return
     places.make(machine)
-    # The receiver uses the same naming scheme, and removes directories left by killed processes.
+    # Name it like the receiver's staging directories, so that the receiver cleans it up if this
+    # process is killed.
     top = f"{machine.root}{places.state_directory}/incoming-{os.getpid()}"
     try:
         os.makedirs(top + os.path.dirname(path), 0o700)

@@ -12,8 +12,8 @@ from typing import Iterable, Iterator
 from mailha.sync.node_identity import TEMPORARY
 
 OPEN_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-_READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-_NEW = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+_READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 LABEL = "security.selinux"
 """The SELinux label. It is copied but never compared, because each node's policy may change it."""
@@ -69,15 +69,15 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
             pass
         copy = os.open(name, OPEN_DIRECTORY, dir_fd=directory)
     else:
-        copy = os.open(name, _NEW, 0o600, dir_fd=directory)
+        copy = os.open(name, _CREATE_FLAGS, 0o600, dir_fd=directory)
     try:
-        original = os.open(source, _READ)
+        original = os.open(source, _READ_FLAGS)
         try:
             if stat.S_ISREG(status.st_mode):
                 while os.sendfile(copy, original, None, 1 << 30):
                     pass
             os.fchown(copy, status.st_uid, status.st_gid)
-            # Set the mode after the owner, because chown clears set-user-ID and capabilities.
+            # chown clears set-user-ID and capabilities, so set the mode and attributes after it.
             os.fchmod(copy, stat.S_IMODE(status.st_mode))
             _copy_attributes(original, copy, labelled)
         finally:
@@ -94,11 +94,11 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
 def sync_to_disk(root: str, paths: Iterable[str]) -> None:
     """Sync the given files and their directory entries to disk. Raises OSError.
 
-    syncfs(2) waits for the disk only once, for any number of files.
+    It calls syncfs(2) once for each file system, which is faster than fsync(2) for each file.
     """
     synced = set()
     for path in {os.path.dirname(path): path for path in paths}.values():
-        # A deleted directory is synced with its parent.
+        # Skip a directory that was deleted: syncing its parent makes the deletion durable.
         with suppress(FileNotFoundError, NotADirectoryError), parent(root, path) as (directory, _):
             device = os.fstat(directory).st_dev
             if device not in synced and _LIBC.syncfs(directory) != 0:
@@ -109,7 +109,7 @@ def sync_to_disk(root: str, paths: Iterable[str]) -> None:
 def is_replicated_attribute(attribute: str) -> bool:
     """Return True if an extended attribute is replicated.
 
-    The other attributes belong to the file system, or are signatures.
+    The others are either internal to the file system or signatures (IMA, EVM).
     """
     return attribute == LABEL or attribute == "security.capability" \
         or attribute.startswith(("user.", "system.posix_acl_"))

@@ -3,8 +3,9 @@
 
 The content is always read, because two writes of the same length within one second leave the same
 timestamp and size. (profile=site makes one exception; see mailha.sync.digests.) A file that changes
-during the scan counts as unknown. Sockets, FIFOs and devices are skipped. So are file systems
-mounted below a directory: they are not this node's configuration, and their server may be down.
+during the scan counts as unknown, so the peer leaves its own version alone. Sockets, FIFOs and
+devices are skipped. So are other file systems mounted inside a selected directory: they are not
+this node's configuration, and reading a network file system hangs if its server is down.
 
 Owners are compared by name, because uids and gids differ between the nodes. The names come only
 from /etc/passwd and /etc/group, because NSS would also query LDAP and wait for a server that may be
@@ -39,17 +40,17 @@ EVERYTHING = "/"
 LARGEST_FILE = 64 << 20
 """The size limit in bytes. A larger file is not configuration."""
 
-WRITE_GRACE = 10.0
+OPEN_FILE_DELAY = 10.0
 """How long a file that is open for writing is skipped after its last change, in seconds.
 
-The time is limited because some files stay open for months.
+After that it is sent anyway, because some files stay open for months.
 """
 
 _ACLS = {"system.posix_acl_access", "system.posix_acl_default"}
 _ACL_LINE = struct.Struct("<HHI")               # posix_acl_xattr.h: tag, permissions, id
 _ACL_USER, _ACL_GROUP = 0x02, 0x08              # the tags that have a uid or gid
 
-_OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
+_READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY
 
 
 class SyncEntry(NamedTuple):
@@ -104,7 +105,8 @@ class Scan:
     left_out: the paths that are not sent, each with the reason.
     unstable: the paths that could not be read, each with the reason.
     parent_missing: listed files whose directory does not exist, perhaps because it is not mounted.
-    identifying: the withheld paths, each with the name or address that the file contains.
+    identifying: the paths that are withheld (not sent) because the file contains this node's name
+        or address, each with that name or address.
     """
 
     def __init__(self) -> None:
@@ -122,7 +124,7 @@ class Scan:
 
     @property
     def unknown(self) -> frozenset[str]:
-        """The paths whose state is unknown to the peer, including everything below them."""
+        """The paths that are missing from `entries` but that the peer must not take for deleted."""
         return frozenset({*self.identifying, *self.left_out, *self.unstable, *self.parent_missing})
 
 
@@ -220,7 +222,8 @@ class Scanner:
             result.left_out[path] = "it is a socket, a FIFO or a device"
         elif kind == FILE and status.st_size > LARGEST_FILE:
             result.left_out[path] = f"it is larger than {LARGEST_FILE >> 20} MiB"
-        elif self._sending and kind == FILE and abs(time.time() - status.st_mtime) < WRITE_GRACE \
+        elif self._sending and kind == FILE \
+                and abs(time.time() - status.st_mtime) < OPEN_FILE_DELAY \
                 and is_open_for_writing(self._root + path):
             result.unstable[path] = "a process is writing to it"
         else:
@@ -242,7 +245,7 @@ class Scanner:
         if kind == SYMLINK:
             status, target = os.lstat(name, dir_fd=directory), os.readlink(name, dir_fd=directory)
             return self._entry(path, kind, status, target=target), os.fsencode(target)
-        descriptor = os.open(name, _OPEN, dir_fd=directory)
+        descriptor = os.open(name, _READ_FLAGS, dir_fd=directory)
         try:
             status = os.fstat(descriptor)
             content, digests = b"", self._digests
@@ -290,7 +293,7 @@ class Scanner:
             name = "" if tag not in (_ACL_USER, _ACL_GROUP) else \
                 (self._users if tag == _ACL_USER else self._groups).get(number, f"#{number}")
             lines.append((tag, name, permissions))
-        # The kernel sorts by uid and gid, which differ between the nodes.
+        # Sort by name: the kernel's order follows uids and gids, which differ between the nodes.
         return "\n".join(f"{tag}:{permissions}:{name}"
                          for tag, name, permissions in sorted(lines)
                          ).encode("utf-8", "surrogateescape")

@@ -5,11 +5,14 @@ The first matching rule applies:
 
 1. mailha's own files and the files of the running system are never replicated.
 2. A file that the administrator or the profile lists is always replicated.
-3. A path that matches ``exclude`` or the built-in list is not replicated.
+3. A path that matches ``exclude`` or the built-in list (node_identity.NEVER) is not replicated.
 4. A path in one of the selected directories is replicated.
 
 Both the sender and the receiver apply the rules. A sender that is faulty or runs a different
 release therefore cannot overwrite the receiver's node-specific files.
+
+With profile=site, "the site's list" (/etc/mailha/site.json, passed around as Contents) takes the
+place of a product's profile. It names everything that moves with the mail.
 
 A file in /etc that the configuration refers to (an included file, a certificate, a key, a map) is
 also replicated, if the rules allow it. No profile can list these files in advance, and without them
@@ -54,7 +57,7 @@ MAX_REFERENCES = 1000
 """The maximum number of references to follow. A site that includes more files than this must be
 generating them with a program."""
 
-_NAMED = re.compile(rb"(?<![A-Za-z0-9_./-])/[A-Za-z0-9_./+@-]*[A-Za-z0-9_]")
+_PATH_IN_TEXT = re.compile(rb"(?<![A-Za-z0-9_./-])/[A-Za-z0-9_./+@-]*[A-Za-z0-9_]")
 _COMMENT = re.compile(rb"^\s*[#;].*$", re.MULTILINE)
 
 _RUNTIME_DIRECTORIES = ("/proc/", "/sys/", "/dev/", "/run/", "/tmp/", "/var/run/", "/var/log/",
@@ -123,7 +126,11 @@ class Selection:
         return path in self._files
 
     def is_strict(self, path: str) -> bool:
-        """Return False for a path where the standby's operating system may have its own files."""
+        """Return True if any difference at this path counts, such as an extra file on the standby.
+
+        With profile=site that holds only in the `owned` directories. Elsewhere the standby's
+        operating system may have files of its own.
+        """
         return not self.site or (path + "/").startswith(self._owned_prefixes)
 
     def is_ancestor(self, directory: str) -> bool:
@@ -196,7 +203,8 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
              *_aliases(machine, NEVER)]
     base = Selection(directories, files, settings.exclude, never)
     references = find_references(machine, product.referrers) if product else {}
-    # Referenced files are added as directories, so that the built-in list still applies to them.
+    # Pass the referenced files as `directories`: those in `files` are exempt from the built-in
+    # list, which must still apply here.
     referenced = [path for path in references
                   if follows_reference(machine, path) and base.why_not(path)]
     return Selection([*directories, *referenced], files, settings.exclude, never, references,
@@ -206,7 +214,8 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
 def select_site(machine: Machine, contents: Contents) -> Selection:
     """Return the selection for profile=site. Raises errors.Failed for an invalid path."""
     never = _site_rules(machine, contents)
-    # Unlike the "include" parameter, the site's list does not override any rule.
+    # Unlike the "include" parameter, the site's list does not override any rule, so skip the paths
+    # that a rule excludes.
     rules = _Rules([*NEVER_IN_SITE, *never])
     directories: list[str] = []
     files: list[str] = []
@@ -226,18 +235,19 @@ def select_site(machine: Machine, contents: Contents) -> Selection:
 def with_own_rules(machine: Machine, selection: Selection) -> Selection:
     """Return the sender's selection without the paths that this node would not send.
 
-    Symbolic links and the site's list may differ between the nodes.
+    The sender's rules are not enough for the receiver, because some rules are derived from symbolic
+    links and from the site's list, which may differ between the nodes.
     """
     if selection.site:
         try:
             contents = site_contents.read(machine)
         except errors.NotInstalled:
             contents = Contents()
-        own = _site_rules(machine, contents)
+        local_rules = _site_rules(machine, contents)
     else:
-        own = list(_aliases(machine, NEVER))
+        local_rules = list(_aliases(machine, NEVER))
     patterns = {rule.pattern for rule in selection.never}
-    added = [rule for rule in own if rule.pattern not in patterns]
+    added = [rule for rule in local_rules if rule.pattern not in patterns]
     if not added:
         return selection
     return Selection(selection.directories, selection.files, selection.exclude,
@@ -264,15 +274,16 @@ def is_valid_path(path: Any) -> bool:
 def _aliases(machine: Machine, rules: Iterable[NeverRule]) -> Iterator[NeverRule]:
     """Yield rules for the targets of the built-in paths that are symbolic links on this node.
 
-    If /etc/netplan is a link to /etc/site/netplan, the target holds this node's network
-    configuration.
+    For example, if /etc/netplan is a link to /etc/site/netplan, the target holds this node's
+    network configuration and must not be copied either.
     """
     for rule in rules:
-        fixed = re.split(r"(?<=/)[^/]*[*?\[]", rule.pattern, maxsplit=1)[0].rstrip("/")
-        real = os.path.realpath(machine.root + fixed)
-        if fixed and real.startswith(machine.root + "/") and real != machine.root + fixed:
-            yield NeverRule(real[len(machine.root):] + rule.pattern[len(fixed):],
-                            f"{rule.reason}; {fixed} links to it", rule.absolute)
+        literal_prefix = re.split(r"(?<=/)[^/]*[*?\[]", rule.pattern, maxsplit=1)[0].rstrip("/")
+        real = os.path.realpath(machine.root + literal_prefix)
+        if literal_prefix and real.startswith(machine.root + "/") \
+                and real != machine.root + literal_prefix:
+            yield NeverRule(real[len(machine.root):] + rule.pattern[len(literal_prefix):],
+                            f"{rule.reason}; {literal_prefix} links to it", rule.absolute)
 
 
 class _Rules:
@@ -318,8 +329,8 @@ def _is_directory(machine: Machine, path: str) -> bool:
 def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
     """Return the referenced files and /etc directories, each with the file that refers to it.
 
-    A reference to a link includes its target, and a reference to a map includes its .db file. Never
-    raises an error.
+    A reference to a link includes its target, and a reference to a lookup table (a map) includes
+    its .db file. Never raises an error.
 
     patterns: glob(7) patterns for the configuration files to start from. These files are returned
         with "" as the referring file.
@@ -336,10 +347,10 @@ def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]
             text = _COMMENT.sub(b"", machine.files.read(file, LARGEST))
         except (OSError, errors.MailhaError):
             continue
-        for path in [os.path.normpath(os.fsdecode(name)) for name in _NAMED.findall(text)]:
+        for path in [os.path.normpath(os.fsdecode(name)) for name in _PATH_IN_TEXT.findall(text)]:
             table = f"{path}.db" if path.startswith(CONFIGURATION) else path
             for candidate in (path, _target(root, path), table):
-                if candidate not in references and _is_expected(root, candidate, disks):
+                if candidate not in references and _is_needed_on_every_node(root, candidate, disks):
                     references[candidate] = file
                     if follows_reference(machine, candidate):
                         queue.append(candidate)
@@ -357,7 +368,7 @@ def _target(root: str, path: str) -> str:
     return target[len(root):] if target.startswith(root + "/") else path
 
 
-def _is_expected(root: str, path: str, disks: set[int]) -> bool:
+def _is_needed_on_every_node(root: str, path: str, disks: set[int]) -> bool:
     """Return True if a path exists and every node needs it.
 
     disks: the device numbers of this node's system disks.

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The sender: keeps every peer up to date with the selected files.
 
-It runs as the systemd service mailha-sync@.service, which the resource starts and stops. A failure
-of a peer never stops it.
+It runs on the active node as the systemd service mailha-sync@.service, which the config-sync
+resource starts and stops. It keeps running when a peer (a receiving node) fails.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mailha.sync.reporting import SyncReport
 from mailha.sync.settings import SyncPlaces
 from mailha.sync.source import SyncSource
 
-FLUSH = 5.0
+FLUSH_TIMEOUT = 5.0
 """How long a stop waits for changes to be acknowledged, in seconds. This delays a switchover."""
 
 POLL_INTERVAL = 1.0
@@ -47,7 +47,8 @@ class StopSignal:
     def __init__(self) -> None:
         self.reader, self._writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._stopped = False
-        # SIGIO arrives if a process opens a file while we hold its lease. By default it is fatal.
+        # scanning.is_open_for_writing() briefly takes a lease on a file. If another process opens
+        # the file just then, the kernel sends SIGIO, which would kill the sender unless ignored.
         signal.signal(signal.SIGIO, signal.SIG_IGN)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self.stop)
@@ -67,24 +68,24 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
     try:
         source = SyncSource(machine, resource)
         report = SyncReport(source)
-        paired = _follow_pairing(source, report)
+        signature = _restart_peer_threads(source, report)
         server = ControlServer(machine.root + source.places.control, report.handlers())
         notify("READY=1")
         next_keepalive = 0.0
         while not stopping:
-            # Do not notify on every change, because each notification wakes systemd.
+            # Feed systemd's watchdog only when due, not in every pass: each message wakes systemd.
             if time.monotonic() >= next_keepalive:
                 notify("WATCHDOG=1")
                 next_keepalive = time.monotonic() + (watchdog_interval() or 60.0) / 2
-            if _pairing(source) != paired:
-                paired = _follow_pairing(source, report)
+            if _pairing_signature(source) != signature:
+                signature = _restart_peer_threads(source, report)
             select.select([source, stopping.reader], [], [], POLL_INTERVAL)
             source.export_accounts()
             source.drain()
             for replica in report.replicas:
                 if replica.replaced:
-                    # A killed stop action left this sender running. The two senders would
-                    # refuse each other.
+                    # The peer runs a newer sender, so this one was left over by a stop action that
+                    # was killed. Exit, because this node receives nothing while it runs a sender.
                     print(f"WARNING: exiting, because {replica.node} is the sender now",
                           file=sys.stderr)
                     stopping.stop()
@@ -97,18 +98,18 @@ def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
         lock.release()
 
 
-def _pairing(source: SyncSource) -> object:
+def _pairing_signature(source: SyncSource) -> object:
     """Return a value that changes whenever the set of peers changes."""
     return source.settings.peers, source.machine.files.modified(peers.PEERS)
 
 
-def _follow_pairing(source: SyncSource, report: SyncReport) -> object:
+def _restart_peer_threads(source: SyncSource, report: SyncReport) -> object:
     """Start a thread for each configured peer, or for each paired node, and stop the old threads.
 
     All peers are compared again, because a node that was paired again may be a new machine.
-    Returns the value of _pairing() that was applied.
+    Returns the value of _pairing_signature() that was applied.
     """
-    paired, machine = _pairing(source), source.machine
+    signature, machine = _pairing_signature(source), source.machine
     replicas, unpaired = [], {}
     for name in source.settings.peers or [peer.node for peer in peers.peers(machine)]:
         try:
@@ -124,12 +125,12 @@ def _follow_pairing(source: SyncSource, report: SyncReport) -> object:
     for replica in replicas:
         replica.start()
     notify(f"STATUS=sending to {', '.join(replica.node for replica in replicas) or 'no peer'}")
-    return paired
+    return signature
 
 
 def _flush(source: SyncSource, report: SyncReport) -> None:
-    """Wait up to FLUSH seconds until the reachable peers have all changes; stop the threads."""
-    deadline = time.monotonic() + FLUSH
+    """Wait up to FLUSH_TIMEOUT until the reachable peers have all changes; stop the threads."""
+    deadline = time.monotonic() + FLUSH_TIMEOUT
     for replica in report.replicas:
         if replica.connected and not source.pause.reason():
             replica.wait_done(max(0.0, deadline - time.monotonic()), reachable=True)

@@ -17,27 +17,31 @@ from mailha.node.files import resource_path
 from mailha.node.machine import Machine
 
 STATE_DIRECTORY = "/var/lib/mailha/sync"
+"""The persistent state. Only root can read it, because copies of old files may contain secrets."""
+
 RUN_DIRECTORY = "/run/mailha/sync"
-"""Persistent and volatile state. Only root can read it, because kept copies contain secrets."""
+"""The state that lasts only until the next boot."""
 
 FORMAT = 1
 LARGEST = 1 << 20
 
-_IN_UNITS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789:_.-")
+_UNIT_NAME_CHARACTERS = frozenset(
+    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789:_.-")
 """The characters that systemd.unit(5) allows in a unit name, except the escape character."""
-_LONGEST_UNIT = 255
+_MAX_UNIT_NAME_LENGTH = 255
 
 
 class SyncPlaces:
     """The paths used by one resource.
 
-    state: records the newest generation seen.
+    state: records the newest generation (the number of a sender's start) seen on this node.
     manifest: lists the files that both nodes have agreed on.
-    kept: the directory for the kept copies.
+    kept: the directory for the copies that are kept of overwritten and deleted files.
     lock: must be held to change the state, the manifest or the kept copies.
     addresses: records the fixed addresses that this node had when it was last the sender.
     settings: see SyncSettings.
     sender_lock: held while a sender is running.
+    control: the sender's control socket.
     ended: records why the last sender could not start.
     unit: the name of the sender's unit.
     Raises errors.Failed for an invalid resource name.
@@ -60,7 +64,8 @@ class SyncPlaces:
 
     def has_unit(self) -> bool:
         """Return True if the resource name is valid as a part of a systemd unit name."""
-        return _IN_UNITS.issuperset(self.resource) and len(self.unit) <= _LONGEST_UNIT
+        return _UNIT_NAME_CHARACTERS.issuperset(self.resource) \
+            and len(self.unit) <= _MAX_UNIT_NAME_LENGTH
 
     def make(self, machine: Machine) -> None:
         """Create the persistent directories with mode 0700. Raises errors.Failed."""

@@ -31,7 +31,8 @@ class SyncSource:
     withheld: the paths that identify this node, each with the reason.
     not_sent: the referenced files that are not sent, each with the reason.
     files: the number of replicated paths.
-    due: the hooks that are still pending for changes that this node received as the standby.
+    due: the hooks (commands such as postmap) that have yet to run for changes that this node
+        received as the standby.
     Raises errors.MailhaError if the files cannot be watched.
     """
 
@@ -51,10 +52,10 @@ class SyncSource:
                                                           self.settings.node)
         self.due = sorted(Manifest(machine, self.places).hooks)
         self._watcher = DirectoryWatcher(machine.root)
-        self._changing = threading.Lock()
-        self._recording = threading.Lock()
+        self._selection_lock = threading.Lock()
+        self._manifest_lock = threading.Lock()
         self._agreed: dict[str, dict[str, str | None]] = {}
-        self._complete: set[str] = set()
+        self._fully_synced_peers: set[str] = set()
         self._exporter = AccountExporter(machine)
         self._select(self.settings)
         self.export_accounts()
@@ -79,16 +80,16 @@ class SyncSource:
         self._select(settings.read(self.machine, self.places.resource))
         self._notify({EVERYTHING})
 
-    def _select(self, current: SyncSettings) -> None:
+    def _select(self, new_settings: SyncSettings) -> None:
         """Recompute the selection, because the configuration may now refer to different files."""
-        selected = selection.select(self.machine, current)
+        selected = selection.select(self.machine, new_settings)
         identity = (None if selected.site
-                    else node_identity.read_identity(self.machine, current.floating))
+                    else node_identity.read_identity(self.machine, new_settings.floating))
         scanner = Scanner(self.machine, selected, identity, sending=True)
-        with self._changing:
+        with self._selection_lock:
             if identity is not None:
                 withheld.record_addresses(self.machine, self.places, identity)
-            self.settings, self.selection, self._scanner = current, selected, scanner
+            self.settings, self.selection, self._scanner = new_settings, selected, scanner
             self._watcher.watch(selected.roots, self._is_selected)
 
     def _is_selected(self, path: str) -> bool:
@@ -96,7 +97,7 @@ class SyncSource:
 
     def drain(self) -> None:
         """Pass the pending inotify events to the listeners."""
-        with self._changing:
+        with self._selection_lock:
             changes = self._watcher.read()
             if not self.selection.references.keys().isdisjoint(changes):
                 changes.add(EVERYTHING)         # the file may now refer to different files
@@ -115,13 +116,15 @@ class SyncSource:
             self._select(self.settings)
             if self.selection.site:
                 self._exporter.refresh()
-        with self._changing:
-            current, selected, scanner = self.settings, self.selection, self._scanner
-        profile = selection.profile(current)
+        with self._selection_lock:
+            current_settings, selected, scanner = self.settings, self.selection, self._scanner
+        profile = selection.profile(current_settings)
         patterns = list(selected.packages)
-        request = SyncRequest(current.resource, current.node, selected, current.generation, session,
+        request = SyncRequest(current_settings.resource, current_settings.node, selected,
+                              current_settings.generation, session,
                               patterns, pause.versions(self.machine, patterns),
-                              list(profile.services) if profile else [], current.apply_sysctl,
+                              list(profile.services) if profile else [],
+                              current_settings.apply_sysctl,
                               whole=whole)
         scan = scanner.scan(whole)
         request.set_entries(scan)
@@ -135,15 +138,18 @@ class SyncSource:
 
     def agree(self, node: str, request: SyncRequest, failed: set[str], skipped: Collection[str] = ()
               ) -> None:
-        """Record the files that all peers have, so that unsent changes can be found later.
+        """Record in the manifest which versions all peers have, after a reply from `node`.
+
+        If this node later becomes the standby, a file that differs from the manifest is recognised
+        as an unsent change. A failure to write the manifest does not stop the sender.
 
         A withheld file is removed from the manifest, because the peer may be a new machine that
-        never had it. A failure to write the manifest does not stop the sender.
+        never had it. If the file stayed listed, this node could delete it after a failover.
 
         failed: the paths in the request that are not in sync on the peer.
         skipped: those failed paths that the peer does not need.
         """
-        with self._recording:
+        with self._manifest_lock:
             try:
                 with locked(self.machine, self.places):
                     manifest = Manifest(self.machine, self.places)
@@ -156,8 +162,8 @@ class SyncSource:
                         path: fingerprint
                         for path, fingerprint in synced.items() if path not in failed}))
                     if EVERYTHING in request.whole and failed.issubset(skipped):
-                        self._complete.add(node)
-                        if self._complete >= self.listeners.keys():
+                        self._fully_synced_peers.add(node)
+                        if self._fully_synced_peers >= self.listeners.keys():
                             SyncState(self.machine, self.places).sent_everything()
                 self._record_error = ""
             except errors.MailhaError as error:

@@ -27,11 +27,11 @@ VISIT = "mailha drill --visit"
 RECORD = "mailha why --record"
 """Reports Pacemaker's history to `mailha why` on a peer."""
 
-STATUS, PROBE = "mailha status --json --here", "mailha status --json --here --probe"
-"""Report the state of the mail service to `mailha status` on a peer.
+STATUS = "mailha status --json --here"
+"""Reports the state of the mail service to `mailha status` on a peer, from the last mail probe."""
 
-STATUS uses the result of the last probe; PROBE runs a new one.
-"""
+PROBE = "mailha status --json --here --probe"
+"""Like STATUS, but runs a new probe of the mail path first."""
 
 ALERT = "mailha alert test --for-peer"
 """Sends a test alert, for `mailha alert test` on a peer."""
@@ -40,7 +40,10 @@ PUSH = "mailha sync push"
 """Sends the configuration now, before a switchover that is started on the standby."""
 
 JOIN = "mailha setup --join-task"
-"""Accepts a task's key if its hash is stored in the cluster; see mailha.site.access."""
+"""Grants a temporary root login to a command on a peer, such as `mailha update`.
+
+The peer's SSH key is accepted only if its hash is stored in the cluster; see mailha.site.access.
+"""
 
 ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
 """The commands that may be run with the config-sync key, in addition to replication."""
@@ -94,8 +97,9 @@ def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
                stdin: bytes = b"", *, accept: Sequence[int] = (0,)) -> Iterator[bytes]:
     """Run a mailha command on another node, and yield its output for each login that works.
 
-    The config-sync key is tried first, then root's own key. A failed login with root's key is not
-    an error, because root need not have a key.
+    The config-sync key is tried first. If that fails, or the caller rejects the output and iterates
+    further, root's own key is tried. A failed login with root's key is not an error, because root
+    need not have a key.
 
     accept: the exit codes that count as a reply.
     Raises, after trying both keys, ChildTimedOut if the node was too slow, or ChildFailed if the
@@ -116,9 +120,9 @@ def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
                                           environment=environment).stdout
         except ChildFailed as error:
             output, problem = error.stdout, error
-        unknown = protocol.unknown_request(node, output)
-        if unknown:
-            problem = ChildFailed(unknown.reason, command=argv, remedy=unknown.remedy)
+        unsupported = protocol.unknown_request(node, output)
+        if unsupported:
+            problem = ChildFailed(unsupported.reason, command=argv, remedy=unsupported.remedy)
         if problem is None:
             yield output
         elif argv[0] == PROGRAM or isinstance(problem, ChildTimedOut):

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Replicate the authorized_keys files of users whose home directories are on the mail disk.
 
-The standby cannot see these home directories. It stores a copy of the keys in its local directory
-underneath the mount point, so that administrators can log in to the standby. Symbolic links inside
-a home directory or on the path to it are not followed, because their owner could choose what root
-reads or overwrites.
+The mail disk is not mounted on the standby, so sshd would find no keys there. The standby therefore
+writes a copy of the keys to the same path on its own disk, where the mount hides it once the node
+becomes active. Administrators can then log in to either node.
+
+Symbolic links inside a home directory or on the path to it are not followed, because their owner
+could choose what root reads or overwrites.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from mailha.services.contents import Contents
 NAME = "authorized_keys"
 LARGEST = 1 << 20
 
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
 class Home(NamedTuple):
@@ -38,7 +40,8 @@ def mounted(machine: Machine, contents: Contents) -> list[str]:
     directories = []
     for directory, source in contents.mounts.items():
         if table.at(directory):
-            # /home may also be a partition or a subvolume of the node's own disk.
+            # A mount alone proves nothing: /home may be a partition or a subvolume of the node's
+            # own disk. Check that what is mounted there is the source on the mail disk.
             top, disk = table.find(directory), table.find(source)
             root = os.path.normpath(
                 os.path.join(disk.root, os.path.relpath(source, disk.mount_point)))
@@ -77,8 +80,8 @@ def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
     if not keys and not known_keys:
         return {}, {}
     table = mounts.mounts(machine)
-    local = set(contents.mounts) - set(mounted(machine, contents))
-    for user, home, directory in _homes_below(homes, local):
+    not_mounted = set(contents.mounts) - set(mounted(machine, contents))
+    for user, home, directory in _homes_below(homes, not_mounted):
         incoming = keys.get(user, "").splitlines()
         if not (incoming or user in known_keys) or any(
                 mounts.overlap(mount.mount_point, home.path) for mount in table.below(directory)
@@ -120,7 +123,7 @@ def _ssh_directory(machine: Machine, home: Home, directory: str, *, create: bool
                 with suppress(FileExistsError):
                     os.mkdir(name, 0o700, dir_fd=descriptor)
                     created = True
-            child = os.open(name, _DIRECTORY, dir_fd=descriptor)
+            child = os.open(name, _DIRECTORY_FLAGS, dir_fd=descriptor)
             os.close(descriptor)
             descriptor = child
             if created and index >= len(names) - 2:

@@ -68,7 +68,7 @@ def _other_tools(machine: Machine, places: SyncPlaces) -> list[str]:
         roots = select(machine, settings.read(machine, places.resource)).roots
     except errors.MailhaError:
         return []
-    duplicates = []
+    messages = []
     for expression, patterns in OTHER_TOOLS:
         for file in [match for pattern in patterns for match in glob.glob(machine.root + pattern)]:
             file = file[len(machine.root):]
@@ -80,5 +80,5 @@ def _other_tools(machine: Machine, places: SyncPlaces) -> list[str]:
                      for path in _PATH.findall(line)
                      if any(overlap(path.rstrip("/"), root) for root in roots)}
             if paths:
-                duplicates.append(f"{file} also replicates {', '.join(sorted(paths))}")
-    return duplicates
+                messages.append(f"{file} also replicates {', '.join(sorted(paths))}")
+    return messages

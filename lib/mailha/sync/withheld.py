@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find the files that the receiver would withhold if it were the sender.
 
-The sender has never received such a file. If the sender lacks the file or has a different version,
-that is not a change to replicate. The receiver makes this decision on its own, so it works with a
-sender from any release.
+A node withholds (does not send) a file that contains its own name or address. The current sender
+has therefore never received such a file. If the sender lacks the file or has a different version,
+nobody has changed anything, so the receiver must keep its own. The receiver makes this decision on
+its own, so it works with a sender from any release.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ CIB_TIMEOUT = 2.0
 
 def record_addresses(machine: Machine, places: SyncPlaces,
                      identity: node_identity.Identity) -> None:
-    """Record the sender's fixed addresses, since it may lack some as standby, e.g. after a boot."""
+    """Record this node's fixed addresses while it is the sender.
+
+    Later, as the standby, it may lack some of them, for example just after a boot. It must still
+    recognise the files that it withheld because of them.
+    """
     if identity.addresses != _recorded_addresses(machine, places):
         with suppress(errors.Failed):       # a full disk must not stop the sender
             machine.files.write_atomic(places.addresses, "".join(
@@ -49,18 +54,19 @@ def identifying_files(machine: Machine, places: SyncPlaces, selection: Selection
     """
     def search(floating: Collection[str]) -> dict[str, str]:
         current = node_identity.read_identity(machine, floating)
-        earlier = _recorded_addresses(machine, places).difference(map(canonical, floating))
-        identity = node_identity.Identity(current.name, current.addresses | earlier)
+        recorded = _recorded_addresses(machine, places).difference(map(canonical, floating))
+        identity = node_identity.Identity(current.name, current.addresses | recorded)
         return Scanner(machine, selection, identity).scan(paths, deep=False).identifying
 
     if selection.site or not paths:
         return {}
-    words = search(())
-    if not any(map(canonical, words.values())):
-        return words
-    # The standby may hold another group's floating address, such as the database's.
+    matches = search(())
+    if not any(map(canonical, matches.values())):
+        return matches
+    # An address matched, but it may not be a fixed one: the standby may hold another group's
+    # floating address, such as the database's. Search again without the floating addresses.
     try:
         floating = cluster.addresses(cib.read(machine, CIB_TIMEOUT))
     except errors.MailhaError:
-        return words
+        return matches
     return search(floating)
