@@ -4,6 +4,10 @@
 Pacemaker's own scheduler makes the decisions. This package simulates the nodes and the fence
 devices, because the scheduler assumes that fencing always succeeds. It works for any cluster.
 
+A "fault" is what is injected, such as a power cut. A "flaw" is a bad result of faults, and a "case"
+is a flaw together with those faults. A "hazard" is a problem that shows in the configuration alone.
+Cases and hazards are reported as "findings". The "witness" is Corosync's quorum device.
+
     cib = reading.read(machine.children, "new.crm").cib     # or reading.read_running(), parse()
     report = proof.prove(cib)
     for finding in report.counter_examples:
@@ -21,7 +25,7 @@ verdict              finds the flaws after a fault. The severity is "data" if a 
                      on two nodes and agent_traits.holds_data() is true for it
 reasons              finds the conflicting constraints that keep a resource down
 rules                static checks of the configuration, with fence_devices and missing_constraints
-accepted             selects the findings to report
+accepted             omits the findings that --ignore or --baseline covers
 remedies             configuration changes that may prevent a flaw
 fault_runner, proof  simulate all faults, on all processors
 report, junit        format the result for the administrator and for CI systems

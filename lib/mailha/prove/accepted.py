@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Select the findings to report: omit those that are accepted or already in the baseline."""
+"""Select the findings to report.
+
+A finding is omitted if the administrator accepts it with --ignore, or if the baseline (an older
+configuration, given with --baseline) has it too.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +49,9 @@ class FindingSelection:
     """
 
     def __init__(self, configuration: ProvedConfiguration, accepted: Collection[Accepted]) -> None:
-        self._tops = {resource.name: resource.top for resource in configuration.resources.values()}
-        names = {*configuration.all_nodes, *self._tops, *self._tops.values()}
+        self._top_by_resource = {resource.name: resource.top
+                                 for resource in configuration.resources.values()}
+        names = {*configuration.all_nodes, *self._top_by_resource, *self._top_by_resource.values()}
         for entry in accepted:
             if entry.about and entry.about not in names:
                 raise Invalid(f"--ignore {entry}: there is no {entry.about} in the configuration")
@@ -61,7 +66,7 @@ class FindingSelection:
         same_cause = {entry for entry in self._accepted
                       if cause == entry.cause or cause.startswith(f"{entry.cause}:")}
         for about in subjects:
-            names = [{"", name, self._tops.get(name, "")} for name in about] or [{""}]
+            names = [{"", name, self._top_by_resource.get(name, "")} for name in about] or [{""}]
             matching = {entry for entry in same_cause
                         if any(entry.about in aliases for aliases in names)}
             if all({entry.about for entry in matching} & aliases for aliases in names):
@@ -78,21 +83,22 @@ class BaselineFlaws:
 
     def __init__(self, configuration: ProvedConfiguration, findings: Iterable[Case | Hazard]
                  ) -> None:
-        self._names = set(configuration.resources)
-        self._about: dict[object, set[str]] = {}
+        self._resource_names = set(configuration.resources)
+        self._affected_by_key: dict[object, set[str]] = {}
         for finding in findings:
-            kind, about = _comparison_key(finding)
-            self._about.setdefault(kind, set()).update(about)
+            key, affected = _comparison_key(finding)
+            self._affected_by_key.setdefault(key, set()).update(affected)
 
     def has(self, finding: Case | Hazard) -> bool:
         """Return True if the baseline has the same flaw.
 
-        A flaw is still the same if it also affects newly added resources. It counts as new if it
-        affects a resource that already existed in the baseline and was not affected then.
+        A flaw that also affects newly added resources is still the same flaw. It counts as new if
+        it affects only new resources, or a resource that it did not affect in the baseline.
         """
-        kind, about = _comparison_key(finding)
-        old = about & self._names
-        return kind in self._about and old <= self._about[kind] and bool(old or not about)
+        key, affected = _comparison_key(finding)
+        affected_in_both = affected & self._resource_names
+        return key in self._affected_by_key and affected_in_both <= self._affected_by_key[key] \
+            and bool(affected_in_both or not affected)
 
 
 def _comparison_key(finding: Case | Hazard) -> tuple[object, AbstractSet[str]]:
@@ -107,7 +113,11 @@ def _comparison_key(finding: Case | Hazard) -> tuple[object, AbstractSet[str]]:
 
 
 def _subjects(finding: Case | Hazard) -> tuple[str, list[Collection[str]]]:
-    """Return the cause of a finding and its subjects: the fault's target and the resources."""
+    """Return the cause of a finding, and the sets of names by which --ignore can accept it.
+
+    One set holds the target of the last fault, the other the affected resources. The finding is
+    accepted if --ignore covers all names of either set.
+    """
     if isinstance(finding, Hazard):
         return finding.cause, [finding.about]
     targets = {fault.target.partition(":")[0] for fault in finding.injected[-1:]}

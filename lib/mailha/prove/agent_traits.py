@@ -36,6 +36,7 @@ data, because a list of the agents that write to a disk can never be complete.
 """
 
 MACHINES = ("VirtualDomain", "Xen*", "lxc", "ManageVE", "vmware")
+"""Agents for virtual machines and containers."""
 
 MAIL = ("kopano*", "cyrus*", "bluemind*", "dovecot*", "zarafa*", "zimbra*")
 """Agents for mail servers."""
@@ -66,14 +67,17 @@ _EXCLUSIVE_DISKS = {"ZFS": "pool", "Raid1": "raiddev", "mdraid": "md_dev"}
 LOCAL_FILE_SYSTEMS = ("tmpfs", "ramfs", "none", "bind", "overlay", "proc", "sysfs")
 """File systems that are local to each node."""
 
-GATEWAYS = {"kopano": {"gateway", "ical"}}
+STATELESS_SERVICES = {"kopano": {"gateway", "ical"}}
 """For agents that run several services: the services that hold no data."""
 
 OBSERVERS = ("SAPHanaTopology*", "SAPHanaFilesystem*")
 """Agents that only record a state. Restarting them does not interrupt any service."""
 
 MONITORED_BY_OTHERS = ("SAPStartSrv",)
-"""Agents that are restarted by another resource's monitor. SAPInstance restarts sapstartsrv."""
+"""Agents that need no monitor, because another resource's monitor restarts their service.
+
+For example, SAPInstance restarts sapstartsrv.
+"""
 
 PROMOTION_SCORES = {"drbd": 10000, "pgsql": 1000, "pgsqlms": 1001, "Stateful": 10, "mysql": 3601,
                     "SAPHana": 150, "SAPHanaController": 150}
@@ -86,13 +90,13 @@ stickiness of the dependent resources would outweigh it, and the promoted role w
 REPLICA_SCORES = {"SAPHana": 100, "SAPHanaController": 100}
 """The promotion score of a replica, for agents that give replicas a different score."""
 
-OTHER_SCORE = 100
+DEFAULT_PROMOTION_SCORE = 100
 
 PING = ("ping", "pingd")
 """Agents that count the reachable hosts and store the result in a node attribute."""
 
 PINGD = "pingd"
-"""The default name of that attribute. The "name" parameter overrides it."""
+"""The default name of a ping agent's node attribute. The "name" parameter overrides it."""
 
 
 def matches(kind: str, patterns: tuple[str, ...]) -> bool:
@@ -106,7 +110,7 @@ def holds_data(kind: str, parameters: Mapping[str, str], *, has_storage: bool) -
     has_storage: True if the cluster has a disk or a database that an unknown agent might write to.
     """
     services = set(parameters.get("services", "").split())
-    if matches(kind, STATELESS) or services and services <= GATEWAYS.get(kind, set()):
+    if matches(kind, STATELESS) or services and services <= STATELESS_SERVICES.get(kind, set()):
         return False
     if kind == "Filesystem":
         return not _has_type(parameters, (*NETWORK_FILE_SYSTEMS, *LOCAL_FILE_SYSTEMS))
@@ -123,7 +127,7 @@ def exclusive(kind: str, parameters: Mapping[str, str]) -> str:
         return parameters.get(_EXCLUSIVE_DISKS[kind], "")
     if kind == "Filesystem" and device:
         return "" if _has_type(parameters, (*SHARED_FILE_SYSTEMS, *LOCAL_FILE_SYSTEMS)) else device
-    # Behind a load balancer, every server has the address but does not announce it.
+    # Behind a load balancer, all servers have the address without announcing it, so it is shared.
     if kind in ("IPaddr", "IPaddr2") and parameters.get("nic", "").partition(":")[0] != "lo" \
             and parameters.get("lvs_support", "") not in ("true", "yes", "1", "on"):
         return parameters.get("ip", "")
@@ -146,8 +150,8 @@ def _has_type(parameters: Mapping[str, str], types: tuple[str, ...]) -> bool:
 def promotion_score(kind: str, *, follows: bool) -> int:
     """Return the promotion score of a healthy instance.
 
-    follows: True if another instance is promoted.
+    follows: True if this instance is a replica, that is, another instance is promoted.
     """
     if follows and kind in REPLICA_SCORES:
         return REPLICA_SCORES[kind]
-    return PROMOTION_SCORES.get(kind, OTHER_SCORE)
+    return PROMOTION_SCORES.get(kind, DEFAULT_PROMOTION_SCORE)

@@ -6,7 +6,7 @@ from __future__ import annotations
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-TECHNOLOGIES = ("docker", "podman", "rkt")
+CONTAINER_TAGS = ("docker", "podman", "rkt")
 
 
 def unpack(configuration: Element) -> list[str]:
@@ -18,33 +18,33 @@ def unpack(configuration: Element) -> list[str]:
     names = []
     for parent in list(configuration.iter()):
         for bundle in parent.findall("bundle"):
-            parent[list(parent).index(bundle)] = _clone(bundle)
+            parent[list(parent).index(bundle)] = _equivalent_clone(bundle)
             names.append(str(bundle.get("id")))
     return names
 
 
-def _clone(bundle: Element) -> Element:
+def _equivalent_clone(bundle: Element) -> Element:
     """Return a clone that behaves like the bundle."""
     name = str(bundle.get("id"))
-    container = next((child for child in bundle if child.tag in TECHNOLOGIES), Element("docker"))
-    promoted = container.get("promoted-max", container.get("masters", "0"))
+    container = next((child for child in bundle if child.tag in CONTAINER_TAGS), Element("docker"))
+    promoted_max = container.get("promoted-max", container.get("masters", "0"))
     per_host = container.get("replicas-per-host", "1")
-    values = {"clone-max": container.get("replicas", promoted if promoted != "0" else "1"),
+    values = {"clone-max": container.get("replicas", promoted_max if promoted_max != "0" else "1"),
               "clone-node-max": per_host, "globally-unique": str(per_host != "1").lower()}
-    if promoted != "0":
-        values.update({"promotable": "true", "promoted-max": promoted, "notify": "true"})
+    if promoted_max != "0":
+        values.update({"promotable": "true", "promoted-max": promoted_max, "notify": "true"})
     clone = Element("clone", id=name)
     clone.extend(bundle.findall("meta_attributes"))
     attributes = ElementTree.SubElement(clone, "meta_attributes", id=f"prove-{name}")
     for key, value in values.items():
         ElementTree.SubElement(attributes, "nvpair", id=f"prove-{name}-{key}", name=key,
                                value=value)
-    inner = bundle.find("primitive")
-    if inner is None:       # the image itself is the service
-        inner = Element("primitive", {"id": f"{name}-{container.tag}", "class": "ocf",
-                                      "provider": "heartbeat", "type": container.tag})
-        operations = ElementTree.SubElement(inner, "operations")
+    primitive = bundle.find("primitive")
+    if primitive is None:       # the image itself is the service
+        primitive = Element("primitive", {"id": f"{name}-{container.tag}", "class": "ocf",
+                                          "provider": "heartbeat", "type": container.tag})
+        operations = ElementTree.SubElement(primitive, "operations")
         ElementTree.SubElement(operations, "op", id=f"prove-{name}-monitor", name="monitor",
                                interval="60s")
-    clone.append(inner)
+    clone.append(primitive)
     return clone

@@ -24,9 +24,9 @@ from mailha.prove import agent_traits, bundles, remote
 MAX_NODES, MAX_RESOURCES = 16, 100
 """The size limits. A larger proof would take hours. Fence devices count as resources."""
 
-_EQUAL = {"eq": True, "ne": False}
+_EXPECTS_EQUAL = {"eq": True, "ne": False}
 
-_RENAMED = ("enabled", "action", "timeout", "watchdog-timeout")
+_RENAMED_FENCING_OPTIONS = ("enabled", "action", "timeout", "watchdog-timeout")
 """Options that are named fencing-* since Pacemaker 3.0.2, and stonith-* in older versions."""
 
 
@@ -58,7 +58,7 @@ class SimulatedResource:
     threshold: the number of failures after which it is banned from a node; 0 means never.
     ignores_stop_failure: True if its stop operation specifies on-fail=ignore.
     on_failure: the on-fail value of its monitor if that value prevents recovery, otherwise "".
-    critical: True if its group moves to a node where it can run.
+    critical: True if its whole group moves when it cannot run on a node (critical=true).
     monitored: True if it has a recurring monitor for any role.
     notified: True if its clone sends notifications.
     holds_data: True if two active instances can destroy data.
@@ -113,13 +113,15 @@ class ProvedConfiguration:
     nodes: the id of each node, by name.
     remotes: maps each guest node to its virtual machine resource, and each remote node to "".
     fencing: True if fencing is enabled.
-    watchdog_nodes: the nodes that reset themselves when they are lost (diskless SBD).
+    watchdog_nodes: the nodes that reset themselves when they lose the cluster (diskless SBD).
     levels: the fencing topology of each node, as lists.
     ignores_quorum: True if a node keeps running without quorum.
     depends_on_time: True if the passage of time has an effect, as with a failure-timeout.
     tickets: the tickets of a geo cluster, which are assumed to be granted.
     fencing_option: the property that enables fencing.
-    tie_breakers: see Quorum.
+    tie_breakers: the nodes that may win a tie of votes; see Quorum.tie_breakers().
+    forbidden: the id of the constraint that bans a resource from a node, by (resource, node).
+    head, body: the attributes of <cib> and its configuration, as XML text for the scheduler.
 
     Raises UnsupportedConfiguration.
     """
@@ -141,7 +143,7 @@ class ProvedConfiguration:
         self.fencing_option = fencing_option(Cib(configuration))
         self._remove_temporary_settings()
         self._use_old_names()
-        self._make_anonymous()
+        self._make_non_ocf_clones_anonymous()
         self.model = Cib(configuration)
         self._enable_resources()
         self._add_missing_nodes()
@@ -156,10 +158,10 @@ class ProvedConfiguration:
         self.watchdog_nodes = {name for name in self.machines if has_watchdog(self.model, name)}
         self.levels = {name: levels(self.model, remote.describe(self.model, name))
                        for name in self.all_nodes}
-        self.resources = self._resources()
+        self.resources = self._build_resources()
         self._add_missing_witness()
         self.ignores_quorum = property_values(self.model, "no-quorum-policy") == {"ignore"}
-        self.start_failure_is_fatal = self._is_on("start-failure-is-fatal")
+        self.start_failure_is_fatal = self._is_on_by_default("start-failure-is-fatal")
         self.depends_on_time = any(element.tag == "date_expression"
                                    or element.get("name") == "failure-timeout"
                                    and not is_zero(element.get("value", "0"))
@@ -167,9 +169,9 @@ class ProvedConfiguration:
         self.tickets = sorted({str(constraint.get("ticket"))
                                for constraint in self.model.elements("rsc_ticket")})
         self.assumed += [f"the ticket {name} is granted" for name in self.tickets]
-        self.forbidden = self._forbidden()
+        self.forbidden = self._find_bans()
         self.feature_set = cib.get("crm_feature_set", "3.1.0")
-        self.head, self.body = self._texts()
+        self.head, self.body = self._serialize()
 
     @property
     def all_nodes(self) -> list[str]:
@@ -185,7 +187,7 @@ class ProvedConfiguration:
     def needs_both_nodes(self) -> bool:
         """True if each node of a pair resets itself when it loses the other node.
 
-        SBD does this if there is no disk, third vote or tie breaker, even if the nodes have BMCs.
+        SBD does this if it has no disk, no third vote and no tie breaker. BMCs do not prevent it.
         """
         return bool(self.watchdog_nodes) and not self.sbd_disks and len(self.nodes) == 2 \
             and not self.quorum.device_votes and not self.tie_breakers
@@ -228,7 +230,7 @@ class ProvedConfiguration:
         """Return True if the fencing topology assigns the device to a node."""
         return any(device in level for levels in self.levels.values() for level in levels)
 
-    def _is_on(self, name: str) -> bool:
+    def _is_on_by_default(self, name: str) -> bool:
         """Return True if a cluster property that defaults to true is enabled."""
         return all(value is None or boolean(value) for value in property_values(self.model, name))
 
@@ -268,7 +270,10 @@ class ProvedConfiguration:
             self.assumed.append("each node has a watchdog, and SBD is running")
 
     def _add_missing_witness(self) -> None:
-        """Assume a quorum device if corosync.conf is unknown and the CIB is designed for one."""
+        """Assume a quorum device if corosync.conf is unknown and the CIB seems to rely on one.
+
+        Without it, SBD would reset both nodes of the pair whenever one of them is lost.
+        """
         policy = property_values(self.model, "no-quorum-policy")
         if not self.quorum.known and self.needs_both_nodes \
                 and (self.devices or policy <= {"suicide", "fence"}):
@@ -279,9 +284,10 @@ class ProvedConfiguration:
         for owner, attributes in _owned_sets(self._configuration):
             for pair in list(attributes):
                 name, value = pair.get("name", ""), pair.get("value", "").lower()
-                frozen = name in ("standby", "maintenance", "maintenance-mode",
-                                  "stop-all-resources") and value not in ("off", "false", "no", "0")
-                if frozen or name == "is-managed" and boolean(value) is not True:
+                suspends_management = name in ("standby", "maintenance", "maintenance-mode",
+                                               "stop-all-resources") \
+                    and value not in ("off", "false", "no", "0")
+                if suspends_management or name == "is-managed" and boolean(value) is not True:
                     attributes.remove(pair)
                     suffix = "" if owner.tag == "crm_config" else \
                         f" of {owner.get('uname') or owner.get('id') or owner.tag}"
@@ -292,14 +298,15 @@ class ProvedConfiguration:
     def _use_old_names(self) -> None:
         """Rename the fencing options to the names that all Pacemaker versions know.
 
-        The cluster's Pacemaker version determines which name takes effect. If the version is
-        unknown, both values are kept.
+        Where both names are set, keep the value that the cluster's Pacemaker version would use. If
+        the version is unknown, keep both values.
         """
         pairs = [(attributes, pair) for attributes in self._section("crm_config")
                  for pair in attributes]
         names = {pair.get("name") for _, pair in pairs}
         has_new_names = knows_new_names(Cib(self._configuration))
-        for new, old in ((f"fencing-{name}", f"stonith-{name}") for name in _RENAMED):
+        for new, old in ((f"fencing-{name}", f"stonith-{name}")
+                         for name in _RENAMED_FENCING_OPTIONS):
             ignored = new if has_new_names is False \
                 else old if has_new_names and new in names else ""
             for attributes, pair in pairs:
@@ -322,11 +329,11 @@ class ProvedConfiguration:
         self.model = Cib(self._configuration)
         self.assumed.append("all resources are enabled (the configuration disables them all)")
 
-    def _make_anonymous(self) -> None:
+    def _make_non_ocf_clones_anonymous(self) -> None:
         """Disable globally-unique in clones that contain a non-OCF resource.
 
-        Pacemaker does not allow this combination. Its scheduler warns, disables the option for only
-        some of the resources, and can then fail.
+        Pacemaker allows globally-unique only for OCF agents. Given such a clone, its scheduler
+        warns, disables the option for only some of the resources, and may then fail.
         """
         for clone in self._configuration.iter("clone"):
             non_ocf = [primitive.get("id") for primitive in clone.iter("primitive")
@@ -337,26 +344,27 @@ class ProvedConfiguration:
                     self.assumed.append(f"{clone.get('id')} is not globally unique, because "
                                         f"{non_ocf[0]} has no OCF agent")
 
-    def _resources(self) -> dict[str, SimulatedResource]:
+    def _build_resources(self) -> dict[str, SimulatedResource]:
         """Return every resource by its name."""
-        fencing = devices(self.model)
+        fence_devices = devices(self.model)
         colocations = constraints.reverse(constraints.colocations(self.model))
         dependencies = [*colocations, *constraints.reverse(constraints.orders(self.model))]
         resources = all_resources(self.model)
         has_storage = any(agent_traits.matches(resource.type,
                                                (*agent_traits.DISKS, *agent_traits.STORES))
                           for resource in resources)
-        simulated = {resource.identifier: _simulated(
-            resource, fencing.get(resource.identifier), dependencies, colocations,
+        simulated = {resource.identifier: _make_simulated_resource(
+            resource, fence_devices.get(resource.identifier), dependencies, colocations,
             has_storage=has_storage) for resource in resources}
         for name, machine in self.remotes.items():
             if machine:
                 # Pacemaker creates the connection resource of a guest implicitly.
-                simulated[name] = _simulated(remote.connection(self.model, name), None, [], [],
-                                             has_storage=has_storage)
+                simulated[name] = _make_simulated_resource(remote.connection(self.model, name),
+                                                           None, [], [],
+                                                           has_storage=has_storage)
         return simulated
 
-    def _forbidden(self) -> dict[tuple[str, str], str]:
+    def _find_bans(self) -> dict[tuple[str, str], str]:
         """Return the id of the constraint that bans a resource from a node, by (resource, node).
 
         A rule is considered only if it tests nothing but the node's name or kind. In an opt-in
@@ -378,7 +386,7 @@ class ProvedConfiguration:
                         bans[place] = str(constraint.get("id"))
                     else:
                         enabled.add(place)
-        if not self._is_on("symmetric-cluster"):
+        if not self._is_on_by_default("symmetric-cluster"):
             bans.update({(resource.name, node): resource.name for node in self.all_nodes
                          for resource in self.resources.values()
                          if not {(resource.name, node), (resource.top, node)} & enabled})
@@ -388,13 +396,13 @@ class ProvedConfiguration:
         """Return the node's #kind attribute."""
         return "cluster" if node in self.nodes else "container" if self.remotes[node] else "remote"
 
-    def _texts(self) -> tuple[str, str]:
+    def _serialize(self) -> tuple[str, str]:
         """Return the CIB without its status as text: the attributes of <cib>, and the body."""
         status = self.cib.find("status")
         if status is not None:
             self.cib.remove(status)
-        # The configuration is validated when it is loaded. Schema validation would make each
-        # scheduler run ten times slower.
+        # Turn schema validation off, because it would make each scheduler run ten times slower.
+        # The configuration was already validated when it was read.
         head = {name: value for name, value in self.cib.attrib.items()
                 if name not in ("execution-date", "have-quorum", "dc-uuid")}
         head["validate-with"] = "none"
@@ -404,8 +412,10 @@ class ProvedConfiguration:
                 ElementTree.tostring(self._configuration, encoding="unicode"))
 
 
-def _simulated(resource: Resource, device: Device | None, dependencies: list[constraints.Pair],
-               colocations: list[constraints.Pair], *, has_storage: bool) -> SimulatedResource:
+def _make_simulated_resource(resource: Resource, device: Device | None,
+                             dependencies: list[constraints.Pair],
+                             colocations: list[constraints.Pair], *,
+                             has_storage: bool) -> SimulatedResource:
     """Return the facts that the simulation needs about a resource.
 
     dependencies: pairs in which the first resource needs the second.
@@ -450,11 +460,11 @@ def _owned_sets(element: Element) -> Iterator[tuple[Element, Element]]:
 
 def _matches_node(rule: Element, node: str, kind: str) -> bool:
     """Return True if a rule tests only the node's name or kind, and matches this node."""
-    attributes, holds = {"#uname": node, "#kind": kind}, []
+    attributes, results = {"#uname": node, "#kind": kind}, []
     for expression in rule:
         actual = attributes.get(expression.get("attribute", ""))
         operation = expression.get("operation", "")
-        if actual is None or operation not in _EQUAL:
+        if actual is None or operation not in _EXPECTS_EQUAL:
             return False
-        holds.append((expression.get("value") == actual) == _EQUAL[operation])
-    return bool(holds) and (any if rule.get("boolean-op") == "or" else all)(holds)
+        results.append((expression.get("value") == actual) == _EXPECTS_EQUAL[operation])
+    return bool(results) and (any if rule.get("boolean-op") == "or" else all)(results)

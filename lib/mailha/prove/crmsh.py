@@ -13,16 +13,17 @@ from mailha.prove.shell import Command
 _SESSION_COMMANDS = ("commit", "end", "exit", "quit", "bye", "up", "verify", "configure", "show")
 """Commands in the input of "crm configure < FILE" that configure nothing."""
 
-_SETS = ("property", "rsc_defaults", "op_defaults")
-"""Statements that may occur only once in a file, but any number of times in a session."""
+_SET_STATEMENTS = ("property", "rsc_defaults", "op_defaults")
+"""Statements that "load" accepts only once, but a session any number of times; they are merged."""
 
-_DROPPED = ("default-resource-stickiness", "default-resource-failure-stickiness",
-            "default-migration-threshold", "default-action-timeout", "is-managed-default",
-            "expected-quorum-votes", "notification-agent", "notification-recipient")
+_OBSOLETE_PROPERTIES = ("default-resource-stickiness", "default-resource-failure-stickiness",
+                        "default-migration-threshold", "default-action-timeout",
+                        "is-managed-default", "expected-quorum-votes", "notification-agent",
+                        "notification-recipient")
 """Options that Pacemaker 2 rejects."""
 
 
-_ELEMENTS = re.compile(
+_STATEMENT_START = re.compile(
     r"^\s*(node|primitive|group|clone|ms|master|bundle|rsc_template|(co|col)?location|order|"
     r"rsc_ticket|property|(rsc|op)_defaults|fencing_topology|tag|alert|user|role|acl_\w+|monitor|"
     r"configure)\b", re.MULTILINE)
@@ -30,15 +31,16 @@ _ELEMENTS = re.compile(
 
 _COMMENT = re.compile(r"""^[ \t]*#.*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<comment>(?<=[ \t])#(?!\S).*)""",
                       re.MULTILINE)
-"""Matches a trailing comment, and any text in which "#" does not start one.
+"""Matches a comment after a command (the group "comment").
 
-"#uname" is an attribute, not a comment.
+Comment lines and quoted text match too, so that a "#" inside them is skipped. "#uname" is an
+attribute, not a comment.
 """
 
 
 def is_configuration(text: str) -> bool:
     """Return True if the text looks like a crmsh configuration."""
-    return _ELEMENTS.search(text) is not None
+    return _STATEMENT_START.search(text) is not None
 
 
 def without_comments(text: str) -> str:
@@ -58,7 +60,7 @@ def normalize(text: str) -> tuple[str, list[str]]:
     for line in re.sub(r"\\[ \t]*\n", " ", text).splitlines():
         first, _, rest = line.strip().partition(" ")
         try:
-            words = shlex.split(rest, comments=True) if first in _SETS else []
+            words = shlex.split(rest, comments=True) if first in _SET_STATEMENTS else []
         except ValueError:
             raise errors.Failed(f"unterminated quote in a '{first}' line") from None
         if words and "rule" not in words:
@@ -67,7 +69,7 @@ def normalize(text: str) -> tuple[str, list[str]]:
                 name = word.partition("=")[0]
                 if name.endswith(":") or name == "$id":
                     continue        # the id of the set
-                if name in _DROPPED and first == "property":
+                if name in _OBSOLETE_PROPERTIES and first == "property":
                     dropped.add(name)
                 else:
                     settings[name] = word

@@ -26,7 +26,8 @@ class Case(NamedTuple):
 class FaultResult(NamedTuple):
     """The result of a single fault.
 
-    fingerprint: equal for worlds in which further faults have the same results.
+    world: the state of the cluster after the fault.
+    fingerprint: a value that is equal for worlds in which further faults have the same results.
     """
 
     world: World
@@ -37,7 +38,7 @@ class FaultResult(NamedTuple):
 class Advice(NamedTuple):
     """How to recover from a case, and how to prevent it.
 
-    until: how long a resource stays down, or "" if no resource stays down.
+    until: a phrase that says how long a resource stays down, or "" if none stays down.
     remedy: how to prevent the case, or "" if no remedy is known.
     """
 
@@ -57,9 +58,9 @@ class FaultRunner:
         self._simulation = Simulation(configuration, scheduler)
         self._now = now
         self._start: World | None = None
-        # With a migration-threshold of 1 or 2, a single failure changes the result of the next.
-        self._every_count = any(resource.threshold in (1, 2)
-                                for resource in configuration.resources.values())
+        # With a migration-threshold of 1 or 2, one failure changes what the next failure leads to.
+        self._single_failure_matters = any(resource.threshold in (1, 2)
+                                           for resource in configuration.resources.values())
         self._groups = {resource.name: resource.top for resource in configuration.resources.values()
                         if not resource.cloned and resource.critical}
 
@@ -79,28 +80,32 @@ class FaultRunner:
         return self._start
 
     def begin(self) -> FaultResult:
-        """Return the cluster before any fault."""
-        idle = verdict.not_started(self._configuration, self.start) \
+        """Return the cluster before any fault, with a case if resources do not start."""
+        start_flaws = verdict.not_started(self._configuration, self.start) \
             if self._configuration.can_start else []
         return FaultResult(self.start, self._fingerprint(self.start),
-                           [Case((), flaw) for flaw in idle])
+                           [Case((), flaw) for flaw in start_flaws])
 
     def ignored(self) -> list[str]:
         """Return the parts of the configuration that Pacemaker ignores."""
         return self._scheduler.ignored(cib(self._configuration, self.start))
 
-    def _healthy(self) -> World:
+    def _copy_healthy_world(self) -> World:
         """Return a copy of the healthy cluster, to inject a fault into."""
         world = self.start.copy()
-        world.reason = ""       # a resource that never starts is unrelated to the fault
+        world.reason = ""       # why a resource never starts must not be blamed on the fault
         return world
 
     def _fingerprint(self, world: World) -> object:
-        return world.fingerprint(every_count=self._every_count, groups=self._groups)
+        return world.fingerprint(every_count=self._single_failure_matters, groups=self._groups)
 
     def single(self, fault: Fault) -> FaultResult:
-        """Simulate one fault, then the next day, then the return of a node that lost power."""
-        world = self._healthy()
+        """Simulate one fault.
+
+        Also check what happens when the failures have expired, and when a node that lost power
+        returns.
+        """
+        world = self._copy_healthy_world()
         faults.inject(self._configuration, world, fault)
         self._simulation.run_until_idle(world)
         cases = [Case((fault,), flaw) for flaw in self._judge(world, (fault,))]
@@ -109,20 +114,20 @@ class FaultRunner:
         recalculate_votes(self._configuration, world)
         return FaultResult(world, self._fingerprint(world), cases)
 
-    def doubles(self, first: Fault, world: World, seconds: Sequence[Fault]
+    def doubles(self, first: Fault, world: World, second_faults: Sequence[Fault]
                 ) -> tuple[int, list[Case]]:
         """Simulate each of the second faults after the first fault.
 
-        Node faults are also injected during the failover. Return the number of simulations, and the
-        cases.
+        A sudden loss of a node is also injected midway through the failover that the first fault
+        causes. Return the number of simulations, and the cases.
 
         world: the state after the first fault.
         """
         count, cases = 0, []
-        halfway = self._healthy()
+        halfway = self._copy_healthy_world()
         faults.inject(self._configuration, halfway, first)
         fails_over = self._simulation.run_until_idle(halfway, interrupted=True)
-        for second in seconds:
+        for second in second_faults:
             if first.kind == "device" and second.kind == "power+bmc":
                 continue        # a triple fault: the node, its BMC, and the second fence device
             for midway in (False, True):
@@ -140,10 +145,13 @@ class FaultRunner:
     def _judge(self, world: World, injected: Sequence[Fault]) -> list[Flaw]:
         """Return the flaws that exist now, or that appear when the failures have expired."""
         flaws = verdict.judge(self._configuration, self.start, world, injected)
-        # A second start is possible only if a resource keeps running without Pacemaker's knowledge.
-        unseen = [node for node in world.lost() if world.powered[node]]
-        stuck = [name for name, _ in world.no_stop if self._configuration.resource(name).single]
-        if world.doubled or not self._configuration.depends_on_time or not (unseen or stuck):
+        # When a failure expires, Pacemaker may start a second instance. That needs a first instance
+        # that still runs, on a lost node or after a failed stop; otherwise skip this simulation.
+        lost_but_running = [node for node in world.lost() if world.powered[node]]
+        unstoppable = [name
+                       for name, _ in world.no_stop if self._configuration.resource(name).single]
+        if world.doubled or not self._configuration.depends_on_time \
+                or not (lost_but_running or unstoppable):
             return flaws
         later = world.copy()
         later.now += faults.DAY
@@ -174,19 +182,19 @@ class FaultRunner:
 
     def _replay(self, injected: Sequence[Fault]) -> World:
         """Return the world after the given faults."""
-        return self._steps(injected)[-1][0]
+        return self._replay_each_fault(injected)[-1][0]
 
-    def _steps(self, injected: Sequence[Fault]) -> list[tuple[World, bool]]:
-        """Return the world after each fault, and True if the fault had an effect."""
-        world, steps = self._healthy(), []
+    def _replay_each_fault(self, injected: Sequence[Fault]) -> list[tuple[World, bool]]:
+        """Return a pair for each fault: the world after it, and whether it had an effect."""
+        world, steps = self._copy_healthy_world(), []
         for fault, following in zip(injected, [*injected[1:], None]):
             world = world.copy()
-            hit = faults.inject(self._configuration, world, fault)
+            had_effect = faults.inject(self._configuration, world, fault)
             midway = following is not None and following.midway
             self._simulation.run_until_idle(world, interrupted=midway)
             if following and not midway:
                 recalculate_votes(self._configuration, world)
-            steps.append((world, hit))
+            steps.append((world, had_effect))
         return steps
 
     def advise(self, case: Case) -> Advice:
@@ -208,9 +216,9 @@ class FaultRunner:
         return Advice(until, remedies.fallback(self._configuration, case.flaw.cause))
 
     def is_affected(self, case: Case, required: set[str]) -> bool:
-        """Return True if a case still does harm.
+        """Return True if the faults of a case also do harm in this (remedied) configuration.
 
-        required: the resources that must be running before the faults.
+        required: the resources that must run before the faults; a remedy may not stop any of them.
         """
         if not required <= self.start.serving(self._configuration):
             return True
@@ -226,9 +234,9 @@ class FaultRunner:
     def trace(self, injected: Sequence[Fault]) -> list[tuple[str, list[str]]]:
         """Return each fault's description, the steps that follow it, and the resulting state."""
         self._simulation.clears_failures = False
-        return [(fault.story, [*world.log, f"=> {self._format_state(world)}"] if hit else
+        return [(fault.story, [*world.log, f"=> {self._format_state(world)}"] if had_effect else
                  ["=> this fault has no effect here"])
-                for fault, (world, hit) in zip(injected, self._steps(injected))]
+                for fault, (world, had_effect) in zip(injected, self._replay_each_fault(injected))]
 
     def _format_state(self, world: World) -> str:
         """Return a one-line summary of what is running on each node."""

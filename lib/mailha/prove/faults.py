@@ -58,7 +58,7 @@ def parse(text: str) -> Fault:
     return Fault(kind, target, node, midway)
 
 
-_STORIES = {
+_STORIES = {     # the description of each kind of fault
     "power": "{target} loses power",
     "power+bmc": "{target} and its BMC lose power",
     "cut": "{target} is cut off from the other nodes, but keeps running",
@@ -76,10 +76,10 @@ _STORIES = {
 KINDS = tuple(_STORIES)
 
 NODES = ("power", "power+bmc", "cut", "reboot", "blackout", "users")
-"""Faults of a whole node."""
+"""The kinds of fault that affect a whole node."""
 
 SUDDEN = ("power", "power+bmc", "cut")
-"""The faults that can occur during a failover."""
+"""The sudden losses of a node. Only these are also injected during a failover."""
 
 
 def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = ""
@@ -92,7 +92,7 @@ def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = "
     for node in configuration.all_nodes:
         has_bmc = any(resource.device and resource.device.method.kind == BMC_DEVICE
                       and fencing.claims(resource, node) for resource in devices)
-        if node in configuration.machines:      # a guest fails through its virtual machine
+        if node in configuration.machines:      # for a guest, its VM resource fails instead
             if not has_bmc or bmc_power != BMC_SHARED:
                 yield Fault("power", node)
             if has_bmc and bmc_power != BMC_OWN:
@@ -116,7 +116,7 @@ def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = "
         resource = configuration.resource(name)
         if not resource.internal and resource.kind not in agent_traits.PING:
             yield Fault("crash", name, node)
-            if (name, node) in start.monitors:      # without a monitor these look like a crash
+            if (name, node) in start.monitors:      # unmonitored, both would equal the crash
                 yield Fault("broken", name, node)
                 yield Fault("hang", name, node)
     yield from _failed_starts(configuration, start)
@@ -124,7 +124,7 @@ def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = "
 
 def inject(configuration: ProvedConfiguration, world: World, fault: Fault) -> bool:
     """Apply a fault to a world. Return True if it had an effect."""
-    return _INJECTORS.get(fault.kind, _hit_resource)(configuration, world, fault)
+    return _INJECTORS.get(fault.kind, _fail_resource)(configuration, world, fault)
 
 
 def repair(configuration: ProvedConfiguration, world: World) -> None:
@@ -189,17 +189,18 @@ def _cut(configuration: ProvedConfiguration, world: World, fault: Fault) -> bool
         return _disconnect(configuration, world, fault.target)
     if world.members() in ([], [fault.target]) or fault.target not in world.members():
         return False
-    loser = fault.target
-    if loser == world.tie_breaker and len(world.members()) == world.expected == 2:
-        # The tie breaker keeps quorum, so its partition decides what happens.
-        [loser] = set(world.members()) - {loser}
-    world.seen[loser] = LOST
+    lost_node = fault.target
+    if lost_node == world.tie_breaker and len(world.members()) == world.expected == 2:
+        # The tie breaker keeps quorum, so from the cluster's view it is the other node that is
+        # lost.
+        [lost_node] = set(world.members()) - {lost_node}
+    world.seen[lost_node] = LOST
     return True
 
 
 def _disconnect(configuration: ProvedConfiguration, world: World, node: str) -> bool:
     """Break the connection to a remote node, and record the failed monitor."""
-    return any(_hit_resource(configuration, world, Fault("crash", node, host))
+    return any(_fail_resource(configuration, world, Fault("crash", node, host))
                for name, host in list(world.active) if name == node)
 
 
@@ -216,11 +217,11 @@ def _black_out(configuration: ProvedConfiguration, world: World, fault: Fault) -
         world.reset_view(node, UNSEEN)
     world.boot(fault.target)
     world.had_quorum = False
-    # Corosync takes the lowest or highest id from the last quorate membership, and there has not
-    # been one yet.
-    is_listed = configuration.quorum.tie_breaker not in (LOWEST, HIGHEST) \
+    # For "lowest" or "highest", Corosync picks the tie breaker from the last quorate membership.
+    # After a blackout there is none, so only a node that is configured by its id can win a tie.
+    is_named_tie_breaker = configuration.quorum.tie_breaker not in (LOWEST, HIGHEST) \
         and fault.target in configuration.tie_breakers
-    world.tie_breaker = fault.target if is_listed else ""
+    world.tie_breaker = fault.target if is_named_tie_breaker else ""
     return True
 
 
@@ -264,7 +265,7 @@ def _fail_start(configuration: ProvedConfiguration, world: World, fault: Fault) 
     return True
 
 
-def _hit_resource(configuration: ProvedConfiguration, world: World, fault: Fault) -> bool:
+def _fail_resource(configuration: ProvedConfiguration, world: World, fault: Fault) -> bool:
     """Make a resource die or hang, and record the failed monitor."""
     place = fault.target, fault.node
     if not world.powered[fault.node] or place not in world.active or place in world.no_stop:
@@ -276,7 +277,7 @@ def _hit_resource(configuration: ProvedConfiguration, world: World, fault: Fault
         del world.active[place]
         world.end_guests(fault.target)
         for upper in _stacked_on(configuration, fault.target):
-            _hit_resource(configuration, world, Fault("crash", upper, fault.node))
+            _fail_resource(configuration, world, Fault("crash", upper, fault.node))
     if fault.kind == "broken":
         world.no_start.add(place)
     intervals = world.monitors.get(place)
@@ -300,9 +301,10 @@ def _stacked_on(configuration: ProvedConfiguration, name: str) -> list[str]:
 
 
 UNWATCHED = "the failure is not detected: there is no monitor operation"
+"""The value of World.reason after a fault that no monitor notices."""
 
 DAY = 90000
-"""A period, in seconds, that is longer than any typical failure-timeout."""
+"""A little more than a day, in seconds: longer than any typical failure-timeout."""
 
 _INJECTORS: dict[str, Callable[[ProvedConfiguration, World, Fault], bool]] = {
     "power": _lose_power, "power+bmc": _lose_power, "cut": _cut, "reboot": _shut_down,

@@ -14,17 +14,17 @@ from mailha.prove import fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard
 
-_UNITS = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
+_SECONDS_PER_UNIT = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
 """The length of each duration unit in seconds. Smaller units count as zero."""
 
-_DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
+_DELAY_PARAMETERS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     """Yield all problems with the fence devices."""
-    yield from _without_device(configuration)
-    yield from _for_the_wrong_node(configuration)
-    yield from _with_one_address(configuration)
+    yield from _find_unfenceable_nodes(configuration)
+    yield from _find_devices_for_wrong_node(configuration)
+    yield from _find_devices_sharing_bmc(configuration)
     if _can_fence_majority(configuration):
         yield Hazard(SERVICE, MINORITY, "A node that is cut off from all other nodes fences them "
                      "and takes over, because no-quorum-policy=ignore lets one node act against "
@@ -33,7 +33,7 @@ def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
         yield _fence_race(configuration)
 
 
-def _without_device(configuration: ProvedConfiguration) -> Iterator[Hazard]:
+def _find_unfenceable_nodes(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     """Find the nodes that cannot be fenced, whether or not they run resources."""
     unfenceable = [node for node in configuration.machines if not _devices_for(configuration, node)
                    and node not in configuration.watchdog_nodes and not configuration.levels[node]]
@@ -60,25 +60,30 @@ def _without_device(configuration: ProvedConfiguration) -> Iterator[Hazard]:
                  "resources of a lost node do not fail over", remedy)
 
 
-def _for_the_wrong_node(configuration: ProvedConfiguration) -> Iterator[Hazard]:
+def _find_devices_for_wrong_node(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     """Find devices that can power off only one machine, but that Pacemaker uses for several."""
-    wrong = {}
+    problem_by_device = {}
     for device in configuration.devices:
-        # If only one node may use a device, the device is for the other node.
+        # A node does not fence itself, so a device that may run on one node only does not count as
+        # a device for that node.
         targets = [node for node in configuration.machines
                    if device in _devices_for(configuration, node)]
-        fixed = _fixed_machine(device)
-        if fixed and len(targets) > 1 and not configuration.is_in_topology(device.name):
-            wrong[device.name] = f"{device.name} always powers off the same machine ({fixed}), " \
+        fixed_machine = _fixed_machine(device)
+        if fixed_machine and len(targets) > 1 and not configuration.is_in_topology(device.name):
+            problem_by_device[device.name] = \
+                f"{device.name} always powers off the same machine ({fixed_machine}), " \
                 f"but is used for {join_names(targets)}"
-    if wrong:
-        more = f". The same applies to {join_names(list(wrong)[1:])}" if len(wrong) > 1 else ""
-        yield Hazard(DATA, WRONG_NODE, f"{next(iter(wrong.values()))}, so a running node can count "
-                     f"as fenced{more}", f"pcmk_host_list=NODE for {join_names(list(wrong))}, "
-                     "with the one node that it powers off", about=frozenset(wrong))
+    if problem_by_device:
+        more = f". The same applies to {join_names(list(problem_by_device)[1:])}" \
+            if len(problem_by_device) > 1 else ""
+        yield Hazard(DATA, WRONG_NODE,
+                     f"{next(iter(problem_by_device.values()))}, so a running node can count "
+                     f"as fenced{more}",
+                     f"pcmk_host_list=NODE for {join_names(list(problem_by_device))}, "
+                     "with the one node that it powers off", about=frozenset(problem_by_device))
 
 
-def _with_one_address(configuration: ProvedConfiguration) -> Iterator[Hazard]:
+def _find_devices_sharing_bmc(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     """Find devices for different nodes that connect to the same BMC."""
     enabled = {device.name for device in configuration.devices}
     for first, second, address in shared_addresses(configuration.model):
@@ -92,7 +97,8 @@ def _with_one_address(configuration: ProvedConfiguration) -> Iterator[Hazard]:
 def _fixed_machine(device: SimulatedResource) -> str:
     """Return the setting that ties a device to one machine regardless of the target, or "".
 
-    Pacemaker passes the node's name in the plug parameter, unless that parameter is set.
+    Pacemaker passes the target's name in the plug parameter. If the configuration sets that
+    parameter, the configured value wins, so the device always powers off the same machine.
     """
     if device.device is None:
         return ""
@@ -117,22 +123,23 @@ def _fence_race(configuration: ProvedConfiguration) -> Hazard:
     node = min(configuration.nodes)
     devices = {target: [device.name for device in _devices_for(configuration, target)]
                for target in configuration.nodes}
-    is_separate = set(devices[node]).isdisjoint(*(devices[name]
-                                                  for name in devices if name != node))
-    # A hypervisor or a cloud needs more time than a BMC to power a node off.
-    slow = any(device.device and device.device.method.kind == MANAGER
-               for device in configuration.devices)
-    seconds = (15 if slow else 5) + max(
+    has_own_devices = set(devices[node]).isdisjoint(*(devices[name]
+                                                      for name in devices if name != node))
+    # A hypervisor or a cloud powers a node off more slowly than a BMC, so propose a longer delay.
+    has_slow_device = any(device.device and device.device.method.kind == MANAGER
+                          for device in configuration.devices)
+    seconds = (15 if has_slow_device else 5) + max(
         _seconds(_base_delay(device, node)) for device in _devices_for(configuration, node))
     return Hazard(SERVICE, MUTUAL, "The nodes lose contact and fence each other, so both are down",
                   f"pcmk_delay_base={seconds}s for {join_names(devices[node])}, so that {node} "
                   "survives"
-                  if is_separate else f"pcmk_delay_max={seconds}s for {join_names(devices[node])}",
+                  if has_own_devices
+                  else f"pcmk_delay_max={seconds}s for {join_names(devices[node])}",
                   "both fence at the same time")
 
 
 def _has_fence_race(configuration: ProvedConfiguration) -> bool:
-    """Return True if two nodes can fence each other at once, because neither has a delay."""
+    """Return True if two nodes can fence each other at once, because their delays are equal."""
     if len(configuration.nodes) != 2 or configuration.quorum.device_votes \
             or configuration.tie_breakers and not configuration.ignores_quorum:
         return False
@@ -141,7 +148,7 @@ def _has_fence_race(configuration: ProvedConfiguration) -> bool:
             and any(resource.has_priority for resource in configuration.resources.values()):
         return False
     devices = [_devices_for(configuration, node) for node in configuration.nodes]
-    # With storage fencing, only one of the two nodes can win.
+    # With storage fencing, only one of the two nodes can win, so they cannot both go down.
     if any(device.device and device.device.method.kind == STORAGE for device in sum(devices, [])):
         return False
     delays = [[_delay(device, node) for device in used]
@@ -160,7 +167,7 @@ def _devices_for(configuration: ProvedConfiguration, target: str) -> list[Simula
 
 def _delay(device: SimulatedResource, node: str) -> str:
     """Return how long a device waits before it fences a node, or "max" if the delay is random."""
-    delays = {name: device.parameters.get(name, "0") for name in _DELAYS}
+    delays = {name: device.parameters.get(name, "0") for name in _DELAY_PARAMETERS}
     if any(delays[name].rstrip("smin") not in ("", "0")
            for name in ("pcmk_delay_max", "race_delay")):
         return "max"
@@ -180,4 +187,4 @@ def _base_delay(device: SimulatedResource, node: str) -> str:
 def _seconds(duration: str) -> int:
     """Return a Pacemaker duration ("10", "10s", "2min") in seconds."""
     match = re.match(r"\s*(\d+)\s*([a-z]*)", duration.lower())
-    return int(match[1]) * _UNITS.get(match[2], 0) if match else 0
+    return int(match[1]) * _SECONDS_PER_UNIT.get(match[2], 0) if match else 0

@@ -31,13 +31,13 @@ class FencingResult(NamedTuple):
 def attempt(configuration: ProvedConfiguration, world: World, target: str) -> FencingResult:
     """Simulate fencing a node. The first level whose devices all succeed determines the result."""
     members = world.members()
-    others = [node for node in members if node != target] or members
-    if not others:
+    executors = [node for node in members if node != target] or members
+    if not executors:
         return FencingResult("no node is left to do it")
     reasons = []
     for level in configuration.levels[target] or [[device.name] for device in configuration.devices
                                                   if claims(device, target)]:
-        obstacles = [_obstacle(configuration, world, name, target, others) for name in level]
+        obstacles = [_obstacle(configuration, world, name, target, executors) for name in level]
         if not any(obstacles) and LEVEL in level and target in configuration.watchdog_nodes:
             return FencingResult("", True, by_watchdog=True)
         if not any(obstacles):
@@ -45,8 +45,8 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Fe
                     if device]
             diskless = all(device.why_unproven or device.method.kind == fence_agents.STORAGE
                            for device in used)
-            proven = powers_off(used)
-            return FencingResult("", proven and not diskless, proven and diskless)
+            is_effective = powers_off(used)
+            return FencingResult("", is_effective and not diskless, is_effective and diskless)
         reasons += [obstacle for obstacle in obstacles if obstacle]
     # With diskless SBD the lost node resets itself, and the other nodes wait for the timeout.
     if target in configuration.watchdog_nodes and not configuration.levels[target]:
@@ -57,14 +57,15 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Fe
 def claims(resource: SimulatedResource, target: str) -> bool:
     """Return True if Pacemaker uses a device for a node.
 
-    If a device lists no nodes, Pacemaker queries its status and treats every reply as a yes.
+    If the configuration lists no nodes for a device, Pacemaker asks its agent for a list. If the
+    agent offers none, Pacemaker queries its status, and any reply means that the device is used.
     """
     if resource.device is None or resource.device.nodes is not None:
         return resource.device is not None and resource.device.may_fence(target)
-    named = _listed_hosts(resource)
-    if not named and resource.device.agent in fence_agents.LISTS_NO_NAMES:
+    listed_hosts = _listed_hosts(resource)
+    if not listed_hosts and resource.device.agent in fence_agents.LISTS_NO_NAMES:
         return False
-    return not named or target.lower() in re.split(r"[\s,;:]+", named.lower())
+    return not listed_hosts or target.lower() in re.split(r"[\s,;:]+", listed_hosts.lower())
 
 
 def _listed_hosts(resource: SimulatedResource) -> str:

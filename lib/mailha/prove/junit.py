@@ -51,7 +51,7 @@ def document(report: Proof, name: str, error: str = "") -> str:
             failure = ElementTree.SubElement(
                 case, "failure", message="; ".join(message for message, _ in reasons))
             failure.text = "\n\n".join(text for _, text in reasons)
-    # XML cannot represent control characters, and a file name may contain them.
+    # XML cannot represent control characters, but a file name may contain them, so replace them.
     for element in suite.iter():
         element.attrib = {key: printable(value) for key, value in element.items()}
         if element.text:

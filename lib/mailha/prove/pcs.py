@@ -29,11 +29,12 @@ _PROVIDERS = {"drbd": "linbit", "ping": "pacemaker", "controld": "pacemaker", "r
 
 _ROLES = {"master": "Master", "promoted": "Master", "slave": "Slave", "unpromoted": "Slave",
           "started": "Started", "stopped": "Stopped"}
-_REMOTE = (["node", "add-remote"], ["node", "add-guest"])
+_ADD_REMOTE_COMMANDS = (["node", "add-remote"], ["node", "add-guest"])
 _ACTIONS = ("start", "stop", "promote", "demote")
 _COMPARISONS = ("lt", "gt", "lte", "gte", "eq", "ne")
-_WITH_VALUE = ("-f", "-u", "-p", "--name", "--corosync_conf", "--request-timeout", "--group",
-               "--before", "--after")
+_OPTIONS_WITH_VALUE = ("-f", "-u", "-p", "--name", "--corosync_conf", "--request-timeout",
+                       "--group",
+                       "--before", "--after")
 
 
 class _UnknownResource(Exception):
@@ -56,9 +57,10 @@ class CibBuilder:
 
     def run(self, command: Command) -> None:
         """Apply one pcs command. Raises errors.Failed, citing the command's line number."""
-        options, words = _options(command.words[1:])
+        options, words = _split_options(command.words[1:])
         if len(words) < 2 or words[0] in _IGNORED_SUBJECTS or words[1] in _IGNORED_VERBS \
-                or words[0] == "cluster" and words[1] != "setup" and words[1:3] not in _REMOTE:
+                or words[0] == "cluster" and words[1] != "setup" \
+                and words[1:3] not in _ADD_REMOTE_COMMANDS:
             if words[:2] == ["quorum", "device"]:
                 self.notes.append("there is no quorum device (--corosync FILE reads it)")
             return
@@ -77,7 +79,7 @@ class CibBuilder:
             elif subject == "cluster" and verb == "node":
                 self._remote(rest[0], rest[1:])
             elif subject == "cluster":
-                self._setup(rest, named="--name" in options)
+                self._setup(rest, has_name_option="--name" in options)
             else:
                 raise LookupError
         except _UnknownResource as error:
@@ -99,9 +101,9 @@ class CibBuilder:
         for primitive in self._configuration.iter("primitive"):
             if primitive.find("operations/op[@name='monitor']") is None \
                     and primitive.get("id") not in self._unmonitored:
-                self._operation(primitive, "monitor", {"interval": "10s"})
+                self._add_operation(primitive, "monitor", {"interval": "10s"})
                 if primitive in promotable:
-                    self._operation(primitive, "monitor", {"interval": "11s", "role": "Master"})
+                    self._add_operation(primitive, "monitor", {"interval": "11s", "role": "Master"})
 
     def add_nodes(self, names: Sequence[str]) -> None:
         """Add the nodes that are not in the CIB yet."""
@@ -110,25 +112,26 @@ class CibBuilder:
             if nodes.find(f"node[@uname='{name}']") is None:
                 ElementTree.SubElement(nodes, "node", id=str(len(nodes) + 1), uname=name)
 
-    # The pcs subcommands
+    # The pcs subcommands. Most methods are named after the subcommand that they apply.
 
     def _property(self, words: list[str]) -> None:
         if words[0] in ("set", "unset"):
             names = [word for word in words[1:] if "=" not in word] if words[0] == "unset" else []
             words = words[1:]
             for name in names:
-                self._set(_child(self._configuration, "crm_config"), "cluster_property_set",
-                          "cib-bootstrap-options", {name: ""})
-        self._set(_child(self._configuration, "crm_config"), "cluster_property_set",
-                  "cib-bootstrap-options", _values(words))
+                self._set_attributes(_child(self._configuration, "crm_config"),
+                                     "cluster_property_set",
+                                     "cib-bootstrap-options", {name: ""})
+        self._set_attributes(_child(self._configuration, "crm_config"), "cluster_property_set",
+                             "cib-bootstrap-options", _parse_assignments(words))
 
-    def _setup(self, words: list[str], *, named: bool) -> None:
+    def _setup(self, words: list[str], *, has_name_option: bool) -> None:
         """Add the nodes of a new cluster.
 
         The first word is the cluster's name, unless the --name option of older pcs is used.
         """
         names = []
-        for word in words if named else words[1:]:
+        for word in words if has_name_option else words[1:]:
             if word in ("transport", "totem", "quorum"):
                 break
             if "=" not in word:
@@ -139,8 +142,9 @@ class CibBuilder:
         """Add a remote node or a guest node."""
         name, *rest = words
         if verb == "add-guest":
-            self._set(self._find(rest[0]), "meta_attributes", f"{rest[0]}-meta_attributes",
-                      {"remote-node": name, **_values(rest[1:])})
+            self._set_attributes(self._find(rest[0]), "meta_attributes",
+                                 f"{rest[0]}-meta_attributes",
+                                 {"remote-node": name, **_parse_assignments(rest[1:])})
             return
         address = [f"server={rest.pop(0)}"] if rest and "=" not in rest[0] \
             and rest[0] not in ("op", "meta") else []
@@ -156,10 +160,10 @@ class CibBuilder:
                 part.append(word)
         kind, *options = parts["container"]
         bundle = ElementTree.SubElement(_child(self._configuration, "resources"), "bundle",
-                                        id=self._id(name))
-        ElementTree.SubElement(bundle, kind, _values(options))
-        self._set(bundle, "meta_attributes", f"{name}-meta_attributes",
-                  _values(parts.get("meta", [])))
+                                        id=self._unique_id(name))
+        ElementTree.SubElement(bundle, kind, _parse_assignments(options))
+        self._set_attributes(bundle, "meta_attributes", f"{name}-meta_attributes",
+                             _parse_assignments(parts.get("meta", [])))
 
     def _node(self, verb: str, words: list[str]) -> None:
         if verb in ("standby", "unstandby", "maintenance", "unmaintenance"):
@@ -168,7 +172,8 @@ class CibBuilder:
         self.add_nodes(words[:1])
         node = next(element for element in self._configuration.iterfind("nodes/node")
                     if element.get("uname") == words[0])
-        self._set(node, kind, f"nodes-{node.get('id')}-{kind}", _values(words[1:]))
+        self._set_attributes(node, kind, f"nodes-{node.get('id')}-{kind}",
+                             _parse_assignments(words[1:]))
 
     def _resource(self, subject: str, verb: str, words: list[str], options: dict[str, str]) -> None:
         if verb == "create":
@@ -190,11 +195,12 @@ class CibBuilder:
         elif verb in ("meta", "update", "utilization"):
             element = self._find(words[0])
             default = {"meta": "meta", "update": "", "utilization": "utilization"}[verb]
-            self._configure(element, _sections([default, *words[1:]] if default else words[1:]))
+            self._configure(element,
+                            _split_sections([default, *words[1:]] if default else words[1:]))
         elif verb in ("disable", "enable"):
             for name in words:
-                self._set(self._find(name), "meta_attributes", f"{name}-meta_attributes",
-                          {"target-role": "Stopped" if verb == "disable" else ""})
+                self._set_attributes(self._find(name), "meta_attributes", f"{name}-meta_attributes",
+                                     {"target-role": "Stopped" if verb == "disable" else ""})
         elif verb in ("delete", "remove"):
             for name in words:
                 self._remove(name)
@@ -217,11 +223,11 @@ class CibBuilder:
         self._ids.add(name)
         primitive = ElementTree.SubElement(_child(self._configuration, "resources"), "primitive",
                                            attributes)
-        sections = _sections(rest)
+        sections = _split_sections(rest)
         self._configure(primitive, sections)
         if "--disabled" in options:
-            self._set(primitive, "meta_attributes", f"{name}-meta_attributes",
-                      {"target-role": "Stopped"})
+            self._set_attributes(primitive, "meta_attributes", f"{name}-meta_attributes",
+                                 {"target-role": "Stopped"})
         group = options.get("--group") or next(iter(sections.get("group", [])), "")
         if group:
             self._group(group, [name], options)
@@ -240,22 +246,23 @@ class CibBuilder:
                              ("utilization", "utilization")):
             owner = inner if inner is not None and not section else element
             if sections.get(section):
-                self._set(owner, tag, f"{name}-{tag}", _values(sections[section]))
+                self._set_attributes(owner, tag, f"{name}-{tag}",
+                                     _parse_assignments(sections[section]))
         operation, values = "", {}
         for word in [*sections.get("op", []), ""]:
             if "=" in word:
-                values.update(_values([word]))
+                values.update(_parse_assignments([word]))
                 continue
             if operation and operation not in ("add", "remove"):
-                self._operation(element, operation, values)
+                self._add_operation(element, operation, values)
             operation, values = word, {}
 
-    def _operation(self, element: Element, name: str, values: dict[str, str]) -> None:
+    def _add_operation(self, element: Element, name: str, values: dict[str, str]) -> None:
         if values.get("role", "").lower() in _ROLES:
             values["role"] = _ROLES[values["role"].lower()]
         values.setdefault("interval", "60s" if name == "monitor" else "0s")
         ElementTree.SubElement(_child(element, "operations"), "op", {
-            "id": self._id(f"{element.get('id')}-{name}-interval-{values['interval']}"),
+            "id": self._unique_id(f"{element.get('id')}-{name}-interval-{values['interval']}"),
             "name": name, **values})
 
     def _clone(self, name: str, words: list[str], *, promotable: bool) -> None:
@@ -263,19 +270,20 @@ class CibBuilder:
         element = self._find(name)
         ids = [word for word in words if "=" not in word and word != "meta"]
         place = self._parent(element)
-        clone = Element("clone", id=self._id(ids[0] if ids else f"{name}-clone"))
+        clone = Element("clone", id=self._unique_id(ids[0] if ids else f"{name}-clone"))
         place.insert(list(place).index(element), clone)
         place.remove(element)
         clone.append(element)
-        self._set(clone, "meta_attributes", f"{clone.get('id')}-meta_attributes",
-                  {**({"promotable": "true"} if promotable else {}), **_values(words)})
+        self._set_attributes(clone, "meta_attributes", f"{clone.get('id')}-meta_attributes",
+                             {**({"promotable": "true"} if promotable else {}),
+                              **_parse_assignments(words)})
 
     def _group(self, name: str, members: list[str], options: dict[str, str]) -> None:
         """Put resources into a group, and create the group if necessary."""
         group = self._configuration.find(f"resources//group[@id='{name}']")
         if group is None:
             group = ElementTree.SubElement(_child(self._configuration, "resources"), "group",
-                                           id=self._id(name))
+                                           id=self._unique_id(name))
         for member in members:
             element = self._find(member)
             self._parent(element).remove(element)
@@ -299,7 +307,8 @@ class CibBuilder:
             words = words[1:]
         elif words and "=" not in words[0]:
             raise LookupError
-        self._set(_child(self._configuration, section), "meta_attributes", set_id, _values(words))
+        self._set_attributes(_child(self._configuration, section), "meta_attributes", set_id,
+                             _parse_assignments(words))
 
     def _remove_operation(self, name: str, operation: str) -> None:
         """Remove the operations with that name or id."""
@@ -315,7 +324,7 @@ class CibBuilder:
         index, target, *devices = words[1:]
         names = ",".join(word for word in devices if "=" not in word)
         ElementTree.SubElement(_child(self._configuration, "fencing-topology"), "fencing-level", {
-            "id": self._id(f"fl-{target}-{index}"), "target": target, "index": index,
+            "id": self._unique_id(f"fl-{target}-{index}"), "target": target, "index": index,
             "devices": names})
 
     def _constraint(self, verb: str, words: list[str]) -> None:
@@ -327,8 +336,9 @@ class CibBuilder:
     def _location(self, words: list[str]) -> None:
         if words[0] == "add":       # NAME RESOURCE NODE SCORE
             name, resource, node, score, *rest = words[1:]
-            self._add("rsc_location", name, {**_resource_attribute(resource), "node": node,
-                                             "score": score, **_values(rest)})
+            self._add_constraint("rsc_location", name, {
+                **_resource_attribute(resource), "node": node, "score": score,
+                **_parse_assignments(rest)})
             return
         resource, verb, *rest = words
         if verb == "rule":
@@ -338,43 +348,45 @@ class CibBuilder:
         for word in rest:
             node, _, score = word.partition("=")
             score = (score or "INFINITY").lstrip("+")
-            self._add("rsc_location", f"location-{resource}-{node}-{score}", {
+            self._add_constraint("rsc_location", f"location-{resource}-{node}-{score}", {
                 **_resource_attribute(resource), "node": node,
                 "score": score[1:] if sign and score.startswith("-") else sign + score})
 
     def _rule(self, resource: str, words: list[str]) -> None:
         """Add a rule. Its conditions must be joined either all by "and" or all by "or"."""
         words = " ".join(words).split()
-        options = _values([word for word in words if re.match(
+        options = _parse_assignments([word for word in words if re.match(
             r"(id|constraint-id|role|score|score-attribute|resource-discovery)=", word)])
         words = [word for word in words if word.partition("=")[0] not in options]
-        joined = {word for word in words if word in ("and", "or")}
-        if len(joined) > 1 or {"date", "date-spec", "duration", "(", ")"} & set(words):
+        operators = {word for word in words if word in ("and", "or")}
+        if len(operators) > 1 or {"date", "date-spec", "duration", "(", ")"} & set(words):
             raise ValueError
-        location = self._add("rsc_location", options.pop("constraint-id", f"location-{resource}"), {
+        constraint_id = options.pop("constraint-id", f"location-{resource}")
+        location = self._add_constraint("rsc_location", constraint_id, {
             **_resource_attribute(resource),
             **{name: options.pop(name) for name in ("resource-discovery",) if name in options}})
         if "score-attribute" not in options:
             options.setdefault("score", "INFINITY")
         rule = ElementTree.SubElement(location, "rule", {
-            "id": self._id(f"{location.get('id')}-rule"), **options,
-            "boolean-op": next(iter(joined), "and")})
+            "id": self._unique_id(f"{location.get('id')}-rule"), **options,
+            "boolean-op": next(iter(operators), "and")})
         for part in re.split(" (?:and|or) ", " ".join(words)):
-            match = part.split()
-            expression = {"id": self._id(f"{rule.get('id')}-expr")}
-            if match[0] in ("defined", "not_defined"):
-                expression.update(operation=match[0], attribute=match[1])
+            condition = part.split()
+            expression = {"id": self._unique_id(f"{rule.get('id')}-expr")}
+            if condition[0] in ("defined", "not_defined"):
+                expression.update(operation=condition[0], attribute=condition[1])
             else:
-                if match[1] not in _COMPARISONS:
+                if condition[1] not in _COMPARISONS:
                     raise ValueError
-                expression.update(attribute=match[0], operation=match[1], value=match[-1])
-                if len(match) > 3:
-                    expression["type"] = match[2]
+                expression.update(attribute=condition[0], operation=condition[1],
+                                  value=condition[-1])
+                if len(condition) > 3:
+                    expression["type"] = condition[2]
             ElementTree.SubElement(rule, "expression", expression)
 
     def _colocation(self, words: list[str]) -> None:
         if words[0] == "set":
-            self._sets("rsc_colocation", words, {"score": "INFINITY"})
+            self._add_set_constraint("rsc_colocation", words, {"score": "INFINITY"})
             return
         if words[0] != "add":
             raise ValueError
@@ -389,16 +401,17 @@ class CibBuilder:
                 part = part[1:]
             attributes[f"{side}rsc"] = part[0]
             for word in part[1:]:
-                attributes.update(_values([word]) if "=" in word else {"score": word})
+                attributes.update(_parse_assignments([word]) if "=" in word else {"score": word})
         for role in ("rsc-role", "with-rsc-role"):
             if role in attributes:
                 attributes[role] = _ROLES[attributes[role].lower()]
-        self._add("rsc_colocation", f"colocation-{attributes['rsc']}-{attributes['with-rsc']}",
-                  attributes)
+        self._add_constraint("rsc_colocation",
+                             f"colocation-{attributes['rsc']}-{attributes['with-rsc']}",
+                             attributes)
 
     def _order(self, words: list[str]) -> None:
         if words[0] == "set":
-            self._sets("rsc_order", words, {})
+            self._add_set_constraint("rsc_order", words, {})
             return
         words = words[1:] if words[0] == "add" else words
         split = words.index("then")
@@ -408,42 +421,45 @@ class CibBuilder:
                 attributes[f"{side}-action"] = part[0]
                 part = part[1:]
             attributes[side] = part[0]
-            attributes.update(_values(part[1:]))
-        self._add("rsc_order", f"order-{attributes['first']}-{attributes['then']}", attributes)
+            attributes.update(_parse_assignments(part[1:]))
+        self._add_constraint("rsc_order", f"order-{attributes['first']}-{attributes['then']}",
+                             attributes)
 
     def _ticket(self, words: list[str]) -> None:
         words = words[1:] if words[0] == "add" else words
         ticket, *rest = words
-        attributes = {"ticket": ticket, **_values(rest)}
+        attributes = {"ticket": ticket, **_parse_assignments(rest)}
         names = [word for word in rest if "=" not in word]
         if len(names) > 1:
             attributes["rsc-role"] = _ROLES[names[0].lower()]
-        self._add("rsc_ticket", f"ticket-{ticket}-{names[-1]}", {**attributes, "rsc": names[-1]})
+        self._add_constraint("rsc_ticket", f"ticket-{ticket}-{names[-1]}",
+                             {**attributes, "rsc": names[-1]})
 
-    def _sets(self, tag: str, words: list[str], attributes: dict[str, str]) -> None:
+    def _add_set_constraint(self, tag: str, words: list[str], attributes: dict[str, str]) -> None:
         """Add a constraint over sets: set A B [options] set C [options] [setoptions options]."""
         text = "\n".join(words)
         text, _, options = text.partition("\nsetoptions\n")
-        constraint = self._add(tag, f"{tag}-set", {**attributes, **_values(options.split("\n"))})
+        constraint = self._add_constraint(tag, f"{tag}-set",
+                                          {**attributes, **_parse_assignments(options.split("\n"))})
         for part in text.split("\nset\n"):
             members = part.removeprefix("set\n").split("\n")
-            set_options = _values(members)
+            set_options = _parse_assignments(members)
             if "role" in set_options:
                 set_options["role"] = _ROLES[set_options["role"].lower()]
             resource_set = ElementTree.SubElement(constraint, "resource_set", {
-                "id": self._id(f"{constraint.get('id')}-set"), **set_options})
+                "id": self._unique_id(f"{constraint.get('id')}-set"), **set_options})
             for member in members:
                 if "=" not in member:
                     ElementTree.SubElement(resource_set, "resource_ref", id=member)
 
     # The CIB
 
-    def _add(self, tag: str, name: str, attributes: dict[str, str]) -> Element:
+    def _add_constraint(self, tag: str, name: str, attributes: dict[str, str]) -> Element:
         name = attributes.pop("id", "") or name
         return ElementTree.SubElement(_child(self._configuration, "constraints"), tag, {
-            "id": self._id(re.sub(r"[^\w.-]", "-", name)), **attributes})
+            "id": self._unique_id(re.sub(r"[^\w.-]", "-", name)), **attributes})
 
-    def _id(self, preferred: str) -> str:
+    def _unique_id(self, preferred: str) -> str:
         """Return an unused id."""
         name, number = preferred, 1
         while name in self._ids:
@@ -476,17 +492,17 @@ class CibBuilder:
                 and parent.find("group") is None:
             self._remove(str(parent.get("id")))
 
-    def _set(self, owner: Element, tag: str, name: str, values: dict[str, str]) -> None:
+    def _set_attributes(self, owner: Element, tag: str, name: str, values: dict[str, str]) -> None:
         """Set values in an attribute set. An empty value removes the attribute, as in pcs."""
         attributes = owner.find(tag)
         if attributes is None:
-            attributes = ElementTree.SubElement(owner, tag, id=self._id(name))
+            attributes = ElementTree.SubElement(owner, tag, id=self._unique_id(name))
         for key, value in values.items():
             for pair in [nvpair for nvpair in attributes if nvpair.get("name") == key]:
                 attributes.remove(pair)
             if value:
                 ElementTree.SubElement(attributes, "nvpair", name=key, value=value,
-                                       id=self._id(f"{attributes.get('id')}-{key}"))
+                                       id=self._unique_id(f"{attributes.get('id')}-{key}"))
 
 
 def _child(element: Element, tag: str) -> Element:
@@ -495,13 +511,13 @@ def _child(element: Element, tag: str) -> Element:
     return ElementTree.SubElement(element, tag) if child is None else child
 
 
-def _options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+def _split_options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     """Return the options of a pcs command, and its remaining words."""
     options, others = {}, []
     rest = list(words)
     while rest:
         word = rest.pop(0)
-        if word in _WITH_VALUE:
+        if word in _OPTIONS_WITH_VALUE:
             options[word] = rest.pop(0) if rest else ""
         elif word.startswith("--"):
             name, _, value = word.partition("=")
@@ -511,7 +527,7 @@ def _options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     return options, others
 
 
-def _sections(words: Sequence[str]) -> dict[str, list[str]]:
+def _split_sections(words: Sequence[str]) -> dict[str, list[str]]:
     """Split the words of "create" by keyword. The key "" holds those before the first keyword."""
     sections: dict[str, list[str]] = {"": []}
     current = sections[""]
@@ -524,8 +540,8 @@ def _sections(words: Sequence[str]) -> dict[str, list[str]]:
     return sections
 
 
-def _values(words: Sequence[str]) -> dict[str, str]:
-    """Return the words of the form NAME=VALUE."""
+def _parse_assignments(words: Sequence[str]) -> dict[str, str]:
+    """Return the words of the form NAME=VALUE as a dictionary. Other words are skipped."""
     return {name: value for word in words if "=" in word
             for name, _, value in [word.partition("=")]}
 

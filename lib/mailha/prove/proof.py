@@ -43,7 +43,7 @@ class ProofFinding:
     """One finding. It is reported once, even if several faults lead to it.
 
     severity: "data", "service" or "hint".
-    cause: the name of the finding, for scripts.
+    cause: the name of the finding, for scripts and --ignore.
     fault: the sequence of faults; empty if the configuration alone shows the problem.
     story: what happens.
     remedy: how to prevent it, or what to do. A configuration change is recommended only after it
@@ -65,8 +65,8 @@ class ProofFinding:
 class Proof:
     """The result of a proof.
 
-    single, double: the number of faults simulated. A double fault is also counted if it is
-        equivalent to a simulated one.
+    single: the number of single faults that were simulated.
+    double: the number of double faults that were simulated, or that are equivalent to one that was.
     simulated: the names of the single faults.
     starts: True if any resource runs in the healthy cluster.
     with_outage: the number of single faults that leave a service down.
@@ -113,8 +113,8 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
     quorum: the quorum settings from mailha.cluster.quorum.
     bmc_power: "own" if a BMC keeps its power when its node loses power, "shared" if it does not,
         "" if unknown.
-    limit: the time limit for simulating the faults, in seconds. The search for remedies may take
-        as long again.
+    limit: the time limit for simulating the faults, in seconds. The search for remedies then gets
+        the same amount of time.
     accepted: the findings to omit.
     baseline: another configuration, whose findings are also omitted.
 
@@ -134,9 +134,9 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
         selection.baseline = BaselineFlaws(old_configuration, [*cases, *hazards])
     with _Workers(configuration, int(time.time()), progress) as workers:
         report, cases, hazards = simulate(workers, configuration)
-        report.findings = _findings(workers, time.monotonic() + limit,
-                                    list(filter(selection.should_report, cases)),
-                                    list(filter(selection.should_report, hazards)))
+        report.findings = _build_findings(workers, time.monotonic() + limit,
+                                          list(filter(selection.should_report, cases)),
+                                          list(filter(selection.should_report, hazards)))
     report.accepted = sorted(map(str, selection.used))
     report.unused = sorted(map(str, {*accepted} - selection.used))
     report.in_baseline = selection.dropped
@@ -162,11 +162,12 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
     cases = [case for result in by_fault.values() for case in result.cases]
     report.with_outage = len({case.injected for case in cases if case.flaw.causes_outage})
     if double:
-        report.double, double_cases = _doubles(workers, deadline, start, singles, by_fault)
+        report.double, double_cases = _simulate_double_faults(workers, deadline, start, singles,
+                                                              by_fault)
         cases += double_cases
-    if workers.late:
+    if workers.missed_deadline:
         report.missed = f"the time limit of {limit:.0f} s ended the simulation early"
-    report.assumed = [*configuration.assumed, *_assumed(configuration, start.world)]
+    report.assumed = [*configuration.assumed, *_assumptions(configuration, start.world)]
     hazards = list(rules.check(configuration, start.world, workers.runner.ignored()))
     # A missing fence device already explains why a node cannot be fenced.
     if any(hazard.cause == verdict.NO_DEVICE for hazard in hazards):
@@ -197,39 +198,43 @@ def trace(cib: Element, quorum: Quorum, injected: Sequence[Fault],
         return workers.run("tracing", math.inf, workers.runner.trace, [(injected,)])[0] or []
 
 
-def _doubles(workers: _Workers, deadline: float, start: FaultResult, singles: Sequence[Fault],
-             by_fault: dict[Fault, FaultResult]) -> tuple[int, list[Case]]:
+def _simulate_double_faults(workers: _Workers, deadline: float, start: FaultResult,
+                            singles: Sequence[Fault],
+                            by_fault: dict[Fault, FaultResult]) -> tuple[int, list[Case]]:
     """Return the number of proved double faults, and the cases that neither fault causes alone.
 
     If several first faults lead to the same state, only one of them is simulated.
     """
-    firsts: dict[object, Fault] = {}
-    # A blackout supersedes every other fault.
+    first_fault_by_state: dict[object, Fault] = {}
+    # A blackout powers off all nodes, which hides any other fault, so it is not paired with one.
     singles = [fault for fault in singles if fault.kind != "blackout"]
     for fault, result in by_fault.items():
         if fault in singles and result.fingerprint != start.fingerprint \
                 and not result.world.doubled:
-            # Within a group, keep the last member, because most resources start before it.
-            firsts[result.fingerprint] = fault
+            # Members of a group lead to the same state. Keep the last one's fault, because the most
+            # resources start before that member.
+            first_fault_by_state[result.fingerprint] = fault
     results = workers.run("double failures", deadline, workers.runner.doubles, [
-        (fault, by_fault[fault].world, singles) for fault in firsts.values()])
-    simulated = {fingerprint: result for fingerprint, result in zip(firsts, results) if result}
+        (fault, by_fault[fault].world, singles) for fault in first_fault_by_state.values()])
+    simulated = {fingerprint: result
+                 for fingerprint, result in zip(first_fault_by_state, results) if result}
     simulated[start.fingerprint] = len(singles), []
-    causes = {fault: {_kind(case.flaw.cause) for case in result.cases}
+    causes = {fault: {_base_cause(case.flaw.cause) for case in result.cases}
               for fault, result in by_fault.items()}
-    new = [case for _, cases in simulated.values() for case in cases if _kind(case.flaw.cause)
-           not in causes[case.injected[0]] | causes[case.injected[1]._replace(midway=False)]]
+    new_cases = [case for _, cases in simulated.values()
+                 for case in cases if _base_cause(case.flaw.cause)
+                 not in causes[case.injected[0]] | causes[case.injected[1]._replace(midway=False)]]
     return sum(simulated[result.fingerprint][0]
-               for result in by_fault.values() if result.fingerprint in simulated), new
+               for result in by_fault.values() if result.fingerprint in simulated), new_cases
 
 
-def _kind(cause: str) -> str:
+def _base_cause(cause: str) -> str:
     return cause.partition(":")[0]
 
 
-def _findings(workers: _Workers, deadline: float, cases: Sequence[Case],
-              hazards: Sequence[verdict.Hazard]) -> list[ProofFinding]:
-    """Return one finding for each cause, with its first case and its remedy, the worst first."""
+def _build_findings(workers: _Workers, deadline: float, cases: Sequence[Case],
+                    hazards: Sequence[verdict.Hazard]) -> list[ProofFinding]:
+    """Return one finding for each cause, the worst first. Its first case serves as the example."""
     groups: dict[tuple[str, str, str], list[Case]] = {}
     for case in cases:
         groups.setdefault((case.flaw.severity, case.flaw.cause, case.flaw.only), []).append(case)
@@ -239,7 +244,8 @@ def _findings(workers: _Workers, deadline: float, cases: Sequence[Case],
                              hazard.depends_on) for hazard in hazards]
     for (severity, cause, _), group, case_advice in zip(groups, groups.values(), all_advice):
         case, advice = group[0], case_advice or Advice("", "")
-        story = _opening(case) + case.flaw.text + (f" {advice.until}" if advice.until else "")
+        story = _describe_faults(case) + case.flaw.text + (f" {advice.until}" if advice.until
+                                                           else "")
         first, *alike = [[str(fault) for fault in member.injected] for member in group]
         findings.append(ProofFinding(severity, cause, first, story, advice.remedy,
                                      _depends_on(case), alike))
@@ -247,7 +253,7 @@ def _findings(workers: _Workers, deadline: float, cases: Sequence[Case],
                   key=lambda finding: (_SEVERITIES.index(finding.severity), len(finding.fault)))
 
 
-def _opening(case: Case) -> str:
+def _describe_faults(case: Case) -> str:
     """Return the first sentence of a finding, which describes the faults."""
     if not case.injected:
         return ""
@@ -266,7 +272,7 @@ def _depends_on(case: Case) -> str:
         if any(fault.kind == "power+bmc" for fault in case.injected) else case.flaw.depends_on
 
 
-def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
+def _assumptions(configuration: ProvedConfiguration, start: World) -> list[str]:
     """Return the assumptions that the proof makes.
 
     start: the cluster before the faults.
@@ -301,7 +307,7 @@ def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
 class _Workers:
     """A pool of simulation threads. They spend most of their time waiting for the scheduler.
 
-    late: True if a task missed the deadline.
+    missed_deadline: True if a task missed the deadline.
     """
 
     def __init__(self, configuration: ProvedConfiguration, now: int, progress: Progress) -> None:
@@ -309,7 +315,7 @@ class _Workers:
         self.runner = FaultRunner(configuration, self._scheduler, now)
         self._progress = progress
         self._pool = ThreadPoolExecutor(len(os.sched_getaffinity(0)))
-        self.late = False
+        self.missed_deadline = False
 
     def __enter__(self) -> _Workers:
         return self
@@ -347,5 +353,5 @@ class _Workers:
         finally:
             self._progress("")
         results = [future.result() for future in futures]
-        self.late = self.late or None in results
+        self.missed_deadline = self.missed_deadline or None in results
         return results

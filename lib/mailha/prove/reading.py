@@ -35,10 +35,10 @@ MEMORY = "/dev/shm"
 """The directory for temporary copies. They may contain passwords, so they stay off the disk."""
 
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-_SCRIPT = re.compile(r"\A#!|^\s*(sudo\s+)?(/\S*/)?(pcs|crm)\s", re.MULTILINE)
+_SHELL_SCRIPT = re.compile(r"\A#!|^\s*(sudo\s+)?(/\S*/)?(pcs|crm)\s", re.MULTILINE)
 """Matches a shell script that builds a cluster."""
 
-_INVALID = re.compile(r"(?:.*:(\d+): element \S+: Relax-NG validity error : )?(.+)")
+_SCHEMA_ERROR = re.compile(r"(?:.*:(\d+): element \S+: Relax-NG validity error : )?(.+)")
 """Matches the first schema error that crm_verify prints. Pacemaker 3 prints no line number."""
 
 _COLOURS = re.compile(r"\x1b\[[\d;]*m")
@@ -117,14 +117,14 @@ def read(children: Children, *paths: str) -> Draft:
             if cib is not None:
                 raise errors.Failed(f"{path} is a complete configuration and would replace the "
                                     "previous files", remedy="specify it as the first file")
-            if len(paths) == 1:     # a later file may delete resources
+            if len(paths) == 1:     # with more files, a later one may still delete resources
                 root = document(data)
                 require_size(len(root.findall(".//nodes/node")),
                              len(root.findall(".//resources//primitive")))
             data, schema_notes = _with_known_schema(children, data)
             notes += schema_notes
             if document(data).get("validate-with", "none") != "none":
-                _validate_schema(children, path, data, of_newer=bool(schema_notes))
+                _validate_schema(children, path, data, from_newer_pacemaker=bool(schema_notes))
             cib = parse(children, data)
             continue
         text = data.decode("utf-8", "replace")
@@ -132,7 +132,7 @@ def read(children: Children, *paths: str) -> Draft:
             raise errors.Failed(f"{path} is the output of 'pcs config', which omits too much",
                                 remedy="use the output of 'pcs cluster cib'")
         cib = parse(children, _empty_cib(children)) if cib is None else cib
-        is_script = _SCRIPT.search(text) is not None
+        is_script = _SHELL_SCRIPT.search(text) is not None
         if raw.startswith(_BYTE_ORDER_MARKS) or is_script and data != raw:
             warnings.append(f"save {path} as UTF-8 without a byte order mark, and with LF line "
                             "endings, before you load it")
@@ -181,14 +181,14 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
         by_program.get(os.path.basename(command.words[0]), []).append(command)
     if not any(by_program.values()):
         raise errors.Failed(f"{path} contains no pcs or crm command")
-    draft = pcs.CibBuilder(cib)
+    builder = pcs.CibBuilder(cib)
     nodes_comment = re.search(r"^# *nodes: *([\w. -]+)", text, re.MULTILINE)
     if nodes_comment:
-        draft.add_nodes(nodes_comment[1].split())
+        builder.add_nodes(nodes_comment[1].split())
     for command in by_program["pcs"]:
-        draft.run(command)
-    draft.finish()
-    notes += draft.notes
+        builder.run(command)
+    builder.finish()
+    notes += builder.notes
     used = [*by_program["pcs"], *by_program["crm"]]
     unknown = sorted(set().union(*(command.unknown() for command in used)))
     if unknown:
@@ -211,7 +211,10 @@ def _load(path: str) -> bytes:
 
 
 def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str]]:
-    """Relabel a CIB from a newer Pacemaker with the local schema. Return the CIB and any notes."""
+    """If a CIB comes from a newer Pacemaker, relabel it with the newest schema installed here.
+
+    Return the CIB, and a note if it was relabelled.
+    """
     schema = document(data).get("validate-with", "none")
     newest = document(_empty_cib(children)).get("validate-with", "none")
     if _schema_version(schema) <= _schema_version(newest):
@@ -220,10 +223,11 @@ def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str
             [f"the older local Pacemaker behaves like the version that uses schema {schema}"])
 
 
-def _validate_schema(children: Children, path: str, data: bytes, *, of_newer: bool) -> None:
+def _validate_schema(children: Children, path: str, data: bytes, *,
+                     from_newer_pacemaker: bool) -> None:
     """Raise errors.Failed with the first line that violates the schema.
 
-    of_newer: True if the CIB comes from a newer Pacemaker, where it may be valid.
+    from_newer_pacemaker: True if the CIB comes from a newer Pacemaker, where it may be valid.
     """
     with tempfile.NamedTemporaryFile(dir=MEMORY, prefix="mailha-prove-", suffix=".xml") as copy:
         copy.write(data)
@@ -233,11 +237,11 @@ def _validate_schema(children: Children, path: str, data: bytes, *, of_newer: bo
                                   timeout=TIMEOUT, accept=range(256)).stderr
         except ChildFailed:
             return
-    match = _INVALID.match(output.decode("utf-8", "replace").lstrip())
+    match = _SCHEMA_ERROR.match(output.decode("utf-8", "replace").lstrip())
     if not match or not match[1] and b"did not pass schema validation" not in output:
         return
     line = f", line {match[1]}," if match[1] else ""
-    if of_newer:
+    if from_newer_pacemaker:
         raise errors.Failed(f"{path}{line} needs a newer Pacemaker than the one installed here: "
                             f"{match[2].strip()}",
                             remedy="run this command on a node of that cluster, or on a machine "
@@ -249,8 +253,8 @@ def _validate_schema(children: Children, path: str, data: bytes, *, of_newer: bo
 def parse(children: Children, data: bytes) -> Element:
     """Return a CIB in the format of the installed Pacemaker. Raises errors.Failed.
 
-    An older schema is upgraded. The feature set is upgraded too: with an older one, the scheduler
-    reads failures under other names and retries a failed start forever.
+    An older schema is upgraded, and so is the feature set. With an older feature set, the scheduler
+    would look for fail counts under their old names, find none, and retry a failed start forever.
     """
     cib = document(data)
     if cib.tag == "configuration":
@@ -319,10 +323,10 @@ def _run_on_cib_file(children: Children, command: list[str], cib: bytes) -> byte
             draft.write(cib)
         os.chmod(file, 0o600)
         try:
-            # crm keeps settings and a history in the home directory.
+            # crm keeps settings and a history in the home directory, so give it a temporary one.
             children.run(command, timeout=TIMEOUT, environment={
                 **ENVIRONMENT, "CIB_file": file, "HOME": directory})
-        except ChildMissing:    # this is crm, because cibadmin has already run
+        except ChildMissing:    # only crm can be missing, because cibadmin has already run
             raise errors.Failed(f"cannot read input for crmsh: {command[0]} is not installed",
                                 remedy="install the crmsh package, or use a CIB in XML") from None
         except ChildFailed as error:

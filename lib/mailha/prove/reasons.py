@@ -18,7 +18,8 @@ PROMOTED_PREFIX = "the promoted "
 class Conflict(NamedTuple):
     """A resource must be colocated with two others, which run on different nodes.
 
-    first, second: their names in constraints, with PROMOTED_PREFIX for a promoted instance.
+    text: the description of the conflict.
+    first, second: the two others, as constraints name them; PROMOTED_PREFIX marks a promoted one.
     """
 
     text: str
@@ -29,43 +30,46 @@ class Conflict(NamedTuple):
 def find_conflict(configuration: ProvedConfiguration, world: World,
                   names: Collection[str]) -> Conflict | None:
     """Return the colocation conflict that keeps one of these resources down, or None."""
-    places = _serving_nodes(configuration, world)
+    nodes_by_resource = _serving_nodes(configuration, world)
     resources = configuration.resources
     for name in sorted(names):
-        needed = sorted((required for required in resources[name].colocated if required in places),
+        needed = sorted((required for required in resources[name].colocated
+                         if required in nodes_by_resource),
                         key=list(resources).index)
         for first, second in combinations(needed, 2):
             independent = first not in resources[second].colocated \
                 and second not in resources[first].colocated
-            if independent and not places[first] & places[second]:
+            if independent and not nodes_by_resource[first] & nodes_by_resource[second]:
                 labels = [(PROMOTED_PREFIX if resources[required].promoted_max else "")
                           + resources[required].top for required in (first, second)]
-                hosts = [" and ".join(sorted(places[required])) for required in (first, second)]
+                hosts = [" and ".join(sorted(nodes_by_resource[required]))
+                         for required in (first, second)]
                 return Conflict(f"{name} must run with {labels[0]}, which runs on {hosts[0]}, and "
                                 f"with {labels[1]}, which runs on {hosts[1]}", *labels)
     return None
 
 
 def yields_to(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> str:
-    """Return the resource that keeps all these resources down by design, or "".
+    """Return the rival resource that keeps all these resources down by design, or "".
 
-    This is the case if they must never share a node with that resource, and it occupies every node
-    that they could use.
+    A resource is their rival if a constraint forbids them to share a node with it, and it runs on
+    every node that they could use.
     """
-    places = _serving_nodes(configuration, world)
-    broken = {(configuration.resource(name).top, node) for name, node in world.no_start}
-    reasons = set()
+    nodes_by_resource = _serving_nodes(configuration, world)
+    failing_starts = {(configuration.resource(name).top, node) for name, node in world.no_start}
+    rivals = set()
     for name in names:
         resource = configuration.resources[name]
         allowed = {node for node in world.reached() if configuration.may_run(resource, node)
-                   and (resource.top, node) not in broken}
+                   and (resource.top, node) not in failing_starts}
         avoided = [constraint.get("with-rsc", "") for constraint in configuration.model.elements(
             "rsc_colocation") if constraint.get("rsc") in (name, resource.top)
             and score(constraint.get("score", "")) == -INFINITY]
-        reasons.add(next((rival for rival in avoided if allowed <= set().union(*(
-            places.get(candidate.name, set()) for candidate in configuration.resources.values()
+        rivals.add(next((rival for rival in avoided if allowed <= set().union(*(
+            nodes_by_resource.get(candidate.name, set())
+            for candidate in configuration.resources.values()
             if rival in (candidate.name, candidate.top)))), ""))
-    return reasons.pop() if len(reasons) == 1 else ""
+    return rivals.pop() if len(rivals) == 1 else ""
 
 
 def _serving_nodes(configuration: ProvedConfiguration, world: World) -> dict[str, set[str]]:

@@ -15,7 +15,7 @@ from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
 from mailha.prove.reasons import PROMOTED_PREFIX
 
-IDEAL = "fence_apc"
+RELIABLE_FENCE_AGENT = "fence_apc"
 """The agent for a simulated extra device: a power strip, which keeps working when the nodes lose
 power.
 """
@@ -38,11 +38,11 @@ def candidates(configuration: ProvedConfiguration, cause: str, conflict: tuple[s
 
     conflict: two resources that need to run on the same node.
     """
-    tied = [_colocate(*conflict), _colocate(*reversed(conflict))] if conflict else []
+    colocations = [_colocate(*conflict), _colocate(*reversed(conflict))] if conflict else []
     fencing = _FENCING if configuration.fencing else _FENCING._replace(
         text=f"working fencing: {configuration.fencing_option}=true and a device for each node")
-    return [*tied, *(fencing if change is _FENCING else change
-                     for change in _CHANGES.get(cause.partition(":")[0], ()))]
+    return [*colocations, *(fencing if change is _FENCING else change
+                            for change in _REMEDIES_BY_CAUSE.get(cause.partition(":")[0], ()))]
 
 
 def fallback(configuration: ProvedConfiguration, cause: str) -> str:
@@ -79,20 +79,20 @@ def _set_default(name: str, value: str) -> Callable[[Element, Sequence[Fault]], 
         attributes.set("id", attributes.get("id", "prove-defaults"))
         for pair in [nvpair for nvpair in attributes if nvpair.get("name") == name]:
             attributes.remove(pair)
-        _pair(attributes, name, value)
+        _add_nvpair(attributes, name, value)
         return True
     return apply
 
 
 def _set_stickiness(stickiness: str) -> Callable[[Element, Sequence[Fault]], bool]:
-    """Return the change that sets the stickiness, unless that would override a colocation."""
+    """Return the change that sets the stickiness, unless it would outweigh a finite colocation."""
     def apply(cib: Element, injected: Sequence[Fault]) -> bool:
         groups = {group.get("id"): len(group.findall("primitive")) for group in cib.iter("group")}
         for colocation in cib.iter("rsc_colocation"):
             # The stickiness of all members of a group adds up.
-            held = score(stickiness) * groups.get(colocation.get("rsc"), 1)
-            pull = score(colocation.get("score", "INFINITY"))
-            if pull < INFINITY and 0 < pull <= held:
+            total_stickiness = score(stickiness) * groups.get(colocation.get("rsc"), 1)
+            colocation_score = score(colocation.get("score", "INFINITY"))
+            if colocation_score < INFINITY and 0 < colocation_score <= total_stickiness:
                 return False
         return _set_default("resource-stickiness", stickiness)(cib, injected)
     return apply
@@ -107,7 +107,7 @@ def _lower_preferences(cib: Element, injected: Sequence[Fault]) -> bool:
     return bool(preferences)
 
 
-def _fence(cib: Element, injected: Sequence[Fault]) -> bool:
+def _add_working_fencing(cib: Element, injected: Sequence[Fault]) -> bool:
     """Enable fencing, with an extra device that always works."""
     configuration = _child(cib, "configuration")
     properties = _child(_child(configuration, "crm_config"), "cluster_property_set")
@@ -118,9 +118,10 @@ def _fence(cib: Element, injected: Sequence[Fault]) -> bool:
     for primitive in cib.iter("primitive"):
         method = method_of(primitive.get("type", ""))
         if primitive.get("class") == "stonith" and (method.unproven or method.kind == STORAGE):
-            primitive.set("type", IDEAL)
+            primitive.set("type", RELIABLE_FENCE_AGENT)
     device = ElementTree.SubElement(_child(configuration, "resources"), "primitive",
-                                    {"id": "prove-device", "class": "stonith", "type": IDEAL})
+                                    {"id": "prove-device", "class": "stonith",
+                                     "type": RELIABLE_FENCE_AGENT})
     ElementTree.SubElement(device, "meta_attributes", id="prove-device-meta")
     for node in configuration.findall("nodes/node"):       # needed in an opt-in cluster
         ElementTree.SubElement(_child(configuration, "constraints"), "rsc_location", {
@@ -134,11 +135,11 @@ def _fence(cib: Element, injected: Sequence[Fault]) -> bool:
     return True
 
 
-def _cut_power(cib: Element, injected: Sequence[Fault]) -> bool:
+def _add_power_fencing(cib: Element, injected: Sequence[Fault]) -> bool:
     """Add a device that cuts the power, if an existing device only cuts off the disks."""
     return any(primitive.get("class") == "stonith"
                and method_of(primitive.get("type", "")).kind == STORAGE
-               for primitive in cib.iter("primitive")) and _fence(cib, injected)
+               for primitive in cib.iter("primitive")) and _add_working_fencing(cib, injected)
 
 
 def _follow_promoted(cib: Element, injected: Sequence[Fault]) -> bool:
@@ -161,9 +162,10 @@ def _follow_promoted(cib: Element, injected: Sequence[Fault]) -> bool:
 
 def _follow_drbd(cib: Element, clones: Collection[str | None]) -> bool:
     """Colocate each DRBD mount with the promoted instance, and start it after the promotion."""
-    mirrors = [str(clone.get("id")) for tag in ("clone", "master") for clone in cib.iter(tag)
-               if clone.get("id") in clones and clone.find("primitive[@type='drbd']") is not None]
-    if len(mirrors) != 1:
+    drbd_clones = [str(clone.get("id")) for tag in ("clone", "master") for clone in cib.iter(tag)
+                   if clone.get("id") in clones
+                   and clone.find("primitive[@type='drbd']") is not None]
+    if len(drbd_clones) != 1:
         return False        # the configuration does not show which DRBD a mount uses
     groups = {member.get("id"): group.get("id") for group in cib.iter("group") for member in group}
     mounted = {str(groups.get(primitive.get("id"), primitive.get("id")))
@@ -172,8 +174,8 @@ def _follow_drbd(cib: Element, clones: Collection[str | None]) -> bool:
                if pair.get("value", "").startswith("/dev/drbd")}
     constraints = _child(_child(cib, "configuration"), "constraints")
     missing = [(tag, required) for top in mounted for tag, required in (
-        ("rsc_colocation", {"rsc": top, "with-rsc": mirrors[0], "with-rsc-role": "Master"}),
-        ("rsc_order", {"first": mirrors[0], "first-action": "promote", "then": top,
+        ("rsc_colocation", {"rsc": top, "with-rsc": drbd_clones[0], "with-rsc-role": "Master"}),
+        ("rsc_order", {"first": drbd_clones[0], "first-action": "promote", "then": top,
                        "then-action": "start"}))
                if not any(required.items() <= constraint.attrib.items()
                           for constraint in constraints.iter(tag))]
@@ -235,15 +237,15 @@ def _enable_in_clones(name: str) -> Callable[[Element, Sequence[Fault]], bool]:
 def _prefer_ping(cib: Element, injected: Sequence[Fault]) -> bool:
     """Replace each ban of nodes whose ping fails with a preference for nodes whose ping works.
 
-    A weaker ban would not help, because no resource runs on a node with a negative score.
+    A smaller negative score would not help: no resource runs on a node whose score is negative.
     """
     changed = False
     for rule in cib.iter("rule"):
         names = {expression.get("attribute", "") for expression in rule.iter("expression")}
-        if rule.get("score", "").lower() in ("-infinity", "-inf") and names & _pings(cib):
+        if rule.get("score", "").lower() in ("-infinity", "-inf") and names & _ping_attributes(cib):
             for condition in list(rule):
                 rule.remove(condition)
-            name = min(names & _pings(cib))
+            name = min(names & _ping_attributes(cib))
             ElementTree.SubElement(rule, "expression", id=f"{rule.get('id')}-unknown",
                                    attribute=name, operation="not_defined")
             ElementTree.SubElement(rule, "expression", id=f"{rule.get('id')}-answers",
@@ -254,7 +256,7 @@ def _prefer_ping(cib: Element, injected: Sequence[Fault]) -> bool:
     return changed
 
 
-def _pings(cib: Element) -> set[str]:
+def _ping_attributes(cib: Element) -> set[str]:
     """Return the node attributes that ping agents set."""
     return {next((pair.get("value", "") for pair in primitive.iter("nvpair")
                   if pair.get("name") == "name"), agent_traits.PINGD)
@@ -267,26 +269,29 @@ def _child(element: Element, tag: str) -> Element:
     return ElementTree.SubElement(element, tag) if child is None else child
 
 
-def _pair(attributes: Element, name: str, value: str) -> None:
+def _add_nvpair(attributes: Element, name: str, value: str) -> None:
     ElementTree.SubElement(attributes, "nvpair", id=f"prove-{name}", name=name, value=value)
 
 
-_FENCING = Remedy("a fence device for each node that really powers it off", _fence)
-_POWER = Remedy("a fence device that cuts the power, such as a BMC or a power strip: the current "
-                "device only cuts off the disks, and the node keeps running", _cut_power)
-_PRIMARY = Remedy("a colocation with the promoted instance, and an order that first promotes it: "
-                  "'with Promoted CLONE' and 'promote CLONE then start' in pcs, 'CLONE:Promoted' "
-                  "and 'CLONE:promote RESOURCE:start' in crmsh", _follow_promoted)
-_REQUIRED = Remedy("remove requires=nothing or requires=quorum, so that the resource waits until "
-                   "the other node is fenced", _require_fencing)
+_FENCING = Remedy("a fence device for each node that really powers it off", _add_working_fencing)
+_POWER_FENCING = Remedy(
+    "a fence device that cuts the power, such as a BMC or a power strip: the current "
+    "device only cuts off the disks, and the node keeps running", _add_power_fencing)
+_FOLLOW_PROMOTED = Remedy(
+    "a colocation with the promoted instance, and an order that first promotes it: "
+    "'with Promoted CLONE' and 'promote CLONE then start' in pcs, 'CLONE:Promoted' "
+    "and 'CLONE:promote RESOURCE:start' in crmsh", _follow_promoted)
+_WAIT_FOR_FENCING = Remedy(
+    "remove requires=nothing or requires=quorum, so that the resource waits until "
+    "the other node is fenced", _require_fencing)
 _SECOND_DEVICE = Remedy("a second way to fence each node, such as a power strip or a watchdog "
-                        "(SBD with a shared disk or a quorum device)", _fence)
+                        "(SBD with a shared disk or a quorum device)", _add_working_fencing)
 _MONITOR = Remedy("a monitor operation, such as 'op monitor interval=30s'; a promotable resource "
                   "needs a second one with role=Promoted and a different interval", _add_monitor)
 _FAILURE_TIMEOUT = Remedy("failure-timeout=10min in rsc_defaults",
                           _set_default("failure-timeout", "10min"))
-_PREFERRED = Remedy("prefer the nodes whose ping works instead of banning the others: "
-                    "'rule 10000: not_defined pingd or pingd gt 0'", _prefer_ping)
+_PREFER_WORKING_PING = Remedy("prefer the nodes whose ping works instead of banning the others: "
+                              "'rule 10000: not_defined pingd or pingd gt 0'", _prefer_ping)
 
 _INTERLEAVED = Remedy("interleave=true for its clones", _enable_in_clones("interleave"))
 _NOTIFIED = Remedy("notify=true for its clone", _enable_in_clones("notify"))
@@ -299,15 +304,15 @@ _IGNORE_STOP = Remedy("on-fail=ignore for its stop operation", _ignore_failed_st
 _LOWER_PREFERENCE = Remedy("a score below the resource-stickiness in the location constraint that "
                            "prefers a node", _lower_preferences)
 
-_CHANGES: dict[str, Sequence[Remedy]] = {
-    verdict.DOUBLED: (_REQUIRED, _POWER, _FENCING),
+_REMEDIES_BY_CAUSE: dict[str, Sequence[Remedy]] = {
+    verdict.DOUBLED: (_WAIT_FOR_FENCING, _POWER_FENCING, _FENCING),
     verdict.UNFENCED: (_SECOND_DEVICE,),
     verdict.HOSTAGE: (_SECOND_DEVICE,),
     verdict.UNWATCHED: (_MONITOR,),
     verdict.COLLATERAL: (_IGNORE_STOP,),
     verdict.RESTARTS: (_INTERLEAVED,),
-    verdict.NEVER: (_NOTIFIED, _PRIMARY, _FENCING),
-    verdict.AWAY: (_FAILURE_TIMEOUT, _PREFERRED, _PRIMARY, _FENCING),
+    verdict.NEVER: (_NOTIFIED, _FOLLOW_PROMOTED, _FENCING),
+    verdict.AWAY: (_FAILURE_TIMEOUT, _PREFER_WORKING_PING, _FOLLOW_PROMOTED, _FENCING),
     verdict.FAILBACK: (*_STICKY, _LOWER_PREFERENCE, _INFINITELY_STICKY)}
 
 _FALLBACKS = {

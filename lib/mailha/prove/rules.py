@@ -25,7 +25,7 @@ def check(configuration: ProvedConfiguration, start: World, ignored: Sequence[st
         yield Hazard(SERVICE, IGNORED, f"Pacemaker ignores {text}",
                      "correct it; 'crm_verify -V -x FILE' shows it, too", about=frozenset(
                          configuration.resources.keys() & set(re.findall(r"[\w.-]+", text))))
-    yield from _active_twice(configuration, start)
+    yield from _find_active_twice(configuration, start)
     yield from missing_constraints.check(configuration)
     if configuration.fencing:
         yield from fence_devices.check(configuration)
@@ -47,7 +47,7 @@ def _clear_command(resource: str) -> str:
     return f'"crm_resource --clear --resource {shlex.quote(resource)}"'
 
 
-def _active_twice(configuration: ProvedConfiguration, start: World) -> Iterator[Hazard]:
+def _find_active_twice(configuration: ProvedConfiguration, start: World) -> Iterator[Hazard]:
     """Find disks and addresses that are active on two nodes in the healthy cluster."""
     by_subject: dict[str, list[DoubleStart]] = {}
     for double in start.doubled_at_start:

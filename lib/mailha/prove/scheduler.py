@@ -26,15 +26,18 @@ from mailha.prove.reading import MEMORY, ToolsMissing
 TIMEOUT = 60.0
 """The timeout in seconds for one scheduler run. The slowest observed run took 1 s."""
 
-FENCING, LEAVING = "stonith", "do_shutdown"
-"""The operations in a graph that fence a node, and that shut its cluster services down."""
+FENCING = "stonith"
+"""The operation in a graph that fences a node."""
 
-_NOT_DIGESTED = frozenset(("id", "crm_feature_set", "op-digest", "on_node", "on_node_uuid",
-                           "pcmk_external_ip"))
+LEAVING = "do_shutdown"
+"""The operation in a graph that shuts down the cluster services of a node."""
 
-_ENTITIES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\t": "&#9;",
-                           "\n": "&#10;", "\r": "&#13;"})
-_SPECIAL = re.compile(r"[&<>\"\t\n\r]")
+_EXCLUDED_FROM_DIGEST = frozenset(("id", "crm_feature_set", "op-digest", "on_node", "on_node_uuid",
+                                   "pcmk_external_ip"))
+
+_XML_ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\t": "&#9;",
+                              "\n": "&#10;", "\r": "&#13;"})
+_NEEDS_ESCAPING = re.compile(r"[&<>\"\t\n\r]")
 
 
 class SchedulerFailed(errors.Failed):
@@ -51,8 +54,10 @@ class PlannedAction(NamedTuple):
     resource: the resource's id in the history, or "" for an action on a node.
     interval: the operation's interval in milliseconds.
     expected: the exit code that Pacemaker expects from a monitor.
-    digest: the digest of the parameters. If it is missing from the history, Pacemaker treats the
-        resource as changed and restarts it.
+    pseudo: True if the action only orders other actions and executes nothing.
+    details: the action's attributes in the graph.
+    digest: the digest of the parameters. It must go into the history; otherwise Pacemaker treats
+        the resource as changed and restarts it.
     """
 
     operation: str
@@ -149,7 +154,7 @@ class Scheduler:
 
 @contextmanager
 def _in_memory(cib: bytes) -> Iterator[str]:
-    """Yield the path of an in-memory file with the CIB. Its passwords vanish with the process."""
+    """Yield the path of an in-memory file with the CIB, so that no password reaches the disk."""
     with open(os.memfd_create("cib"), "w+b") as file:
         file.write(cib)
         file.flush()
@@ -193,10 +198,10 @@ def parse(xml: bytes) -> Graph:
 def digest(values: Mapping[str, str]) -> str:
     """Return the op-digest that Pacemaker would write into the history for these attributes."""
     kept = {name: value for name, value in values.items()
-            if not name.startswith("CRM_meta_") and name not in _NOT_DIGESTED}
+            if not name.startswith("CRM_meta_") and name not in _EXCLUDED_FROM_DIGEST}
     if values.get("CRM_meta_interval", "0") != "0" and "CRM_meta_timeout" in values:
         kept["CRM_meta_timeout"] = values["CRM_meta_timeout"]
-    if _SPECIAL.search("".join(kept.values())):
-        kept = {name: value.translate(_ENTITIES) for name, value in kept.items()}
+    if _NEEDS_ESCAPING.search("".join(kept.values())):
+        kept = {name: value.translate(_XML_ESCAPES) for name, value in kept.items()}
     inner = "".join(f' {name}="{value}"' for name, value in sorted(kept.items()))
     return hashlib.md5(f" <parameters{inner}/>\n".encode(), usedforsecurity=False).hexdigest()

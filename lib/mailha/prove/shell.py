@@ -24,19 +24,26 @@ _VARIABLE = r"""
 _PIECE = re.compile(
     r"""\\(?P<escaped>.) | '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\.)*)" |"""
     + _VARIABLE + r"""| (?P<plain>\$|[^\s\0-\x1f;&|()<>'"\\$`]+)""", re.VERBOSE | re.DOTALL)
-_INSIDE = re.compile(
+_PIECE_IN_QUOTES = re.compile(
     r"""\\(?P<escaped>[$`"\\\n]) |""" + _VARIABLE + r"""| (?P<plain>\\|\$|[^\\$`]+)""",
     re.VERBOSE | re.DOTALL)
 _LINE_END = re.compile(r"[ \t]*(#.*)?\n")
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL)
 
 _LOOPS = ("for", "while", "until", "select")
-_STRUCTURE = ("if", "then", "else", "elif", "fi", "do", "done", "{", "}", "!", "while", "until",
-              "time", "function", "export", "local", "readonly", "sudo", "env", "exec", "command")
+_SKIPPED_WORDS = ("if", "then", "else", "elif", "fi", "do", "done", "{", "}", "!", "while", "until",
+                  "time", "function", "export", "local", "readonly", "sudo", "env", "exec",
+                  "command")
 """Words in front of a command that the parser skips."""
 
-_MAX_COMMANDS, _MAX_DEPTH, _MAX_LENGTH = 10000, 50, 1 << 16
-"""Limits: commands in a script, nesting levels of functions and loops, characters in a word."""
+_MAX_COMMANDS = 10000
+"""The maximum number of commands that a script may run."""
+
+_MAX_DEPTH = 50
+"""The maximum nesting of functions and loops."""
+
+_MAX_LENGTH = 1 << 16
+"""The maximum number of characters in an expanded word."""
 
 _MAX_WORDS = 20 * _MAX_COMMANDS
 
@@ -44,7 +51,7 @@ UNKNOWN = "\0"
 """The marker before and after the name of a value that only a running shell could compute."""
 
 
-_VARIABLES = re.compile(rf"(?:[^{UNKNOWN}]|{UNKNOWN}\$[A-Za-z_]\w*{UNKNOWN})*")
+_ONLY_VARIABLES_UNKNOWN = re.compile(rf"(?:[^{UNKNOWN}]|{UNKNOWN}\$[A-Za-z_]\w*{UNKNOWN})*")
 """Matches a word whose only unknown parts are variables."""
 
 
@@ -64,7 +71,7 @@ class Command(NamedTuple):
         Raises errors.Failed for a word that depends on the output of another command.
         """
         for word in self.words:
-            if UNKNOWN in word and not _VARIABLES.fullmatch(word):
+            if UNKNOWN in word and not _ONLY_VARIABLES_UNKNOWN.fullmatch(word):
                 raise errors.Failed(f"line {self.line}: the value of {word.split(UNKNOWN)[1]} is "
                                     "not in the script",
                                     remedy="put the value into a copy of the script")
@@ -93,40 +100,40 @@ def commands(script: str) -> list[Command]:
     if len(tokens) > _MAX_WORDS:
         raise errors.Failed(f"line {tokens[-1].line}: the script has more than {_MAX_WORDS} words")
     reader = _Reader()
-    reader.follow(tokens)
+    reader.interpret(tokens)
     return reader.commands
 
 
 def _tokens(script: str) -> Iterator[_Token]:
     """Yield the words and operators of a script, without redirections and their targets."""
-    position, line, document = 0, 1, ""
+    position, line, redirection = 0, 1, ""
     redirected = False
-    pending: list[tuple[str, int]] = []
+    pending_here_documents: list[tuple[str, int]] = []
     while position < len(script):
-        rest = re.compile(r"(?:[ \t\r]|\\\n)*(?:\#[^\n]*)?").match(script, position)
-        assert rest is not None
-        line += rest[0].count("\n")
-        position = rest.end()
+        blank = re.compile(r"(?:[ \t\r]|\\\n)*(?:\#[^\n]*)?").match(script, position)
+        assert blank is not None
+        line += blank[0].count("\n")
+        position = blank.end()
         operator = _REDIRECTION.match(script, position) or _SEPARATOR.match(script, position)
         if position >= len(script):
             return
         if operator:
             position = operator.end()
             redirected = operator.re is _REDIRECTION
-            document = operator[1] or "" if redirected else ""
+            redirection = operator[1] or "" if redirected else ""
             if redirected:
                 continue
             yield _Token(operator[0], line, operator=True)
             if operator[0] == "\n":
                 line += 1
-                for delimiter, first_line in pending:
+                for delimiter, first_line in pending_here_documents:
                     end = re.compile(rf"^\t*{re.escape(delimiter)}$", re.MULTILINE).search(
                         script, position)
                     body = script[position:end.start() if end else len(script)]
                     position = end.end() if end else len(script)
                     line += body.count("\n")
                     yield _Token("", first_line, body=body)
-                pending = []
+                pending_here_documents = []
             continue
         start = position
         while piece := _PIECE.match(script, position):
@@ -142,8 +149,8 @@ def _tokens(script: str) -> Iterator[_Token]:
                                 remedy="end the line with the backslash")
         if not redirected:
             yield _Token(script[start:position], line)
-        elif document in ("<<", "<<-"):
-            pending.append((script[start:position].strip("'\"\\"), line))
+        elif redirection in ("<<", "<<-"):
+            pending_here_documents.append((script[start:position].strip("'\"\\"), line))
         redirected = False
         line += script.count("\n", start, position)
 
@@ -159,9 +166,9 @@ class _Reader:
         self._variables: dict[str, str] = {}
         self._functions: dict[str, list[_Token]] = {}
         self._arguments: list[str] = []
-        self._depth = self._nesting = self._steps = self._line = 0
+        self._call_depth = self._nesting = self._command_count = self._line = 0
 
-    def follow(self, tokens: list[_Token]) -> None:
+    def interpret(self, tokens: list[_Token]) -> None:
         """Collect the commands in these tokens."""
         if self._nesting > _MAX_DEPTH and tokens:
             raise errors.Failed(f"line {tokens[0].line}: the script never ends, or has more than "
@@ -173,7 +180,7 @@ class _Reader:
                         if tokens[number].operator),
                        len(tokens))
             words = tokens[position:end]
-            while words and words[0].text in _STRUCTURE:
+            while words and words[0].text in _SKIPPED_WORDS:
                 words = words[1:]
             if words and words[0].text == "for" and len(words) > 1:
                 position = self._loop(words, tokens, end)
@@ -195,64 +202,64 @@ class _Reader:
         self._nesting -= 1
 
     def _loop(self, words: list[_Token], tokens: list[_Token], position: int) -> int:
-        """Follow a loop once for each value, and return the position of its end.
+        """Interpret a loop's body once for each value, and return the position of the loop's end.
 
         position: the position just after the loop's header.
         """
-        done = _find_end(tokens, position, _LOOPS, "done")
+        end = _find_end(tokens, position, _LOOPS, "done")
         values = [value for word in words[3:] for value in self._expand(word.text)]
         for value in values or [f"{UNKNOWN}${words[1].text}{UNKNOWN}"]:
             self._variables[words[1].text] = value
-            self.follow(tokens[position:done])
-        return done
+            self.interpret(tokens[position:end])
+        return end
 
     def _case(self, word: str, tokens: list[_Token], position: int) -> int:
-        """Follow the matching branch of a "case", and return the position of its end.
+        """Interpret the matching branch of a "case", and return the position of its "esac".
 
-        If the value is unknown, follow every branch.
+        If the value is unknown, interpret every branch.
         """
-        done = _find_end(tokens, position, ("case",), "esac")
+        end = _find_end(tokens, position, ("case",), "esac")
         value = "".join(self._expand(word))
-        while position < done:
-            bracket = next((number for number in range(position, done)
+        while position < end:
+            bracket = next((number for number in range(position, end)
                             if tokens[number].text == ")"),
-                           done)
-            last = next((number for number in range(bracket, done)
-                         if tokens[number].text == ";;"), done)
+                           end)
+            last = next((number for number in range(bracket, end)
+                         if tokens[number].text == ";;"), end)
             patterns = ["".join(self._expand(token.text)) for token in tokens[position:bracket]
                         if not token.operator]
             matches = any(fnmatch.fnmatchcase(value, pattern) for pattern in patterns)
             if matches or UNKNOWN in value:
-                self.follow(tokens[bracket + 1:last])
+                self.interpret(tokens[bracket + 1:last])
             if matches:
                 break
             position = last + 1
-        return done
+        return end
 
     def _command(self, words: list[_Token]) -> None:
-        """Record a command, follow a function call, or assign variables."""
+        """Record a command, interpret a function call, or assign variables."""
         assigned = {}
-        self._steps += bool(words)
-        if self._steps > _MAX_COMMANDS:
+        self._command_count += bool(words)
+        if self._command_count > _MAX_COMMANDS:
             raise errors.Failed(f"line {words[0].line}: the script never ends, or runs more "
                                 f"than {_MAX_COMMANDS} commands")
         while words and (assignment := _ASSIGNMENT.fullmatch(words[0].text)):
             assigned[assignment[1]] = " ".join(self._expand(assignment[2]))
             words = words[1:]
         if not words:
-            # If the value is the output of a command, the variable's name stands in for it.
+            # If the value is unknown, such as a command's output, use the variable's name instead.
             self._variables.update({name: value if UNKNOWN not in value
                                     else f"{UNKNOWN}${name}{UNKNOWN}"
                                     for name, value in assigned.items()})
             return
-        if not self._depth:
+        if not self._call_depth:
             self._line = words[0].line
         values = [value for word in words for value in self._expand(word.text)]
         if values and values[0] in self._functions:
             outer, self._arguments = self._arguments, values[1:]
-            self._depth += 1
-            self.follow(self._functions[values[0]])
-            self._depth -= 1
+            self._call_depth += 1
+            self.interpret(self._functions[values[0]])
+            self._call_depth -= 1
             self._arguments = outer
         elif values:
             self.commands.append(Command(values, self._line))
@@ -264,7 +271,7 @@ class _Reader:
         result, split = "", False
         for piece in _PIECE.finditer(word):
             if piece["double"] is not None:
-                result += "".join(map(self._value, _INSIDE.finditer(piece["double"])))
+                result += "".join(map(self._value, _PIECE_IN_QUOTES.finditer(piece["double"])))
             elif piece["single"] is not None:
                 result += piece["single"]
             else:
@@ -302,7 +309,7 @@ def _find_end(tokens: list[_Token], position: int, begin: tuple[str, ...], end: 
     """Return the position of the keyword that closes the block that is open at this position."""
     depth = 1
     for number in range(position, len(tokens)):
-        if tokens[number - 1].operator or tokens[number - 1].text in _STRUCTURE:
+        if tokens[number - 1].operator or tokens[number - 1].text in _SKIPPED_WORDS:
             depth += (tokens[number].text in begin) - (tokens[number].text == end)
         if not depth:
             return number

@@ -17,12 +17,12 @@ from mailha.prove.world import (COUNT, DONE, DOWN, MEMBER, PROMOTED, REMOTE, STA
 MAX_REPEATS = 3
 """How often a cluster may return to the same state before it counts as looping."""
 
-_ORDER = {"start": 0, "promote": 0, "migrate_from": 0, "demote": 2, "stop": 3, FENCING: 4}
-"""The priority among the actions that are ready. Starts come first, so that the simulation uses the
-worst order that the graph allows.
+_ACTION_RANKS = {"start": 0, "promote": 0, "migrate_from": 0, "demote": 2, "stop": 3, FENCING: 4}
+"""The order in which ready actions run, the lowest first. Starts run before stops and fencing,
+because that is the most dangerous order that the graph allows.
 """
 
-_NOTHING_TO_DO = ("notify", "lrm_delete", "delete", "maintenance_nodes", "lrm_refresh")
+_IGNORED_OPERATIONS = ("notify", "lrm_delete", "delete", "maintenance_nodes", "lrm_refresh")
 
 NOT_RUNNING, RUNNING_PROMOTED, FAILED = 7, 8, 1
 
@@ -33,16 +33,16 @@ class Simulation:
     """Simulates one configuration.
 
     scheduler: plans the actions; several simulations may share its cache.
-    clears_failures: True if a failure is cleared once the resource is running again. This does not
-        affect the result of the next fault, but may affect the result of a third fault.
+    clears_failures: True to clear a failure once the resource runs again, so that more scheduler
+        results come from the cache. This is exact for up to two faults, but not for a third.
     """
 
     def __init__(self, configuration: ProvedConfiguration, scheduler: Scheduler) -> None:
         self.configuration = configuration
         self._scheduler = scheduler
         self.clears_failures = True
-        self._mirrors = {resource.name for resource in configuration.resources.values()
-                         if resource.kind == "drbd" and resource.promoted_max}
+        self._drbd_resources = {resource.name for resource in configuration.resources.values()
+                                if resource.kind == "drbd" and resource.promoted_max}
 
     def run_until_idle(self, world: World, *, interrupted: bool = False) -> bool:
         """Execute Pacemaker's actions until the cluster is idle. Return True if interrupted.
@@ -71,23 +71,25 @@ class Simulation:
             if graph.is_idle:
                 return False
             before = {node: dict(attributes) for node, attributes in world.attributes.items()}
-            done = self._execute_graph(graph, world, interrupted=interrupted)
-            if done is None:
+            completed = self._execute_graph(graph, world, interrupted=interrupted)
+            if completed is None:
                 return True
-            # When the last member has left, continue from the view of the nodes that were cut off.
-            if done and self._is_final(graph, world, before) and not self._has_lost_quorum(world) \
+            # If no member is left but a cut-off node still runs, loop again to take that node's
+            # view.
+            if completed and self._is_final(graph, world,
+                                            before) and not self._has_lost_quorum(world) \
                     and (world.members() or not any(world.powered.values())):
                 return False
 
     def _has_lost_quorum(self, world: World) -> bool:
-        """Return True if a cluster with a witness or SBD has just lost its quorum."""
+        """Return True if a cluster with a quorum device or SBD has just lost its quorum."""
         configuration = self.configuration
         return bool(configuration.quorum.device_votes or configuration.watchdog_nodes
                     or configuration.sbd_disks) \
             and world.had_quorum and not has_quorum(configuration, world)
 
     def _threshold(self, failure: str) -> int:
-        """Return how many such failures ban the resource from the node, or 0 if none do."""
+        """Return the migration-threshold for a failure ("RESOURCE#OPERATION"), or 0 if unset."""
         return self.configuration.resource(failure.partition("#")[0]).threshold
 
     def _banning_failures(self, world: World) -> frozenset[Place]:
@@ -96,9 +98,10 @@ class Simulation:
                          if 0 < self._threshold(place[0]) <= count)
 
     def _skip_repeated_failures(self, world: World, before: dict[Place, int]) -> bool:
-        """Return True if a loop will end at the migration-threshold, and skip to its last round.
+        """Shorten a loop of repeated failures that will end at the migration-threshold.
 
-        Each skipped round would be a scheduler run with the same result.
+        Raise each growing fail count to just below its threshold, because the rounds in between
+        would all have the same result. Return False if no count is growing, so the loop is endless.
 
         before: the fail counts in the previous round.
         """
@@ -111,9 +114,9 @@ class Simulation:
     def _is_final(self, graph: Graph, world: World, before: dict[str, dict[str, str]]) -> bool:
         """Return True if Pacemaker would not run the scheduler again after this complete graph.
 
-        Pacemaker's controller runs it again when a remote node is back, and when a node attribute
-        has changed, which any action on a promotable resource can cause. Another run is also needed
-        to start the monitors that an earlier failure prevented.
+        Pacemaker's controller runs the scheduler again when a remote node is back, and when a node
+        attribute has changed. Any action on a promotable resource may change one. A further run is
+        also needed to start monitors that an earlier failure kept from starting.
 
         before: the node attributes at the last run.
         """
@@ -132,7 +135,7 @@ class Simulation:
         A failed action aborts the graph, because Pacemaker then runs the scheduler again. Failed
         fencing blocks only the actions that wait for it; the others run before the next attempt.
         """
-        waiting, undone = list(graph.waiting), len(graph.actions)
+        waiting, remaining = list(graph.waiting), len(graph.actions)
         ready = [(self._rank(graph.actions[index]), index)
                  for index, count in enumerate(waiting) if not count]
         heapq.heapify(ready)
@@ -146,7 +149,7 @@ class Simulation:
                 if action.operation != FENCING:
                     return False
                 continue
-            undone -= 1
+            remaining -= 1
             if interrupted and action.operation == "start" and action.resource \
                     and not self._resource(action).internal and not self._resource(action).cloned:
                 return None
@@ -154,7 +157,7 @@ class Simulation:
                 waiting[follower] -= 1
                 if not waiting[follower]:
                     heapq.heappush(ready, (self._rank(graph.actions[follower]), follower))
-        return not undone
+        return not remaining
 
     def _resource(self, action: PlannedAction) -> SimulatedResource:
         return self.configuration.resource(action.resource)
@@ -163,10 +166,10 @@ class Simulation:
         """Return the priority of an action among those that are ready; the lowest runs first."""
         if action.pseudo:
             return -1
-        if action.operation == "start" and action.resource in self._mirrors \
-                and self._resource(action).colocated & self._mirrors:
-            return len(_ORDER)      # waits for the DRBD below it
-        return _ORDER.get(action.operation, 1)
+        if action.operation == "start" and action.resource in self._drbd_resources \
+                and self._resource(action).colocated & self._drbd_resources:
+            return len(_ACTION_RANKS)      # waits for the DRBD below it
+        return _ACTION_RANKS.get(action.operation, 1)
 
     def _execute(self, world: World, action: PlannedAction) -> bool:
         """Execute an action. Return True if it succeeded."""
@@ -184,7 +187,7 @@ class Simulation:
             if history:
                 world.history[action.resource, node] = history._replace(failure=None)
             return True
-        if not action.resource or action.operation in _NOTHING_TO_DO:
+        if not action.resource or action.operation in _IGNORED_OPERATIONS:
             return True
         place = action.resource, node
         if action.operation == "cancel":
@@ -194,13 +197,13 @@ class Simulation:
                 monitor for monitor in history.monitors if monitor.interval != action.interval))
             return True
         code, status = self._run_agent(world, action)
-        return self._record(world, action, code, status)
+        return self._record_result(world, action, code, status)
 
     def _fence(self, world: World, action: PlannedAction) -> bool:
         """Simulate the fencing or unfencing of a node. Return True if it reports success."""
         node = action.node
         if action.details.get("CRM_meta_stonith_action") == "on":
-            # Unfencing gives the node access to its storage again.
+            # Unfencing gives the node access to its storage again. Pacemaker notes that here.
             world.attributes[node]["#node-unfenced"] = str(world.now)
             return True
         result = fencing.attempt(self.configuration, world, node)
@@ -223,7 +226,7 @@ class Simulation:
         world.reset_view(node, DOWN)
         return True
 
-    def _record(self, world: World, action: PlannedAction, code: int, status: int) -> bool:
+    def _record_result(self, world: World, action: PlannedAction, code: int, status: int) -> bool:
         """Add the result of an operation to the history. Return True if it was the expected one."""
         place = action.resource, action.node
         operation = Operation(action.operation, action.interval, code, status, action.expected,
@@ -257,7 +260,7 @@ class Simulation:
         if action.operation == "migrate_to":
             world.active.pop(place, None)       # active on no node during the migration
         elif action.operation in ("start", "migrate_from"):
-            if place in world.no_start or self._refuses(world, resource, action.node):
+            if place in world.no_start or self._refuses_to_start(world, resource, action.node):
                 world.end_guests(resource.name)
                 return FAILED, DONE
             self._start(world, resource, place)
@@ -267,9 +270,9 @@ class Simulation:
             world.active[place] = PROMOTED
             self._set_promotion_scores(world, resource, place)
             world.log.append(f"{action.resource} is promoted on {action.node}")
-            self._record_doubles(world, resource, place)
+            self._record_double_starts(world, resource, place)
         elif action.operation in ("stop", "demote"):
-            if place in world.no_stop or self._is_held(world, resource, action.node):
+            if place in world.no_stop or self._is_drbd_held_open(world, resource, action.node):
                 return FAILED, TIMED_OUT
             if action.operation == "demote" and role:
                 world.active[place] = STARTED
@@ -303,20 +306,20 @@ class Simulation:
         if resource.kind == "ethmonitor":
             name = f"ethmonitor-{resource.parameters.get('interface', '')}"
             attributes[resource.parameters.get("name", name)] = "1"
-        self._record_doubles(world, resource, place)
+        self._record_double_starts(world, resource, place)
 
     @staticmethod
     def _set_promotion_scores(world: World, resource: SimulatedResource, place: Place) -> None:
         """Set the promotion scores of an instance and of its replicas."""
         name = f"master-{place[0]}"
-        leading = [node for (instance, node), role in world.active.items()
-                   if instance == place[0] and role == PROMOTED]
+        promoted_nodes = [node for (instance, node), role in world.active.items()
+                          if instance == place[0] and role == PROMOTED]
         for node, attributes in world.attributes.items():
-            if node == place[1] or leading == [place[1]] and name in attributes:
+            if node == place[1] or promoted_nodes == [place[1]] and name in attributes:
                 attributes[name] = str(agent_traits.promotion_score(
-                    resource.kind, follows=bool(leading) and node not in leading))
+                    resource.kind, follows=bool(promoted_nodes) and node not in promoted_nodes))
 
-    def _refuses(self, world: World, resource: SimulatedResource, node: str) -> bool:
+    def _refuses_to_start(self, world: World, resource: SimulatedResource, node: str) -> bool:
         """Return True if an agent refuses to start on a healthy node."""
         if resource.name in world.remotes and not world.powered[resource.name]:
             return True
@@ -333,10 +336,10 @@ class Simulation:
             return True
         needed: set[str] = set()
         if resource.kind == "drbd":         # stacked on another one
-            needed = self._mirrors & resource.colocated
+            needed = self._drbd_resources & resource.colocated
         elif resource.kind == "Filesystem" \
                 and resource.parameters.get("device", "").startswith("/dev/drbd"):
-            needed = self._mirrors
+            needed = self._drbd_resources
         if needed and not any(world.active.get((name, node)) == PROMOTED for name in needed):
             verb = "started" if resource.kind == "drbd" else "mounted"
             world.reason = f"{resource.name} cannot be {verb} where DRBD is secondary"
@@ -350,15 +353,16 @@ class Simulation:
             role == PROMOTED and name == place[0] and node != place[1]
             and world.seen[node] == MEMBER for (name, node), role in world.active.items())
 
-    def _is_held(self, world: World, resource: SimulatedResource, node: str) -> bool:
+    def _is_drbd_held_open(self, world: World, resource: SimulatedResource, node: str) -> bool:
         """Return True if a hanging resource uses a DRBD device, so that DRBD cannot be demoted."""
         return resource.kind == "drbd" and any(
             resource.name in self.configuration.resource(name).needs
             and not self.configuration.resource(name).cloned
             for name, host in world.no_stop if host == node)
 
-    def _record_doubles(self, world: World, resource: SimulatedResource, place: Place) -> None:
-        """Record whether a started or promoted resource, or its disk, is also active elsewhere."""
+    def _record_double_starts(self, world: World, resource: SimulatedResource,
+                              place: Place) -> None:
+        """Record a double start if this resource, its disk or its address is active elsewhere."""
         instance, node = place
         for (name, old), role in world.active.items():
             if old == node or resource.internal:

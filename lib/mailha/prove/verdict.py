@@ -107,7 +107,7 @@ CAUSES = (DOUBLED, APART, UNORDERED, UNFENCED, HOSTAGE, NO_DEVICE, WRONG_NODE, M
 WAIT, CONFIRM, CLEANUP, REPAIR, BOTH, NOTHING = \
     "wait", "confirm", "cleanup", "repair", "repair+cleanup", "nothing"
 
-HELP = {
+RECOVERY_PHRASES = {
     WAIT: "until the failure-timeout has passed",
     CONFIRM: 'until you verify that the node is off and run "{confirm}"',
     CLEANUP: 'until you run "crm_resource --cleanup"',
@@ -124,22 +124,22 @@ def judge(configuration: ProvedConfiguration, start: World, world: World, inject
     start: the world before the faults.
     """
     if world.doubled:
-        return [_doubled(configuration, world)]
-    split_brain = _split_brain(configuration, world)
+        return [_double_start_flaw(configuration, world)]
+    split_brain = _find_split_brain(configuration, world)
     if split_brain:
         return split_brain
     lost = start.serving(configuration) - world.serving(configuration)
     if world.reason == faults.UNWATCHED:
-        return _unmonitored(configuration, start, next(
+        return _unmonitored_flaws(configuration, start, next(
             fault for fault in reversed(injected) if fault.kind in ("crash", "broken", "hang")
             or fault.target in configuration.remotes))
-    runnable = _could_run(configuration, world, lost)
-    pinned = _pinned(configuration, lost - runnable)
+    runnable = _runnable_resources(configuration, world, lost)
+    pinned = _one_node_flaws(configuration, lost - runnable)
     if runnable:
-        # A resource that waits for a pinned resource is reported only with the pinned one.
-        return [_stays_down(configuration, world, frozenset(runnable if pinned else lost),
-                            injected), *pinned]
-    return pinned or _collateral(configuration, start, world, injected[-1])
+        # Resources that are down because they are pinned to one node get a finding of their own.
+        return [_outage_flaw(configuration, world, frozenset(runnable if pinned else lost),
+                             injected), *pinned]
+    return pinned or _collateral_flaws(configuration, start, world, injected[-1])
 
 
 def not_started(configuration: ProvedConfiguration, start: World) -> list[Flaw]:
@@ -158,14 +158,14 @@ def not_started(configuration: ProvedConfiguration, start: World) -> list[Flaw]:
     if conflict:
         return [Flaw(SERVICE, NEVER, f"{text}: {conflict.text}", lost,
                      (conflict.first, conflict.second))]
-    reason = start.reason or _kept_down(configuration, lost)
+    reason = start.reason or _why_cannot_run(configuration, lost)
     if reason:
         return [Flaw(SERVICE, NEVER, f"{text}: {reason}", lost)]
     return [Flaw(SERVICE, NEVER, text, lost,
                  depends_on="nothing outside the cluster sets an attribute that it needs")]
 
 
-def _kept_down(configuration: ProvedConfiguration, names: frozenset[str]) -> str:
+def _why_cannot_run(configuration: ProvedConfiguration, names: frozenset[str]) -> str:
     """Return why one of these resources cannot run on any node, or "" if no reason is certain."""
     for name in sorted(names):
         disabled = sorted(need for need in configuration.resources[name].needs
@@ -178,22 +178,23 @@ def _kept_down(configuration: ProvedConfiguration, names: frozenset[str]) -> str
 
 
 def on_return(simulation: Simulation, world: World, node: str) -> tuple[list[str], list[str]]:
-    """Return the resources that move when a node returns, and those that restart in place."""
+    """Simulate a node's return. Return the resources that move, and those that restart in place."""
     configuration = simulation.configuration
     before = {place for place in world.active if not configuration.resource(place[0]).internal
               and not configuration.resource(place[0]).cloned}
-    back = world.copy()
-    back.dead_bmcs.discard(node)
-    back.boot(node)
-    simulation.run_until_idle(back)
+    after_return = world.copy()
+    after_return.dead_bmcs.discard(node)
+    after_return.boot(node)
+    simulation.run_until_idle(after_return)
+    # A live migration does not stop the resource, so it does not count as a move.
     moved = {configuration.resource(name).name for name, host in before
-             if (name, host) not in back.active} & back.stopped     # except live migrations
-    restarted = {name for name in back.stopped - moved if not agent_traits.matches(
+             if (name, host) not in after_return.active} & after_return.stopped
+    restarted = {name for name in after_return.stopped - moved if not agent_traits.matches(
         configuration.resources[name].kind, agent_traits.OBSERVERS)}
     return _labels(configuration, moved), _labels(configuration, restarted)
 
 
-def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
+def _double_start_flaw(configuration: ProvedConfiguration, world: World) -> Flaw:
     """Return the finding that something is active on two nodes."""
     with_data = [double for double in world.doubled
                  if configuration.resources[double.name].holds_data]
@@ -205,14 +206,17 @@ def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
         + (pronoun if first.name == first.other else first.other)
     if with_data:
         return Flaw(DATA, DOUBLED, f"{text}: two nodes write to the same data"
-                    + _until(configuration, world, first.old), twice=frozenset(names))
+                    + _until_quorum_loss_noticed(configuration, world, first.old),
+                    twice=frozenset(names))
     if all(configuration.resources[name].ignores_stop_failure for name in names):
         return Flaw(HINT, LINGERS, f"{text}, as on-fail=ignore allows")
     return Flaw(SERVICE, DOUBLED, f"{text}, so users reach either node at random"
-                + _until(configuration, world, first.old), twice=frozenset(names))
+                + _until_quorum_loss_noticed(configuration, world, first.old),
+                twice=frozenset(names))
 
 
-def _unmonitored(configuration: ProvedConfiguration, start: World, fault: Fault) -> list[Flaw]:
+def _unmonitored_flaws(configuration: ProvedConfiguration, start: World,
+                       fault: Fault) -> list[Flaw]:
     """Return the finding that Pacemaker does not detect a failure.
 
     start: the world before the failure.
@@ -231,7 +235,7 @@ def _unmonitored(configuration: ProvedConfiguration, start: World, fault: Fault)
                  "and has no monitor operation for that role")]
 
 
-def _until(configuration: ProvedConfiguration, world: World, node: str) -> str:
+def _until_quorum_loss_noticed(configuration: ProvedConfiguration, world: World, node: str) -> str:
     """Return how long a lost node keeps running its resources, as the end of a sentence."""
     if world.seen[node] != LOST or configuration.ignores_quorum \
             or configuration.quorum.reached(1, len(configuration.nodes), device=False,
@@ -240,11 +244,11 @@ def _until(configuration: ProvedConfiguration, world: World, node: str) -> str:
     return f", until {node} notices that it has lost the quorum (never, if it hangs)"
 
 
-def _split_brain(configuration: ProvedConfiguration, world: World) -> list[Flaw]:
+def _find_split_brain(configuration: ProvedConfiguration, world: World) -> list[Flaw]:
     """Find DRBD devices and cluster file systems that two disconnected nodes write to.
 
-    A cluster file system blocks until a lost node is fenced. It cannot detect a fence device
-    that falsely reports success.
+    DRBD keeps writing while its peer is merely lost. A cluster file system blocks until the lost
+    node is fenced, so it is at risk only if a fence device falsely reports success.
     """
     for (name, node), role in world.active.items():
         resource = configuration.resource(name)
@@ -255,7 +259,8 @@ def _split_brain(configuration: ProvedConfiguration, world: World) -> list[Flaw]
         if resource.kind == "drbd" and role == PROMOTED:
             return [Flaw(DATA, DOUBLED, f"{node} and {others[0]} both keep writing to {name}, "
                          "and its replicas diverge (split brain)"
-                         + _until(configuration, world, node), twice=frozenset((name,)))]
+                         + _until_quorum_loss_noticed(configuration, world, node),
+                         twice=frozenset((name,)))]
         if world.seen[node] == DOWN \
                 and agent_traits.is_cluster_file_system(resource.kind, resource.parameters):
             return [Flaw(DATA, DOUBLED, f"The fence device reports that {node} is off, but it "
@@ -264,7 +269,8 @@ def _split_brain(configuration: ProvedConfiguration, world: World) -> list[Flaw]
     return []
 
 
-def _could_run(configuration: ProvedConfiguration, world: World, lost: set[str]) -> set[str]:
+def _runnable_resources(configuration: ProvedConfiguration, world: World,
+                        lost: set[str]) -> set[str]:
     """Return the lost resources that could run on a node that has power.
 
     A resource counts only if its dependencies, the rest of its group and its dependents could run
@@ -282,18 +288,19 @@ def _could_run(configuration: ProvedConfiguration, world: World, lost: set[str])
     runnable = {name for name, resource in configuration.resources.items()
                 if places[name].intersection(*(places[required]
                                                for required in resource.colocated))}
-    broken = {resource.top for resource in configuration.resources.values()
-              if resource.name not in runnable and not resource.stopped and resource.critical}
-    useless = {need for resource in configuration.resources.values()
-               if resource.top in broken for need in resource.needs}
-    blocked = {name for name in runnable if configuration.resource(name).top in broken}
+    broken_groups = {resource.top for resource in configuration.resources.values()
+                     if resource.name not in runnable and not resource.stopped
+                     and resource.critical}
+    needed_by_broken = {need for resource in configuration.resources.values()
+                        if resource.top in broken_groups for need in resource.needs}
+    blocked = {name for name in runnable if configuration.resource(name).top in broken_groups}
     return {name for name in lost for resource in [configuration.resource(name)]
-            if resource.top not in broken and resource.name not in useless
+            if resource.top not in broken_groups and resource.name not in needed_by_broken
             and resource.needs <= runnable - blocked}
 
 
-def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozenset[str],
-                injected: Sequence[Fault]) -> Flaw:
+def _outage_flaw(configuration: ProvedConfiguration, world: World, lost: frozenset[str],
+                 injected: Sequence[Fault]) -> Flaw:
     """Return the finding that resources stay down although they could run."""
     names = {name.partition(":")[0] for name in lost}
     labels = _labels(configuration, names)
@@ -307,15 +314,16 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
     if target and target.on_failure and all(
             target.name in {name, *configuration.resources[name].needs} for name in names):
         return Flaw(HINT, LINGERS, f"{down}, as on-fail={target.on_failure} demands", lost)
-    stuck = {instance.partition(":")[0] for instance, _ in world.no_stop}
-    if names <= stuck and all(configuration.resources[name].ignores_stop_failure for name in names):
+    unstoppable = {instance.partition(":")[0] for instance, _ in world.no_stop}
+    if names <= unstoppable and all(configuration.resources[name].ignores_stop_failure
+                                    for name in names):
         return Flaw(HINT, LINGERS, f"{down}, as on-fail=ignore allows", lost)
     # If an old failure bans a resource from a node, that ban is the cause, whichever fault follows.
-    old = any(fault.kind == "refused" for fault in injected)
-    cause = f"{AWAY}:{'refused' if old else injected[-1].kind}"
+    has_old_failure = any(fault.kind == "refused" for fault in injected)
+    cause = f"{AWAY}:{'refused' if has_old_failure else injected[-1].kind}"
     if "cannot be fenced" in world.reason:
-        stays = injected[-1].kind == "crash" and world.seen[injected[-1].node] != LOST
-        cause = HOSTAGE if stays else UNFENCED
+        is_node_healthy = injected[-1].kind == "crash" and world.seen[injected[-1].node] != LOST
+        cause = HOSTAGE if is_node_healthy else UNFENCED
     elif any("manual_node" in configuration.resources[required].parameters
              for name in names for required in {name, *configuration.resources[name].needs}):
         cause = MANUAL
@@ -328,7 +336,8 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
     elif not has_quorum(configuration, world):
         ending = f"SBD resets {join_names([*world.resets])} for lack of a quorum" if world.resets \
             else f"{' and '.join(world.members())} cannot continue without a quorum"
-        # With three or more nodes this is only a hint, because successive losses stop any cluster.
+        # After two faults among three or more nodes this is only a hint, because any cluster loses
+        # its quorum if enough nodes fail.
         return Flaw(HINT if len(injected) > 1 and len(configuration.nodes) > 2 else SERVICE,
                     QUORUM if world.device_votes else WITNESS, f"{ending}, so {down}", lost)
     if cause.startswith(AWAY):
@@ -344,26 +353,26 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
     return Flaw(SERVICE, cause, f"{world.reason}, so {down}" if world.reason else down, lost)
 
 
-def _pinned(configuration: ProvedConfiguration, lost: set[str]) -> list[Flaw]:
+def _one_node_flaws(configuration: ProvedConfiguration, lost: set[str]) -> list[Flaw]:
     """Return the finding that constraints allow the lost resources on one node only."""
     names = {name.partition(":")[0] for name in lost}
-    bound = {name for name in names if len(configuration.allowed(name)) == 1}
-    if not bound or len(configuration.all_nodes) == 1:
+    pinned = {name for name in names if len(configuration.allowed(name)) == 1}
+    if not pinned or len(configuration.all_nodes) == 1:
         return []
-    [node] = configuration.allowed(min(bound))
+    [node] = configuration.allowed(min(pinned))
     # Name only the pinned resources, not those that are merely colocated with them.
-    bound = {name for name in bound if not any(
+    pinned = {name for name in pinned if not any(
         configuration.may_run(configuration.resources[name], peer)
-        for peer in configuration.all_nodes if peer != node)} or bound
-    labels, all_lost = _labels(configuration, bound), _labels(configuration, names)
+        for peer in configuration.all_nodes if peer != node)} or pinned
+    labels, all_lost = _labels(configuration, pinned), _labels(configuration, names)
     subject = join_names(all_lost) if all_lost != labels else "they" if len(labels) > 1 else "it"
-    verb = "run" if bound & lost else "be promoted"
+    verb = "run" if pinned & lost else "be promoted"
     return [Flaw(SERVICE, ONE_NODE, f"{join_names(labels)} can {verb} on {node} only, so {subject} "
                  f"{'stay' if len(all_lost) > 1 else 'stays'} down", frozenset(lost), only=node)]
 
 
-def _collateral(configuration: ProvedConfiguration, start: World, world: World, fault: Fault
-                ) -> list[Flaw]:
+def _collateral_flaws(configuration: ProvedConfiguration, start: World, world: World, fault: Fault
+                      ) -> list[Flaw]:
     """Return a finding if a hanging clone has interrupted resources that do not need it."""
     if fault.kind != "hang" or fault.node in world.unreachable:
         return []
@@ -382,23 +391,23 @@ def recovery_condition(simulation: Simulation, world: World, lost: frozenset[str
 
     The possible recovery steps are simulated, the cheapest first.
     """
-    off = world.lost()
+    lost_nodes = world.lost()
     confirm = "mailha takeover" if is_mail_pair(simulation.configuration.model) \
-        else f"stonith_admin --confirm {shlex.quote(off[0]) if off else 'NODE'}"
+        else f"stonith_admin --confirm {shlex.quote(lost_nodes[0]) if lost_nodes else 'NODE'}"
     for steps in ((WAIT,), (CONFIRM,), (CLEANUP,), (REPAIR,), (REPAIR, CLEANUP)):
         if steps == (CONFIRM,) and simulation.configuration.needs_both_nodes:
             continue        # no node is left that could receive the confirmation
         if steps == (WAIT,) and not simulation.configuration.depends_on_time:
             continue
         trial = world.copy()
-        # Repair twice, so that a node that is fenced after the first repair is also booted.
+        # Repair twice: Pacemaker may fence a node after the first repair, and it must boot too.
         for step in [again for step in steps for again in (step,) * (2 if step == REPAIR else 1)]:
             trial.reason = ""
             _apply_step(simulation.configuration, trial, step)
             simulation.run_until_idle(trial)
         if lost <= trial.serving(simulation.configuration):
-            return HELP["+".join(steps)].format(confirm=confirm)
-    return HELP[NOTHING]
+            return RECOVERY_PHRASES["+".join(steps)].format(confirm=confirm)
+    return RECOVERY_PHRASES[NOTHING]
 
 
 def _apply_step(configuration: ProvedConfiguration, world: World, step: str) -> None:

@@ -2,9 +2,9 @@
 """The state of a simulated cluster at one moment: the real state, and Pacemaker's view of it.
 
 The real state covers which nodes have power, where resources are running, and what is broken.
-Pacemaker's view covers the membership, the history of each resource, and the node attributes. `cib`
-writes this view as a real cluster does. Each detail was compared with the CIBs of a real cluster,
-because a wrong detail causes a false finding.
+Pacemaker's view covers the membership, the history of each resource, and the node attributes.
+cib() writes this view as XML, as a real cluster does. Each detail of that XML was compared with the
+CIBs of a real cluster, because a wrong detail causes a false finding.
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ _STATES = {MEMBER: ("true", "online", "member", "member"),
 
 INFINITY = "INFINITY"
 
-_FAILURES = "fail-count-"
+_FAIL_COUNT_PREFIX = "fail-count-"
 """The prefix of the node attributes that hold Pacemaker's fail counts."""
 
-COUNT = re.compile(rf'(name="{_FAILURES}[^"]+" value=)"\d+"')
+COUNT = re.compile(rf'(name="{_FAIL_COUNT_PREFIX}[^"]+" value=)"\d+"')
 """Matches the fail counts in the text of a CIB."""
 
 DONE, TIMED_OUT = 0, 2
-"""The status of an operation that completed, and of one that timed out."""
+"""Values of op-status: the operation completed, or it timed out."""
 
 Place = tuple[str, str]
 """A resource and a node."""
 
-_TRANSITION = "1:1:{}:00000000-0000-0000-0000-000000000000"
+_TRANSITION_KEY = "1:1:{}:00000000-0000-0000-0000-000000000000"
 
 
 class Operation(NamedTuple):
@@ -68,8 +68,8 @@ class OperationHistory(NamedTuple):
     """Pacemaker's history of a resource on a node.
 
     A failure is stored in `failure`, and also in `last` unless the operation is recurring. The last
-    success of a recurring monitor is kept after a stop. Without that entry, Pacemaker would take a
-    failed stop that has expired to mean "stopped".
+    success of a recurring monitor stays in `monitors` after a stop. Without that entry, Pacemaker
+    would consider the resource stopped as soon as a failed stop has expired.
     """
 
     last: Operation | None = None
@@ -121,17 +121,17 @@ class World:
     powered: for each node, True if it has power.
     seen: Pacemaker's view of each node.
     active: the role of each resource that is really running.
-    monitors: the intervals of the running monitors.
+    monitors: the intervals of the recurring monitors that are running, by resource and node.
     no_start, no_stop: the resources that cannot start or stop on a node.
     dead_devices: the fence devices that are not responding.
     dead_bmcs: the nodes whose BMC has no power.
     unreachable: the nodes that no user can reach.
     device_votes: True if the quorum device is responding.
-    expected: the number of votes expected from nodes.
+    expected: Corosync's expected votes, not counting the quorum device.
     log: the events, as text.
     stopped: the resources that were interrupted.
     doubled: the resources that became active on two nodes.
-    doubled_at_start: the resources that did so before any fault; these are reported only once.
+    doubled_at_start: those that were active twice before any fault; not reported again for faults.
     reason: why the cluster is making no progress.
     remotes: see ProvedConfiguration.
     tie_breaker: the node whose partition keeps quorum, or "".
@@ -186,7 +186,7 @@ class World:
                             if name in self.remotes and host in members)}
 
     def lost(self) -> list[str]:
-        """Return the nodes that Pacemaker has to fence, or cannot fence."""
+        """Return the nodes that Pacemaker has lost and has not fenced yet."""
         reached = self.reached()
         return [node for node, seen in self.seen.items() if seen == LOST
                 or seen == REMOTE and not self.remotes[node] and node not in reached]
@@ -236,38 +236,38 @@ class World:
         fatal: True if the failure bans the resource from the node at once.
         """
         attributes, name = self.attributes[node], f"{instance}#{action}_{interval}"
-        count = attributes.get(_FAILURES + name, "0")
-        attributes[_FAILURES + name] = \
+        count = attributes.get(_FAIL_COUNT_PREFIX + name, "0")
+        attributes[_FAIL_COUNT_PREFIX + name] = \
             INFINITY if fatal or count == INFINITY else str(int(count) + 1)
         attributes[f"last-failure-{name}"] = str(self.now)
 
     def failures(self) -> dict[Place, int]:
         """Return the finite fail counts, by ("RESOURCE#OPERATION", node)."""
-        return {(key[len(_FAILURES):], node): int(value)
+        return {(key[len(_FAIL_COUNT_PREFIX):], node): int(value)
                 for node, attributes in self.attributes.items()
                 for key, value in attributes.items()
-                if key.startswith(_FAILURES) and value != INFINITY}
+                if key.startswith(_FAIL_COUNT_PREFIX) and value != INFINITY}
 
     def set_failures(self, name: str, node: str, count: int) -> None:
         """Raise a fail count to at least `count`."""
-        key = _FAILURES + name
+        key = _FAIL_COUNT_PREFIX + name
         self.attributes[node][key] = str(max(count, int(self.attributes[node][key])))
 
     def clean_up(self, instance: str, node: str) -> None:
         """Clear the fail counts of a resource."""
         attributes = self.attributes[node]
         for key in [key for key in attributes if key.startswith(
-                (f"{_FAILURES}{instance}#", f"last-failure-{instance}#"))]:
+                (f"{_FAIL_COUNT_PREFIX}{instance}#", f"last-failure-{instance}#"))]:
             del attributes[key]
 
     def clear_recovered(self, place: Place, resource: SimulatedResource) -> None:
         """Clear the failure of a resource that has recovered, unless a second failure would ban it.
 
-        The cluster is then back in its earlier state, for which the scheduler's results are cached.
+        This restores the earlier state of the cluster, so cached scheduler results can be reused.
         """
         history, node = self.history[place], place[1]
         counts = [value for key, value in self.attributes[node].items()
-                  if key.startswith(f"{_FAILURES}{place[0]}#")]
+                  if key.startswith(f"{_FAIL_COUNT_PREFIX}{place[0]}#")]
         if history.failure and history.last and INFINITY not in counts \
                 and resource.threshold not in (1, 2):
             self.clean_up(place[0], node)
@@ -289,15 +289,15 @@ class World:
                     ) -> tuple[object, ...]:
         """Return a value that is equal for worlds in which further faults have the same results.
 
-        every_count: True if a single failure changes the result of the next.
+        every_count: if True, every failure counts; otherwise only those with a count of INFINITY.
         groups: the group of each resource. A failed start of any member bans the whole group, so
             the members are equivalent.
         """
         failed = {(node, groups.get(name, name), operation)
                   for node, attributes in self.attributes.items()
-                  for key, value in attributes.items() if key.startswith(_FAILURES)
+                  for key, value in attributes.items() if key.startswith(_FAIL_COUNT_PREFIX)
                   and (every_count or value == INFINITY)
-                  for name, _, operation in [key[len(_FAILURES):].partition("#")]}
+                  for name, _, operation in [key[len(_FAIL_COUNT_PREFIX):].partition("#")]}
         return (tuple(self.seen.items()), tuple(self.powered.items()), frozenset(failed),
                 frozenset(self.active.items()), frozenset(self.no_stop),
                 frozenset((groups.get(name, name), node) for name, node in self.no_start),
@@ -307,9 +307,9 @@ class World:
 
 
 def without_failures(attributes: Mapping[str, str]) -> dict[str, str]:
-    """Return the node attributes that were set by agents."""
+    """Return the node attributes without the fail counts and the times of failures."""
     return {name: value for name, value in attributes.items()
-            if not name.startswith((_FAILURES, "last-failure-"))}
+            if not name.startswith((_FAIL_COUNT_PREFIX, "last-failure-"))}
 
 
 def new(configuration: ProvedConfiguration, now: int) -> World:
@@ -395,23 +395,24 @@ def _node_state(configuration: ProvedConfiguration, world: World, node: str) -> 
     """Return the status section's XML for a node, or "" if the node was never seen."""
     if world.seen[node] == UNSEEN:
         return ""
-    number, name = configuration.nodes.get(node, node), quoteattr(node)
+    node_id, name = configuration.nodes.get(node, node), quoteattr(node)
     if node in configuration.remotes:
         state = f'remote_node="true" node_fenced="{int(world.seen[node] == DOWN)}"'
     else:
         state = 'in_ccm="{}" crmd="{}" join="{}" expected="{}"'.format(*_STATES[world.seen[node]])
-    resources = "".join(_entry(configuration, place[0], name, history)
+    resources = "".join(_resource_history_xml(configuration, place[0], name, history)
                         for place, history in sorted(world.history.items()) if place[1] == node)
-    pairs = "".join(f'<nvpair id="{number}-{key}" name="{key}" value={quoteattr(value)}/>'
+    pairs = "".join(f'<nvpair id="{node_id}-{key}" name="{key}" value={quoteattr(value)}/>'
                     for key, value in sorted(world.attributes[node].items()))
-    return (f'<node_state id="{number}" uname={name} {state} crm-debug-origin="prove">'
-            f'<lrm id="{number}"><lrm_resources>{resources}</lrm_resources></lrm>'
-            f'<transient_attributes id="{number}"><instance_attributes id="status-{number}">{pairs}'
+    return (f'<node_state id="{node_id}" uname={name} {state} crm-debug-origin="prove">'
+            f'<lrm id="{node_id}"><lrm_resources>{resources}</lrm_resources></lrm>'
+            f'<transient_attributes id="{node_id}">'
+            f'<instance_attributes id="status-{node_id}">{pairs}'
             "</instance_attributes></transient_attributes></node_state>")
 
 
-def _entry(configuration: ProvedConfiguration, instance: str, node: str,
-           history: OperationHistory) -> str:
+def _resource_history_xml(configuration: ProvedConfiguration, instance: str, node: str,
+                          history: OperationHistory) -> str:
     """Return the history of a resource on a node."""
     resource = configuration.resource(instance)
     return _history_text(instance, resource.standard, resource.provider, resource.kind, node,
@@ -432,9 +433,9 @@ def _history_text(instance: str, standard: str, provider: str, kind: str, node: 
 
 def _operation_text(name: str, instance: str, node: str, feature_set: str, operation: Operation
                     ) -> str:
-    key = _TRANSITION.format(operation.expected)
-    # Pacemaker counts failures for each operation that has a time, which takes a quarter of a
-    # scheduler run. A successful operation does not need the time.
+    key = _TRANSITION_KEY.format(operation.expected)
+    # Write the time only for failed operations. Pacemaker counts the failures anew for each
+    # operation that has a time, which would take a quarter of a scheduler run.
     failed = (operation.code, operation.status) != (operation.expected, DONE)
     time = f' last-rc-change="{operation.time}"' if failed else ""
     digest = f' op-digest="{operation.digest}"' if operation.digest else ""
