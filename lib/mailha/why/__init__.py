@@ -2,7 +2,10 @@
 """Find out what happened in a cluster, and what caused it.
 
 Pacemaker saves every input of its scheduler, so a cause can be proved: revert one change and run
-the scheduler again. That change caused the actions that are no longer planned.
+the scheduler again. The actions that are then no longer planned were caused by that change.
+
+An "input" is one such saved CIB (a pe-input file). A node's "record" is its inputs, its fencing
+history and its logs. The "witness" is the server of Corosync's quorum device (corosync-qnetd).
 
 =============  =====================================================================================
 record         the record of one node: scheduler inputs, fencing history, logs

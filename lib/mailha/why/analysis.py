@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Analyze the records of a cluster: its incidents, their causes, and what is left to do."""
+"""Analyze the records of a cluster: its incidents, their causes, and what is left to do.
+
+A record is the scheduler inputs (pe-input files), the fencing history and the logs of one node.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from mailha.why.inputs import SchedulerInput
 from mailha.why.logs import Logs
 from mailha.why.node_losses import LossAnalyzer
 
-CLOCK_SAMPLE = 40
+CLOCK_SAMPLE_SIZE = 40
 """How many of the newest inputs are used to compare the clocks of the nodes."""
 
 
@@ -31,7 +34,8 @@ class IncidentReport:
     incidents: the incidents to show.
     all_incidents: all incidents that were found during the search.
     open_items: the problems that remain at the end of the records.
-    absences: the periods in which a node could not reach the witness.
+    absences: the periods in which a node could not reach the witness (corosync-qnetd).
+    losses: explains from the logs why a node was lost.
     """
 
     series: list[SchedulerInput]
@@ -90,8 +94,8 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
     records = copies.read(paths) if paths else collection.collect_all(machine, warn)
     series, clocks = _read_series(records, paths, warn)
     logs = Logs(records, clocks, series[-1].when)
-    fenced = fencings(records, clocks, logs)
-    finder = IncidentFinder(CauseFinder(machine.children), fenced, logs, progress)
+    fencing_events = fencings(records, clocks, logs)
+    finder = IncidentFinder(CauseFinder(machine.children), fencing_events, logs, progress)
     if since is None:
         all_incidents = finder.latest(series)
         disruptive = [incident for incident in all_incidents if incident.is_disruptive]
@@ -101,7 +105,7 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
         all_incidents = shown = finder.since(series, since)
     last = all_incidents[-1] if all_incidents else None
     return IncidentReport(series, shown, all_incidents,
-                          list(incident_text.open_items(series[-1], fenced, last)),
+                          list(incident_text.open_items(series[-1], fencing_events, last)),
                           watchdogs.absences(logs, since), LossAnalyzer(logs))
 
 
@@ -122,7 +126,7 @@ def _read_series(records: Sequence[record.NodeRecord], paths: Sequence[str],
     if any(pe_input.time_is_estimated for pe_input in series):
         warn("some inputs have no execution-date: their times are estimated from the "
              "operations in them, and may be wrong")
-    clocks = inputs.clocks(series[-CLOCK_SAMPLE:])
+    clocks = inputs.clocks(series[-CLOCK_SAMPLE_SIZE:])
     if clocks:
         for node, ahead in clocks.items():
             warn(f"the clock of {node} was about {abs(ahead)} s "

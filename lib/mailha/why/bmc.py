@@ -28,13 +28,13 @@ TIMEOUT = 60.0
 Real BMCs are slow, and their logs contain hundreds of entries.
 """
 
-_REDFISH = ("fence_bmc_redfish", "fence_redfish")
+_REDFISH_AGENTS = ("fence_bmc_redfish", "fence_redfish")
 
-_BAD = ("Warning", "Critical")
+_UNHEALTHY_VALUES = ("Warning", "Critical")
 """The values of Redfish's Health and Severity that indicate a problem."""
 
-_NOT_HARDWARE = (0x06, 0x2a)
-"""The IPMI sensor types that log wrong passwords."""
+_LOGIN_SENSOR_TYPES = (0x06, 0x2a)
+"""The IPMI sensor types that log wrong passwords. Their entries are not hardware errors."""
 
 _NO_HEALTH = "System does not provide health information"
 """pyghmi returns this text as if it were a bad sensor reading."""
@@ -90,8 +90,8 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
     parameters = next(resource.parameters() for resource in all_resources(cib)
                       if resource.identifier == device.name)
     connect, read_log, read_faults = (
-        (_redfish, _redfish_log, _redfish_faults) if device.agent in _REDFISH
-        else (_ipmi, _ipmi_log, _bad_readings))
+        (_connect_redfish, _redfish_log, _redfish_faults) if device.agent in _REDFISH_AGENTS
+        else (_connect_ipmi, _ipmi_log, _bad_readings))
 
     def query() -> bytes:
         command = None
@@ -99,7 +99,8 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
             command = connect(parameters)
             log = read_log(command)
         except (AttributeError, TypeError) as error:
-            # On Debian 11 this affects some IPMI requests, and on Debian 13 all Redfish requests.
+            # pyghmi raises these for some IPMI requests on Debian 11, and for all Redfish requests
+            # on Debian 13.
             raise errors.Failed(f"the installed pyghmi has a bug ({error})",
                                 remedy=_USE_WEB_PAGE) from None
         except errors.MailhaError:
@@ -115,10 +116,10 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
         except Exception as error:      # pyghmi fails if a sensor is missing, which is common
             unread = _describe(error)
         return json.dumps(BmcReading(
-            [_event(entry) for entry, _ in log],
-            [_event(entry) for entry, is_error in log if is_error], faults, unread)).encode()
+            [_parse_event(entry) for entry, _ in log],
+            [_parse_event(entry) for entry, is_error in log if is_error], faults, unread)).encode()
 
-    try:        # pyghmi has no time limit of its own.
+    try:        # pyghmi has no time limit of its own, so it runs in a child process that has one
         log, logged_errors, faults, unread = json.loads(
             machine.children.bounded(query, timeout=TIMEOUT))
     except ChildTimedOut:
@@ -137,7 +138,7 @@ def _describe(error: Exception) -> str:
 def _ipmi_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
     """Return the entries of the log, each with True if it is an error."""
     return [(entry, bool(entry.get("severity"))
-             and entry.get("component_type_id") not in _NOT_HARDWARE
+             and entry.get("component_type_id") not in _LOGIN_SENSOR_TYPES
              and entry.get("event") != "Event driven soft shutdown")
             for entry in command.get_event_log()]
 
@@ -145,7 +146,8 @@ def _ipmi_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
 def _redfish_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
     """Return the entries of the log, each with True if it is an error.
 
-    pyghmi 1.5.34 reports every entry as a warning, so the severity comes from the BMC's replies.
+    pyghmi 1.5.34 reports every entry as a warning, so intercept the BMC's replies and read the
+    severity from them.
     """
     request = command._do_web_request
     error_texts: set[str] = set()
@@ -153,7 +155,7 @@ def _redfish_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
     def recording_request(*arguments: Any, **options: Any) -> Any:
         reply = request(*arguments, **options)
         error_texts.update(member.get("Message") for member in reply.get("Members", [])
-                           if member.get("Severity") in _BAD)
+                           if member.get("Severity") in _UNHEALTHY_VALUES)
         return reply
 
     command._do_web_request = recording_request
@@ -164,7 +166,11 @@ def _redfish_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
 
 
 def _redfish_faults(command: Any) -> Iterator[str]:
-    """Yield the faults. pyghmi's health covers the system, but not its power supplies and fans."""
+    """Yield the current faults.
+
+    pyghmi's health covers only the system, so query the power supplies, the fans and the
+    temperatures separately.
+    """
     has_supplies = False
     for link in command.sysinfo.get("Links", {}).get("Chassis", []):
         chassis = command._do_web_request(link["@odata.id"])
@@ -174,11 +180,12 @@ def _redfish_faults(command: Any) -> Iterator[str]:
                 for part in command._do_web_request(chassis[page]["@odata.id"]).get(kind, []):
                     status = part.get("Status", {})
                     has_supplies |= page == "Power"
-                    if status.get("Health") in _BAD and status.get("State") != "Absent":
+                    if status.get("Health") in _UNHEALTHY_VALUES \
+                            and status.get("State") != "Absent":
                         yield f"{part.get('Name', kind)}: {status['Health']}"
     status = command.sysinfo.get("Status", {})
     health = status.get("HealthRollup", status.get("Health"))
-    if health in _BAD:      # pyghmi might not find a component that explains it
+    if health in _UNHEALTHY_VALUES:      # report it even if pyghmi finds no faulty component
         yield f"System: {health}"
     yield from _bad_readings(command)
     if not has_supplies:
@@ -192,7 +199,7 @@ def _bad_readings(command: Any) -> Iterator[str]:
         yield f"{reading.name}: {', '.join(reading.states)}"
 
 
-def _login(parameters: Mapping[str, str]) -> tuple[str, str, str]:
+def _credentials(parameters: Mapping[str, str]) -> tuple[str, str, str]:
     """Return the address, user and password. Each parameter is also accepted under its old name."""
     names = (("ip", "ipaddr"), ("username", "login"), ("password_script", "passwd_script"),
              ("password", "passwd"))
@@ -205,25 +212,25 @@ def _login(parameters: Mapping[str, str]) -> tuple[str, str, str]:
     return address, user, password
 
 
-def _ipmi(parameters: Mapping[str, str]) -> Any:
-    address, user, password = _login(parameters)
-    return _pyghmi("ipmi").Command(bmc=address, userid=user, password=password,
-                                   port=int(parameters.get("ipport", 623)), privlevel=2)
+def _connect_ipmi(parameters: Mapping[str, str]) -> Any:
+    address, user, password = _credentials(parameters)
+    return _import_pyghmi("ipmi").Command(bmc=address, userid=user, password=password,
+                                          port=int(parameters.get("ipport", 623)), privlevel=2)
 
 
-def _redfish(parameters: Mapping[str, str]) -> Any:
+def _connect_redfish(parameters: Mapping[str, str]) -> Any:
     pinned = parameters.get("certificate_sha256", "")
     fingerprints = pinned.replace(":", "").lower().replace(",", " ").split()
     if not fingerprints:
         raise errors.Failed("the BMC's certificate is unknown, so the password is not sent",
                             remedy="set certificate_sha256 in its fence device")
-    return _pyghmi("redfish").Command(*_login(parameters), port=int(parameters.get("ipport", 443)),
-                                      sysurl=parameters.get("systems_uri"),
-                                      verifycallback=lambda certificate:
-                                      hashlib.sha256(certificate).hexdigest() in fingerprints)
+    return _import_pyghmi("redfish").Command(
+        *_credentials(parameters), port=int(parameters.get("ipport", 443)),
+        sysurl=parameters.get("systems_uri"),
+        verifycallback=lambda certificate: hashlib.sha256(certificate).hexdigest() in fingerprints)
 
 
-def _pyghmi(protocol: str) -> Any:
+def _import_pyghmi(protocol: str) -> Any:
     try:
         return importlib.import_module(f"pyghmi.{protocol}.command")
     except ImportError:
@@ -231,7 +238,7 @@ def _pyghmi(protocol: str) -> Any:
                             remedy="install the python3-pyghmi package") from None
 
 
-def _event(entry: Mapping[str, Any]) -> BmcEvent:
+def _parse_event(entry: Mapping[str, Any]) -> BmcEvent:
     text = str(entry.get("event") or entry.get("message") or "?")
     component = entry.get("component")
     try:

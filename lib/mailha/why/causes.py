@@ -3,7 +3,9 @@
 
 Each change is tested twice: which actions disappear without it, and which actions it causes alone.
 The first test is not enough. If a node is put on standby and its resources are banned at the same
-time, reverting only one of these changes has no effect.
+time, reverting only one of these changes has no effect, so that test would find no cause.
+
+An "input" is a CIB that Pacemaker saved when it ran its scheduler (a pe-input file).
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ VISIBLE_OPERATIONS = frozenset(("start", "stop", "promote", "demote", "migrate_t
                                 "stonith", "reload", "reload-agent"))
 """The operations that users notice."""
 
-_OUTDATED = ("master", "lifetime", "rsc_location/rule[2]")
+_NEEDS_SCHEMA_UPGRADE = ("master", "lifetime", "rsc_location/rule[2]")
 """Pacemaker 2 elements that Pacemaker 3 understands only after a schema upgrade."""
 
 TIME: Key = ("time",)
@@ -33,7 +35,7 @@ TIME: Key = ("time",)
 RESTART: Key = ("restart",)
 """The key for the cause "all nodes had stopped".
 
-The change for this cause holds the inputs from before and after the restart.
+The `was` and `now` of its CibChange are the inputs from before and after the restart.
 """
 
 
@@ -66,7 +68,10 @@ class InputAnalysis:
     effects: frozenset[Effect]
     causes: list[Cause] = field(default_factory=list)
     late: Cause | None = None
-    """A timer that expired between the two inputs. Pacemaker does not save an unchanged input."""
+    """A timer that expired between the two inputs and caused actions.
+
+    These actions have no input of their own, because Pacemaker does not save an unchanged CIB.
+    """
 
 
 class CauseFinder:
@@ -92,7 +97,8 @@ class CauseFinder:
         if step.effects:
             step.causes = self._causes(step, changes(before, now, planned))
         if now.lacks_quorum and not step.causes:
-            # Without quorum the cluster must not act, but the resources of a lost node are down.
+            # Without quorum the cluster plans no action, so no change has an effect. Yet the
+            # resources of a lost node are down, so report the loss of the node and of the quorum.
             step.causes = [Cause(change, now.when, frozenset())
                            for change in changes(before, now, planned)
                            if change.key == QUORUM or change.now == LOST]
@@ -108,9 +114,10 @@ class CauseFinder:
         cib = Element("cib", root.attrib)
         if when:
             cib.set("execution-date", str(when))
-        # Schema validation and upgrade take up to ten times as long as the scheduling.
+        # Skip schema validation and upgrade where possible: they take up to ten times as long as
+        # the scheduling.
         if cib.get("validate-with", "") >= "pacemaker-3" \
-                and not any(root.find(f".//{path}") is not None for path in _OUTDATED):
+                and not any(root.find(f".//{path}") is not None for path in _NEEDS_SCHEMA_UPGRADE):
             cib.set("validate-with", "none")
         cib.extend(root)
         devices = {primitive.get("id") for primitive in root.iter("primitive")
@@ -122,49 +129,55 @@ class CauseFinder:
                          and action.resource not in devices)
 
     def _causes(self, step: InputAnalysis, changed: list[CibChange]) -> list[Cause]:
-        base = self._without(step, changed)
-        if step.effects == base:
+        without_any_change = self._effects_without(step, changed)
+        if step.effects == without_any_change:
             return []               # the cluster is still reacting to an earlier change
         causes = []
         for change in changed:
-            gone = step.effects - self._without(step, [change])
-            only = self._without(step, [other for other in changed if other is not change])
-            alone = (only - base) & (step.effects - base)
-            if gone or alone:
+            needs_change = step.effects - self._effects_without(step, [change])
+            with_only_this = self._effects_without(step, [other for other in changed
+                                                          if other is not change])
+            caused_alone = (with_only_this - without_any_change) & (
+                step.effects - without_any_change)
+            if needs_change or caused_alone:
                 when = isinstance(change.now, FailedRun) and change.now.when or step.now.when
-                causes.append(Cause(change, when, gone | alone, bool(gone), bool(alone)))
+                causes.append(Cause(change, when, needs_change | caused_alone, bool(needs_change),
+                                    bool(caused_alone)))
         return [cause for cause in causes if cause.alone or not any(
             cause.effects <= other.effects for other in causes if other.alone)]
 
-    def _without(self, step: InputAnalysis, undone: Iterable[CibChange]) -> frozenset[Effect]:
+    def _effects_without(self, step: InputAnalysis,
+                         reverted: Iterable[CibChange]) -> frozenset[Effect]:
         """Return what the cluster would do without the given changes."""
         try:
-            return self._effects(revert(step.now, step.before, undone))
+            return self._effects(revert(step.now, step.before, reverted))
         except SchedulerFailed:
             return step.effects     # the reverted configuration is invalid, so nothing is proved
 
     def _add_timed_causes(self, step: InputAnalysis) -> None:
-        """Add the actions that an expired timer caused."""
+        """Add the cause of the actions that a failure-timeout or a date rule triggered."""
         before, now = step.before, step.now
         if before.root.find(".//date_expression") is None and not any(
                 map(failures, before.states.values())):
             return
         explained = frozenset[Effect]().union(*(cause.effects for cause in step.causes))
-        due = step.effects and step.effects - self._effects(now.root, before.when + 1)
-        if due:
-            if not due <= explained:
-                step.causes.append(_due(step, due, now.when))
+        timed_effects = step.effects and step.effects - self._effects(now.root, before.when + 1)
+        if timed_effects:
+            if not timed_effects <= explained:
+                step.causes.append(_timer_cause(step, timed_effects, now.when))
             return
-        due = self._effects(before.root, now.when) - self._effects(before.root)
-        done = [int(operation.get("last-rc-change", "0")) for node, state in now.states.items()
-                for resource in histories(state) for operation in resource
-                if (operation.get("operation"), resource.get("id"), node) in due]
-        done = [when for when in done if when > before.when]
-        if done and not due <= explained:
-            step.late = _due(step, due, min(done))
+        timed_effects = self._effects(before.root, now.when) - self._effects(before.root)
+        operation_times = [int(operation.get("last-rc-change", "0"))
+                           for node, state in now.states.items()
+                           for resource in histories(state) for operation in resource
+                           if (operation.get("operation"), resource.get("id"),
+                               node) in timed_effects]
+        operation_times = [when for when in operation_times if when > before.when]
+        if operation_times and not timed_effects <= explained:
+            step.late = _timer_cause(step, timed_effects, min(operation_times))
 
 
-def _due(step: InputAnalysis, effects: frozenset[Effect], when: int) -> Cause:
+def _timer_cause(step: InputAnalysis, effects: frozenset[Effect], when: int) -> Cause:
     """Return the cause for an expired failure-timeout or a date rule, with its description."""
     text = "a failure-timeout expired or a date rule took effect"
     for name in sorted({name for _, name, _ in effects}):

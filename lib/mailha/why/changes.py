@@ -20,8 +20,8 @@ For fencing, the resource is "".
 """
 
 Key = tuple[str, ...]
-"""(NODE, name), (HISTORY, node), (ATTRIBUTE, node, name), (FAILURE, node, resource) or
-(CONFIGURATION, tag, id)."""
+"""Identifies what has changed: (NODE, name), (HISTORY, node), (ATTRIBUTE, node, name),
+(FAILURE, node, resource) or (CONFIGURATION, tag, id)."""
 
 NODE, HISTORY, ATTRIBUTE, FAILURE, CONFIGURATION = (
     "node", "history", "attribute", "failure", "configuration")
@@ -35,8 +35,9 @@ PROMOTION = "master-"
 SHUTDOWN = "shutdown"
 """The attribute of a node that is shutting down. Its value is the time of the request."""
 
-_OWN_PROPERTIES = {"last-lrm-refresh", "dc-version", "cluster-infrastructure", "have-watchdog",
-                   "cluster-name"}
+_AUTOMATIC_PROPERTIES = {"last-lrm-refresh", "dc-version", "cluster-infrastructure",
+                         "have-watchdog",
+                         "cluster-name"}
 """The properties that Pacemaker itself writes into the configuration."""
 
 _WRAPPERS = ("node", "cluster_property_set", "meta_attributes", "instance_attributes")
@@ -72,10 +73,12 @@ def changes(before: SchedulerInput, now: SchedulerInput,
             by_key[change.key] = change
     if before.has_quorum != now.has_quorum:
         by_key[QUORUM] = CibChange(QUORUM, before.has_quorum, now.has_quorum)
-    # An older configuration change has already had its effect, even if that input is missing.
-    recent = planned or now.configuration_age < REACTION_TIME
+    # Ignore an older configuration change unless the cluster was still busy. It has already had its
+    # effect, even if the input that shows this is missing.
+    configuration_matters = planned or now.configuration_age < REACTION_TIME
     for change in _configuration_changes(
-            before.configuration, now.configuration, ["configuration"]) if recent else ():
+            before.configuration, now.configuration,
+            ["configuration"]) if configuration_matters else ():
         # An element that disappeared in one place and appeared in another has moved.
         earlier = by_key.get(change.key, CibChange(change.key, None, None))
         by_key[change.key] = CibChange(
@@ -84,16 +87,16 @@ def changes(before: SchedulerInput, now: SchedulerInput,
     return list(by_key.values())
 
 
-def _node_changes(node: str, before: Element | None, now: Element | None, fenced: bool
+def _node_changes(node: str, before: Element | None, now: Element | None, fencing_planned: bool
                   ) -> Iterator[CibChange]:
     """Yield the changes in the status of a node.
 
-    fenced: True if the cluster had planned to fence the node.
+    fencing_planned: True if the cluster had planned to fence the node.
     """
     old_membership, new_membership = membership(before), membership(now)
     state = before if now is None else now
     place = ["status", f"node_state[@id='{'' if state is None else state.get('id')}']"]
-    was_expected = new_membership == LEFT and (old_membership == LOST or fenced)
+    was_expected = new_membership == LEFT and (old_membership == LOST or fencing_planned)
     if old_membership != new_membership and new_membership != JOINING and not was_expected:
         yield CibChange((NODE, node), old_membership, new_membership, [place])
     if before is None or now is None or not old_membership == new_membership == ONLINE:
@@ -131,19 +134,19 @@ def _configuration_changes(before: Element, now: Element,
     for tag, identifier in {**old, **new}:
         old_child, new_child = (side.get((tag, identifier), Element(tag)) for side in (old, new))
         inner = [*place, f"{tag}[@id='{identifier}']" if identifier else tag]
-        is_fact = identifier and tag not in _WRAPPERS \
-            and not {old_child.get("name"), new_child.get("name")} & _OWN_PROPERTIES
-        if is_fact and old_child.attrib != new_child.attrib:
+        is_reportable = identifier and tag not in _WRAPPERS \
+            and not {old_child.get("name"), new_child.get("name")} & _AUTOMATIC_PROPERTIES
+        if is_reportable and old_child.attrib != new_child.attrib:
             yield CibChange((CONFIGURATION, tag, identifier), dict(old_child.attrib) or None,
                             dict(new_child.attrib) or None, [inner])
-        if not is_fact or old_child.attrib and new_child.attrib:
+        if not is_reportable or old_child.attrib and new_child.attrib:
             yield from _configuration_changes(old_child, new_child, inner)
 
 
-def revert(now: SchedulerInput, before: SchedulerInput, undone: Iterable[CibChange]) -> Element:
+def revert(now: SchedulerInput, before: SchedulerInput, reverted: Iterable[CibChange]) -> Element:
     """Return the CIB of an input with the given changes reverted."""
     cib = copy.deepcopy(now.root)
-    for change in undone:
+    for change in reverted:
         if change.key == QUORUM:
             cib.set("have-quorum", str(int(change.was)))
         for place in change.places:

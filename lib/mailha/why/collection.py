@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Collect the records of all online nodes of the local cluster, over SSH."""
+"""Collect the records of all online nodes of the local cluster, over SSH.
+
+A record is the scheduler inputs (pe-input files), the fencing history and the logs of one node.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from mailha.why import record
 from mailha.why.record import NodeRecord
 
 REMOTE_COMMANDS = (ssh.RECORD, "pacemaker-why --record")
-"""The commands that print a node's record, from the mailha and pacemaker-prove packages."""
+"""The commands that print a node's record: one from the mailha package, one from pacemaker-prove.
+
+They are tried in order, because the other node may have either package.
+"""
 
 SSH_TIMEOUT = 20.0
 """The timeout for fetching another node's record, in seconds."""

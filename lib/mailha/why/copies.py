@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Read records that were copied from the nodes: directories, crm_report archives, single inputs."""
+"""Read records that were copied from the nodes: directories, crm_report archives, single inputs.
+
+A record is the scheduler inputs (pe-input files), the fencing history and the logs of one node.
+"""
 
 from __future__ import annotations
 
@@ -20,16 +23,16 @@ MAX_INPUTS = 20000
 By default a node keeps 9,000 inputs, plus those with errors.
 """
 
-DEPTH = 4
+SEARCH_DEPTH = 4
 """How many directory levels are searched, as in REPORT/NODE/pengine/FILE."""
 
-_NAMES = {
+_RECORD_NAMES = {
     NOW: NOW, FENCINGS: FENCINGS, BOOTS: BOOTS, "cib.xml": NOW, "cib.xml.live": NOW,
     **dict.fromkeys((*LOGS, *(f"{log}.extract.txt" for log in LOGS), "ha-log.txt",
                      "cluster-log.txt", "journal.log"), LOG)}
-"""Maps the other file names, including those of crm_report and crmsh, to the names in a record."""
+"""For each file that is not an input: its name in a record, by its name in a copy or a report."""
 
-_ARCHIVES = (".tar", ".tar.bz2", ".tar.gz", ".tar.xz", ".tbz2", ".tgz")
+_ARCHIVE_SUFFIXES = (".tar", ".tar.bz2", ".tar.gz", ".tar.xz", ".tbz2", ".tgz")
 
 _REMEDY = f"specify a copy of {PENGINE_DIRECTORY}, a crm_report archive, or a pe-input file"
 
@@ -63,24 +66,25 @@ def _add(files: dict[str, bytes], name: str, stream: IO[bytes]) -> None:
         files[LOG] = files.get(LOG, b"") + relevant_lines(iter(partial(stream.readline, 4096), b""))
         return
     data = stream.read(MAX_SIZE)
-    if name != NOW or b"<node_state" in data:       # the cib.xml on a node's disk has no status
+    if name != NOW or b"<node_state" in data:       # skip a cib.xml from disk: it has no status
         files[name] = data
 
 
 def _files(top: Path) -> Iterator[tuple[PurePath, str, IO[bytes]]]:
     """Yield each file of interest: its path, its name in a record, and its open stream."""
     if top.is_dir():
-        paths = [path for depth in range(DEPTH) for path in sorted(top.glob("*/" * depth + "*"))
-                 if _name(path) and path.is_file()]
+        paths = [path for depth in range(SEARCH_DEPTH)
+                 for path in sorted(top.glob("*/" * depth + "*"))
+                 if _name_in_record(path) and path.is_file()]
         _check_count(top, len(paths))
         for path in paths:
             with path.open("rb") as stream:
-                yield path, _name(path), stream
-    elif top.name.endswith(_ARCHIVES):
+                yield path, _name_in_record(path), stream
+    elif top.name.endswith(_ARCHIVE_SUFFIXES):
         count = 0
         with tarfile.open(top) as archive:          # nothing is unpacked
             for member in archive:
-                name = _name(PurePath(member.name))
+                name = _name_in_record(PurePath(member.name))
                 content = archive.extractfile(member) if name and member.isfile() else None
                 if content:
                     count += 1
@@ -88,14 +92,14 @@ def _files(top: Path) -> Iterator[tuple[PurePath, str, IO[bytes]]]:
                     yield top / member.name, name, content
     else:
         with top.open("rb") as stream:
-            yield top, _name(top) or f"{top.stem}.xml", stream
+            yield top, _name_in_record(top) or f"{top.stem}.xml", stream
 
 
-def _name(path: PurePath) -> str:
+def _name_in_record(path: PurePath) -> str:
     """Return the name that a file has in a record; "" if it is of no interest."""
     if path.suffix == ".bz2" and not {".tar", ".log"} & set(path.suffixes):
         return path.name
-    return _NAMES.get(path.name, "")
+    return _RECORD_NAMES.get(path.name, "")
 
 
 def _check_count(top: Path, count: int) -> None:

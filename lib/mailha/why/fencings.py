@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Read a cluster's fencing events from the fencer's history and from the logs.
 
-The history is kept in memory. It is lost when all nodes stop, and crm_report does not save it.
+The history alone is not enough: it is kept in memory, so it is lost when all nodes stop, and
+crm_report does not save it.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from mailha.why.node_losses import Explanation, LossAnalyzer
 from mailha.why.outages import PROMOTED, Outage, down, running, services
 from mailha.why.record import time_of_day
 
-SECRET = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
+SECRET_NAME = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
 """Matches the names of parameters whose values are never shown."""
 
 TAKEOVER = "mailha takeover"
@@ -33,19 +33,23 @@ TAKEOVER = "mailha takeover"
 DETECTION_TIME = 10
 """The time it takes the cluster to notice that an administrator has fenced a node, in seconds."""
 
-_CODES = {"0": "was running unexpectedly", "1": "reported an error", "7": "was no longer running",
-          "2": "reported invalid parameters", "5": "was not installed", "6": "was not configured",
-          "8": "was promoted unexpectedly", "9": "failed while promoted"}
+_MONITOR_RESULT_PHRASES = {"0": "was running unexpectedly", "1": "reported an error",
+                           "7": "was no longer running",
+                           "2": "reported invalid parameters", "5": "was not installed",
+                           "6": "was not configured",
+                           "8": "was promoted unexpectedly", "9": "failed while promoted"}
 
-_VERBS = {"start": "did not start", "stop": "did not stop", "promote": "could not be promoted",
-          "demote": "could not be demoted"}
+_FAILED_ACTION_PHRASES = {"start": "did not start", "stop": "did not stop",
+                          "promote": "could not be promoted",
+                          "demote": "could not be demoted"}
 
-_KINDS = {"primitive": "resource", "rsc_location": "location constraint", "rsc_order": "order",
-          "rsc_colocation": "colocation", "op": "operation"}
+_ELEMENT_NOUNS = {"primitive": "resource", "rsc_location": "location constraint",
+                  "rsc_order": "order",
+                  "rsc_colocation": "colocation", "op": "operation"}
 
 
 class OpenItem(NamedTuple):
-    """A problem that remains at the end of the records.
+    """A problem that remains at the end of the records, that is, in the newest scheduler input.
 
     about: the node or resource.
     command: the command to run, or "".
@@ -89,7 +93,7 @@ def explain(cause: Cause, incident: Incident, losses: LossAnalyzer) -> Explanati
     manual_fencing = next((fencing for fencing in incident.fencing
                            if fencing.target == node and fencing.by_hand
                            and fencing.when < cause.when + DETECTION_TIME), None)
-    if manual_fencing:      # a manual confirmation that a lost node is off would come later
+    if manual_fencing:      # the time limit excludes a later "stonith_admin --confirm"
         return Explanation("fenced-by-hand", f"an administrator fenced {node}",
                            f"The request came from stonith_admin on {manual_fencing.origin}, at "
                            f"{time_of_day(manual_fencing.when)}.")
@@ -116,7 +120,7 @@ def _explain_attribute(node: str, name: str, change: CibChange,
     if name not in {resource.value("name") or PINGD for resource in pe_input.resources.values()
                     if resource.type in PING}:
         return Explanation("attribute", f"the attribute {name} of {node} changed" + (
-            "" if SECRET.search(name) else f" from {change.was} to {change.now}"))
+            "" if SECRET_NAME.search(name) else f" from {change.was} to {change.now}"))
     was, now = (int(value) if value and value.isdigit() else 0
                 for value in (change.was, change.now))
     if now > was:
@@ -132,9 +136,10 @@ def _explain_failure(change: CibChange, incident: Incident) -> Explanation:
     if not failed:
         return Explanation("cleanup", f"the failure of {resource} on {node} was cleared",
                            "An administrator cleaned it up, or its failure-timeout expired.")
-    text = f"{resource} {_VERBS.get(failed.operation, f'failed to {failed.operation}')} on {node}"
+    phrase = _FAILED_ACTION_PHRASES.get(failed.operation, f"failed to {failed.operation}")
     if failed.operation == "monitor":
-        text = f"{resource} {_CODES.get(failed.code, f'returned {failed.code}')} on {node}"
+        phrase = _MONITOR_RESULT_PHRASES.get(failed.code, f"returned {failed.code}")
+    text = f"{resource} {phrase} on {node}"
     if failed.timed_out:
         text = f"the {failed.operation} of {resource} timed out on {node}"
     elif failed.reason:
@@ -163,7 +168,7 @@ def _describe_setting(change: CibChange, pe_input: SchedulerInput) -> str:
     name, value = attributes.get("name", ""), attributes.get("value", "")
     if identifier.startswith("cli-prefer-") and now and "node" not in attributes \
             and is_mail_pair(pe_input.cib):
-        # mailha's own commands name the node in a rule with a lifetime.
+        # Only mailha's own commands name the node in a rule (with a lifetime), not in an attribute.
         return f"{attributes.get('rsc') or identifier} was moved by a switchover"
     if identifier.startswith(("cli-prefer-", "cli-ban-")):
         action = "moved to" if "prefer" in identifier else "banned from"
@@ -172,7 +177,7 @@ def _describe_setting(change: CibChange, pe_input: SchedulerInput) -> str:
         return f"{attributes.get('rsc') or identifier} was {verb} manually"
     if tag != "nvpair":
         verb = "added" if not was else "changed" if now else "deleted"
-        return f"the {_KINDS.get(tag, tag)} {identifier} was {verb}"
+        return f"the {_ELEMENT_NOUNS.get(tag, tag)} {identifier} was {verb}"
     if name == "standby":
         return f"{owner} was {'put on' if now and boolean(value) else 'taken out of'} standby"
     if name == "target-role" and now:
@@ -180,13 +185,14 @@ def _describe_setting(change: CibChange, pe_input: SchedulerInput) -> str:
         return f"{owner or 'everything'} was {verb} manually"
     return (f"{name}{' of ' * bool(owner)}{owner} was "
             + ("deleted" if not now else "changed" if was else "set")
-            + ("" if not now or SECRET.search(name) else f" to {value}"))
+            + ("" if not now or SECRET_NAME.search(name) else f" to {value}"))
 
 
 def _describe_author(pe_input: SchedulerInput) -> str:
     """Return a sentence that names the author of the last configuration change.
 
-    Pacemaker 2.1.7 to 3.0.1 write the user's name instead of the program's.
+    Pacemaker 2.1.7 to 3.0.1 write the user's name in place of the program's; the program is then
+    left out.
     """
     user, client, node = (pe_input.root.get(f"update-{name}", "")
                           for name in ("user", "client", "origin"))
@@ -198,7 +204,8 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
     """Return the first sentence of an incident: what was down, for how long, and why."""
     causes = join_names(list(dict.fromkeys(
         explain(cause, incident, losses).text for cause in incident.causes)))
-    # A later failback, for example when a node returns, is a separate short outage.
+    # Leave out the outage of a later failback, for example when a node returns: it is a separate
+    # one.
     until = min((cause.when for cause in incident.consequences
                  if cause.change.now in (ONLINE, None)),
                 default=math.inf)
@@ -224,16 +231,16 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
     names = "Mail" if mail else _format_names({outage.resource for outage in shown},
                                               incident.pe_input)
     if shown[0].role == PROMOTED:
-        went, was = "lost the promoted instance", "had no promoted instance"
+        begin_phrase, duration_phrase = "lost the promoted instance", "had no promoted instance"
     else:
-        went, was = "went down", "were down" if " and " in names else "was down"
+        begin_phrase, duration_phrase = "went down", "were down" if " and " in names else "was down"
     began = min(outage.began for outage in shown)
     ended = max(outage.ended or math.inf for outage in shown)
     if ended == math.inf:
         at = "at or before" if _begin_is_unknown(incident) else "at"
-        return f"{names} {went} {at} {time_of_day(began)}, because {causes}."
-    vague = incident.estimated or incident.pe_input.time_is_estimated
-    return (f"{names} {was} for {'about' if vague else 'at least'} "
+        return f"{names} {begin_phrase} {at} {time_of_day(began)}, because {causes}."
+    is_estimate = incident.estimated or incident.pe_input.time_is_estimated
+    return (f"{names} {duration_phrase} for {'about' if is_estimate else 'at least'} "
             f"{max(1, int(ended) - int(began))} s ({time_of_day(began)} to {time_of_day(ended)}), "
             f"because {causes}.")
 
@@ -243,7 +250,7 @@ def _begin_is_unknown(incident: Incident) -> bool:
 
 
 def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
-    """Return the sentences that follow the first one."""
+    """Return the sentences that follow the headline."""
     sentences = [explain(cause, incident, losses).more for cause in incident.causes]
     if not all(cause.needed for cause in incident.causes):
         sentences.append("Not all of these causes were necessary.")
@@ -323,7 +330,7 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
     names = _format_names({name for name, resource in now.resources.items()
                            if name in stopped and not resource.is_stopped}, now)
     if names:
-        # 'mailha status' does not show other services of the same cluster.
+        # Recommend 'mailha status' only for mail, because it does not show other services.
         is_mail = is_pair and any(name in stopped and matches(resource.type, MAIL)
                                   for name, resource in now.resources.items())
         yield OpenItem(names,
@@ -331,7 +338,7 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
                        f"records ({time_of_day(end)}). To see the current state, run",
                        "mailha status" if is_mail else "crm_mon -1")
     if now.lacks_quorum:
-        yield _without_quorum(now)
+        yield _no_quorum_item(now)
     for constraint in now.cib.section("constraints"):
         name, resource = constraint.get("id", ""), constraint.get("rsc", "")
         if name.startswith(("cli-prefer-", "cli-ban-")):
@@ -370,7 +377,7 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
                        "crm_attribute --name maintenance-mode --delete")
 
 
-def _without_quorum(now: SchedulerInput) -> OpenItem:
+def _no_quorum_item(now: SchedulerInput) -> OpenItem:
     """Return the item for a cluster that is waiting for quorum, including how to end the wait."""
     names = [member.name for member in now.cib.nodes()]
     absent = [name for name in names if membership(now.states.get(name)) in (LOST, LEFT)]

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Group causes, effects and outages into incidents."""
+"""Group causes, effects and outages into incidents.
+
+An "input" is a CIB that Pacemaker saved when it ran its scheduler (a pe-input file). An "episode"
+is a series of inputs without a long pause. Each episode is analyzed separately.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +34,9 @@ FENCING_WINDOW = 120
 """A fencing event up to this many seconds after an incident's last input still belongs to it."""
 
 STOP_WINDOW = 30
-"""The window, in seconds, for attributing a stop to an incident, or a failure to the end of
-maintenance mode.
+"""An outage up to this many seconds after an incident's last input still belongs to it.
+
+Likewise, an incident this soon after the end of maintenance mode may stem from the maintenance.
 """
 
 WINDOW = 24
@@ -94,7 +99,7 @@ class Incident:
             for name in self.affected("stop", "demote"))
 
     def affected(self, *operations: str) -> set[str]:
-        """Return the resources on which the causes triggered one of these operations.
+        """Return the resources for which the incident's causes triggered one of these operations.
 
         For a clone, only promotions and demotions count, because it stays available while
         individual instances start and stop.
@@ -119,7 +124,7 @@ class Incident:
             return True
         affected = outage.resource in {effect[1] for effect in self.actions} or keys & {
             (NODE, outage.was_on), (FAILURE, outage.was_on, outage.resource)}
-        # A sequence of stops may take a long time.
+        # A sequence of stops may take long, so accept outages until the earlier ones have ended.
         until = max([self.began + STOP_WINDOW, self.inputs[-1].when + STOP_WINDOW,
                      *(earlier.ended or math.inf for earlier in self.outages)])
         return bool(affected) and self.began <= outage.began <= until
@@ -181,7 +186,7 @@ class IncidentFinder:
         return [incident for incident in incidents if incident.began >= since]
 
     def latest(self, series: Sequence[SchedulerInput]) -> list[Incident]:
-        """Return the incidents back to the last service interruption, and some earlier ones."""
+        """Return the latest incidents, going back at least to the last service interruption."""
         incidents: list[Incident] = []
         for episode in episodes(series):
             incidents = self._last_incidents(episode) + incidents
@@ -192,7 +197,8 @@ class IncidentFinder:
     def _last_incidents(self, episode: Episode) -> list[Incident]:
         """Return the incidents of an episode, or only the last ones if it is long.
 
-        A resource that fails repeatedly creates one episode with thousands of inputs.
+        A resource that fails repeatedly creates one episode with thousands of inputs. So begin with
+        the newest inputs, and take more until they contain a complete interruption.
         """
         inputs, size = episode.inputs, WINDOW
         while size < len(inputs):
@@ -217,18 +223,20 @@ class IncidentFinder:
                                      episode.inputs):
                 steps.append(step)
                 self._progress(done + len(steps), total)
-        ends = list(steps)
+        steps_with_restart = list(steps)
         if episode.after and episode.after.restarted:
-            ends.append(self._causes.explain(episode.inputs[-1], episode.after))
-        incidents = _incidents(steps, episode, self._fencings, _last_results(ends, self._logs))
+            steps_with_restart.append(self._causes.explain(episode.inputs[-1], episode.after))
+        incidents = _group_into_incidents(steps, episode, self._fencings,
+                                          _last_results(steps_with_restart, self._logs))
         losses = LossAnalyzer(self._logs)
         for incident in incidents:
-            _backdate(incident, losses)
+            _backdate_outages(incident, losses)
         return sorted(incidents, key=lambda incident: incident.began)
 
 
-def _incidents(steps: Sequence[InputAnalysis], episode: Episode, fencings: Sequence[Fencing],
-               logged: dict[str, list[ResourceEvent]]) -> list[Incident]:
+def _group_into_incidents(steps: Sequence[InputAnalysis], episode: Episode,
+                          fencings: Sequence[Fencing],
+                          logged: dict[str, list[ResourceEvent]]) -> list[Incident]:
     """Group the analyzed inputs of an episode into incidents, and return them."""
     incidents: list[Incident] = []
     for step in steps:
@@ -246,8 +254,9 @@ def _incidents(steps: Sequence[InputAnalysis], episode: Episode, fencings: Seque
         elif fencing.succeeded \
                 and episode.inputs[0].when <= fencing.when < last.when + FENCING_WINDOW:
             unexplained.append(fencing)
-            off = CibChange((NODE, fencing.target), ONLINE, LEFT)
-            incidents.append(Incident([Cause(off, fencing.when, frozenset())], last, inputs=[last],
+            departure = CibChange((NODE, fencing.target), ONLINE, LEFT)
+            incidents.append(Incident([Cause(departure, fencing.when, frozenset())], last,
+                                      inputs=[last],
                                       fencing=[fencing]))
     incidents.sort(key=lambda incident: incident.began)
     return incidents + _assign_outages(incidents, episode, unexplained, logged)
@@ -256,7 +265,7 @@ def _incidents(steps: Sequence[InputAnalysis], episode: Episode, fencings: Seque
 def _last_results(steps: Sequence[InputAnalysis], logs: Logs) -> dict[str, list[ResourceEvent]]:
     """Return the logged results of the last operations before all nodes stopped.
 
-    No input contains these results.
+    These results come from the logs, because the scheduler did not run again to save them.
     """
     events: dict[str, list[ResourceEvent]] = {}
     for step in steps:
@@ -271,7 +280,7 @@ def _last_results(steps: Sequence[InputAnalysis], logs: Logs) -> dict[str, list[
                     effect[:2] for effect in step.planned}):
                 events.setdefault(name, []).append(ResourceEvent(done or before.when, DOWN, node))
             elif verb == up:
-                # Log timestamps are in whole seconds, and a start always follows its stop.
+                # Logs have whole seconds. Add half a second, so that a start sorts after its stop.
                 events.setdefault(name, []).append(
                     ResourceEvent(done + 0.5, UP, node) if done else
                     ResourceEvent(before.when + 0.5, UNRECORDED, node))
@@ -290,7 +299,7 @@ def staying_nodes(pe_input: SchedulerInput) -> list[str]:
                   if membership(state) == ONLINE and node not in leaving_nodes(pe_input))
 
 
-def _backdate(incident: Incident, losses: LossAnalyzer) -> None:
+def _backdate_outages(incident: Incident, losses: LossAnalyzer) -> None:
     """Move the start of each outage back to the time when its node stopped responding."""
     for index, cause in enumerate(incident.causes):
         key, was, now, _ = cause.change
@@ -318,7 +327,7 @@ def _assign_outages(incidents: Sequence[Incident], episode: Episode, fencings: S
     # Skip the outages of the oldest input, because nothing is known about its past.
     begin = inputs[0].when - STOP_WINDOW if before else inputs[min(1, len(inputs) - 1)].when
     end = after.when - STOP_WINDOW if after else math.inf
-    unknown: list[Incident] = []
+    unexplained: list[Incident] = []
     series = [pe_input for pe_input in (before, *inputs, after) if pe_input]
     for outage in sorted(find_outages(series, fencings, logged), key=lambda outage: outage.began):
         if after and after.restarted and outage.began >= after.run_began:
@@ -331,11 +340,11 @@ def _assign_outages(incidents: Sequence[Incident], episode: Episode, fencings: S
             if since:
                 owner.degraded.append(DegradedPeriod(outage.resource, outage.was_on, since))
         elif begin <= outage.began < end:
-            if not unknown or outage.began > unknown[-1].outages[-1].began + STOP_WINDOW:
-                unknown.append(Incident([Cause(CibChange(UNKNOWN, None, None), outage.began,
-                                               frozenset())], inputs[-1], inputs=[inputs[-1]]))
-            unknown[-1].outages.append(outage)
-    return unknown
+            if not unexplained or outage.began > unexplained[-1].outages[-1].began + STOP_WINDOW:
+                unexplained.append(Incident([Cause(CibChange(UNKNOWN, None, None), outage.began,
+                                                   frozenset())], inputs[-1], inputs=[inputs[-1]]))
+            unexplained[-1].outages.append(outage)
+    return unexplained
 
 
 def _add_step(step: InputAnalysis, incidents: list[Incident]) -> None:
@@ -343,13 +352,13 @@ def _add_step(step: InputAnalysis, incidents: list[Incident]) -> None:
     if step.late:
         incidents.append(Incident([step.late], step.now))
         incidents[-1].add_input(step.late.effects, step.now)
-    first: list[Cause] = []
+    new_causes: list[Cause] = []
     for cause in step.causes:
         earlier = _earlier_incident(cause, incidents, step.planned)
-        (earlier.consequences if earlier else first).append(cause)
-    if first:
-        incidents.append(Incident(first, step.now))
-    if first or incidents and step.effects and (step.causes or not step.now.gap):
+        (earlier.consequences if earlier else new_causes).append(cause)
+    if new_causes:
+        incidents.append(Incident(new_causes, step.now))
+    if new_causes or incidents and step.effects and (step.causes or not step.now.gap):
         incidents[-1].add_input(step.effects, step.now)
 
 
@@ -369,12 +378,12 @@ def _earlier_incident(cause: Cause, incidents: Sequence[Incident],
     if key[-1].startswith(PROMOTION) and incidents \
             and key[-1][len(PROMOTION):] in {resource for _, resource, _ in incidents[-1].actions}:
         return incidents[-1]
-    returns = key[0] == NODE and now == ONLINE or key[-1] == SHUTDOWN and now is None
-    if not returns and (key[0], now) != (NODE, LEFT):
+    is_return = key[0] == NODE and now == ONLINE or key[-1] == SHUTDOWN and now is None
+    if not is_return and (key[0], now) != (NODE, LEFT):
         return None
-    gone = {(ATTRIBUTE, key[1], SHUTDOWN), *([(NODE, key[1])] if returns else [])}
-    return next((incident for incident in reversed(incidents if returns else incidents[-2:])
-                 if gone & {earlier.change.key for earlier in incident.causes}
-                 or returns and (("stonith", "", key[1]) in incident.actions or RESTART in {
+    departure_keys = {(ATTRIBUTE, key[1], SHUTDOWN), *([(NODE, key[1])] if is_return else [])}
+    return next((incident for incident in reversed(incidents if is_return else incidents[-2:])
+                 if departure_keys & {earlier.change.key for earlier in incident.causes}
+                 or is_return and (("stonith", "", key[1]) in incident.actions or RESTART in {
                      earlier.change.key for earlier in incident.causes + incident.consequences})),
                 None)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Sort the scheduler inputs of all nodes into one series.
+"""Sort the scheduler inputs (Pacemaker's pe-input files) of all nodes into one series.
 
 Only the Designated Controller (DC) saves inputs. They are sorted by CIB version, because the file
-numbers wrap around and the clocks differ. The version also restarts when all nodes have stopped, so
-each run of the cluster is sorted separately.
+numbers wrap around and the clocks differ. The version can go back when all nodes have stopped, so
+each run of the cluster (from a start until all nodes have stopped) is sorted separately.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ class SchedulerInput:
     when: the time of the input, in seconds since 1970.
     version: the CIB version, which increases with each change.
     dc: the name of the DC.
-    cut: True if the lost node was a second DC that had in turn lost this one. This means that the
+    cut: True if this DC and a second DC each recorded the other as lost. This means that the
         network was cut and no node died.
     gap: True if the previous input was deleted.
     configuration_age: the number of seconds since the last configuration change.
     restarted: True for the first input after all nodes had stopped.
     dated: True if the input has an execution-date.
-    transitions: the UUIDs of the DCs that initiated the operations in its history.
+    transitions: the UUIDs in the transition keys of its history. Each identifies a DC's controller.
 
     Raises ValueError, OSError or EOFError for a damaged file.
     """
@@ -52,11 +52,12 @@ class SchedulerInput:
         head = re.search(rb"<cib\b[^>]*>", text)
         if not head or b"<status" not in text or b"<configuration" not in text:
             raise ValueError("it is not a CIB with a status section")
-        values = _values(head[0])
+        values = _parse_attributes(head[0])
         self.version = tuple(int(values.get(key, "0"))
                              for key in ("admin_epoch", "epoch", "num_updates"))
         self.dc = next((
-            node["uname"] for node in map(_values, re.findall(rb"<node [^>]*uname[^>]*>", text))
+            node["uname"]
+            for node in map(_parse_attributes, re.findall(rb"<node [^>]*uname[^>]*>", text))
             if node.get("id") == values.get("dc-uuid")), "")
         self.has_quorum = values.get("have-quorum") not in ("0", "false")
         self.transitions = frozenset(re.findall(rb'transition-key="(?:-?\d+:){3}([^"]+)"', text))
@@ -69,7 +70,8 @@ class SchedulerInput:
             self.written = calendar.timegm(time.strptime(values["cib-last-written"]))
         except (KeyError, ValueError):
             self.written = 0
-        # cib-last-written has no time zone.
+        # cib-last-written has no time zone. Zones differ by multiples of 900 s, so the remainder
+        # is the same in every zone.
         self.configuration_age = (self.when - self.written) % 900 if self.written and self.when \
             else 0
         if self.when:
@@ -91,7 +93,7 @@ class SchedulerInput:
         root = document(self._text)
         root.set("execution-date", str(self.when))
         for element in root.iter():
-            element.text = element.tail = None      # Python's lazy text joining is not thread-safe
+            element.text = element.tail = None      # drop texts: reading them is not thread-safe
         for state in root.iterfind("status/node_state"):
             normalize_membership(state)
             ahead = self._clocks.get(state.get("uname", ""), 0)
@@ -123,7 +125,10 @@ class SchedulerInput:
 
     @property
     def run_began(self) -> int:
-        """For the first input after a restart: one second before its earliest timestamp."""
+        """When the cluster started again: one second before this input's earliest timestamp.
+
+        It is meaningful only for the first input after a restart.
+        """
         times = (number(operation, "last-rc-change") for operation in self.root.iter("lrm_rsc_op"))
         return min([self.when, *filter(None, times)]) - 1
 
@@ -143,7 +148,7 @@ class SchedulerInput:
         return {resource.identifier: resource for resource in all_resources(self.cib)}
 
 
-def _values(tag: bytes) -> dict[str, str]:
+def _parse_attributes(tag: bytes) -> dict[str, str]:
     """Return the attributes in the text of a tag."""
     return dict(re.findall(r'([\w-]+)="([^"]*)"', tag.decode("utf-8", "replace")))
 
@@ -174,12 +179,12 @@ def in_order(records: Sequence[NodeRecord], clocks: Mapping[str, int] = {}
         readable.append(pe_input)
     _estimate_times(readable)
     series: list[SchedulerInput] = []
-    for run in _runs(readable):
-        # Inputs with the same version are identical. Keep the first, which shows when it began.
+    for run in _group_by_run(readable):
+        # Inputs with the same version are identical. Keep the earliest, which dates that version.
         first: dict[tuple[tuple[int, ...], str], SchedulerInput] = {}
         for pe_input in sorted(run, key=lambda each: (each.version, not each.dated, each.when)):
             first.setdefault((pe_input.version, pe_input.dc), pe_input)
-        ordered = _without_losers(list(first.values()))
+        ordered = _without_fenced_dc(list(first.values()))
         ordered[0].restarted = bool(series)
         series += ordered
     for before, now in zip(series, series[1:]):
@@ -200,7 +205,7 @@ def _estimate_times(inputs: Sequence[SchedulerInput]) -> None:
                 or pe_input.written
 
 
-def _runs(inputs: Iterable[SchedulerInput]) -> list[list[SchedulerInput]]:
+def _group_by_run(inputs: Iterable[SchedulerInput]) -> list[list[SchedulerInput]]:
     """Group the inputs by cluster run. A run ends when all nodes have stopped.
 
     Pacemaker keeps the operation history in memory, so inputs that share a part of it belong to the
@@ -210,15 +215,17 @@ def _runs(inputs: Iterable[SchedulerInput]) -> list[list[SchedulerInput]]:
     run_by_uuid: dict[bytes, int] = {}
     for now in sorted(inputs,
                       key=lambda pe_input: (pe_input.when, not pe_input.dated, pe_input.version)):
-        resumed = min((run_by_uuid[uuid] for uuid in now.transitions if uuid in run_by_uuid),
-                      default=None)
-        if resumed is not None:
-            # The inputs in between come from a refresh, or from a node that booted in isolation.
-            last = runs[resumed][-1].version
-            runs[resumed:] = [runs[resumed] + [
-                pe_input for run in runs[resumed + 1:] for pe_input in run
+        resumed_run = min((run_by_uuid[uuid] for uuid in now.transitions if uuid in run_by_uuid),
+                          default=None)
+        if resumed_run is not None:
+            # This input continues an earlier run, so the runs in between were no real restarts.
+            # Their inputs come from a refresh of the resources, or from a node that booted in
+            # isolation.
+            last = runs[resumed_run][-1].version
+            runs[resumed_run:] = [runs[resumed_run] + [
+                pe_input for run in runs[resumed_run + 1:] for pe_input in run
                 if last < pe_input.version <= now.version]]
-            run_by_uuid = {uuid: run for uuid, run in run_by_uuid.items() if run <= resumed}
+            run_by_uuid = {uuid: run for uuid, run in run_by_uuid.items() if run <= resumed_run}
         elif not runs or len(runs) - 1 in run_by_uuid.values() and (
                 now.has_resources and not now.transitions or now.version < runs[-1][-1].version):
             runs.append([])
@@ -231,7 +238,7 @@ def _runs(inputs: Iterable[SchedulerInput]) -> list[list[SchedulerInput]]:
     return runs
 
 
-def _without_losers(series: list[SchedulerInput]) -> list[SchedulerInput]:
+def _without_fenced_dc(series: list[SchedulerInput]) -> list[SchedulerInput]:
     """Return the series without the inputs of a DC that lost a fencing race.
 
     After a network cut there are two DCs, and each has lost the other. Only one continues.
@@ -254,9 +261,10 @@ def _without_losers(series: list[SchedulerInput]) -> list[SchedulerInput]:
 
 
 def _has_lost(viewer: SchedulerInput, other: SchedulerInput) -> bool:
-    """Return True if an input shows the DC of another input as lost, although it kept running.
+    """Return True if `viewer` shows the DC of `other` as lost, although that node kept running.
 
-    A node that died and booted again has none of its old operations.
+    The node kept running if both inputs share some of its operations: after a reboot it would have
+    none of its old ones.
     """
     def operations(pe_input: SchedulerInput) -> set[str | None]:
         state = pe_input.states.get(other.dc, Element("node_state"))
@@ -270,33 +278,34 @@ def clocks(series: Sequence[SchedulerInput]) -> dict[str, int]:
     """Return how many seconds each node's clock is ahead of the clock of the last DC.
 
     An operation that first appears in an input must have ended after the previous input was saved,
-    and before this one.
+    and before this input was. Its end is stamped by its node's clock and the inputs by the DC's,
+    which gives a lower and an upper bound for the difference between these clocks.
     """
-    least: dict[tuple[str, str], float] = {}
-    most: dict[tuple[str, str], float] = {}
+    min_ahead: dict[tuple[str, str], float] = {}
+    max_ahead: dict[tuple[str, str], float] = {}
     for before, now in zip(series, series[1:]):
         for node, state in now.states.items():
             was, pair = before.states.get(node), (node, now.dc)
             if before.dc == now.dc != node and not now.restarted \
                     and before.dated and now.dated \
                     and was is not None and membership(was) == membership(state) == ONLINE:
-                for ended in _ends(state) - _ends(was):
-                    least[pair] = max(least.get(pair, -math.inf), ended - now.when)
-                    most[pair] = min(most.get(pair, math.inf), ended - before.when)
-    offsets, last = {}, series[-1].dc
-    for (node, dc), ahead in least.items():
+                for ended in _operation_end_times(state) - _operation_end_times(was):
+                    min_ahead[pair] = max(min_ahead.get(pair, -math.inf), ended - now.when)
+                    max_ahead[pair] = min(max_ahead.get(pair, math.inf), ended - before.when)
+    offsets, last_dc = {}, series[-1].dc
+    for (node, dc), ahead in min_ahead.items():
         # If the bounds contradict each other, they do not prove an offset.
-        if (ahead > CLOCK_TOLERANCE or most[node, dc] < -CLOCK_TOLERANCE) \
-                and ahead <= most[node, dc] + CLOCK_TOLERANCE:
-            seconds = round((ahead + most[node, dc]) / 2)
-            if dc == last:
+        if (ahead > CLOCK_TOLERANCE or max_ahead[node, dc] < -CLOCK_TOLERANCE) \
+                and ahead <= max_ahead[node, dc] + CLOCK_TOLERANCE:
+            seconds = round((ahead + max_ahead[node, dc]) / 2)
+            if dc == last_dc:
                 offsets[node] = seconds
-            elif node == last:
+            elif node == last_dc:
                 offsets[dc] = -seconds
     return offsets
 
 
-def _ends(state: Element) -> set[float]:
+def _operation_end_times(state: Element) -> set[float]:
     """Return when the operations on a node ended."""
     return {int(operation.get("last-rc-change", "0")) + int(operation.get("exec-time", "0")) / 1000
             for operation in state.iter("lrm_rsc_op") if operation.get("op-status") == "0"}

@@ -10,7 +10,7 @@ from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.why.record import BOOTS, LOGS, NodeRecord, parse_time
 
-_ZONED = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)[.\d]*(Z|[+-]\d\d:?\d\d)")
+_TIME_WITH_ZONE = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)[.\d]*(Z|[+-]\d\d:?\d\d)")
 _DATE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
 
 
@@ -36,7 +36,7 @@ class Logs:
     """The logs of all nodes, with their times corrected to one clock.
 
     clocks: how many seconds each node's clock is ahead.
-    now: the time of the last input, which supplies the year for lines that lack one.
+    now: the time of the last scheduler input, which supplies the year for lines that lack one.
     """
 
     def __init__(self, records: Sequence[NodeRecord], clocks: Mapping[str, int], now: int) -> None:
@@ -78,16 +78,16 @@ class Logs:
 def _parse(log: bytes, now: int) -> list[Line]:
     """Return the lines of a log that begin with a time, the oldest first.
 
-    A report contains most lines twice, with and without a time zone. Lines with a time zone are
-    preferred.
+    An archive from crm_report contains most lines twice, with and without a time zone. So if any
+    lines have a time zone, only those are used.
     """
     lines = log.decode("utf-8", "replace").splitlines()
     zoned = [Line(parse_time(match[1] + match[2]), match.string[match.end():])
-             for match in map(_ZONED.match, lines) if match]
-    return sorted(zoned or _in_local_time(lines, now), key=lambda line: line.when)
+             for match in map(_TIME_WITH_ZONE.match, lines) if match]
+    return sorted(zoned or _parse_local_times(lines, now), key=lambda line: line.when)
 
 
-def _in_local_time(lines: Iterable[str], now: int) -> Iterator[Line]:
+def _parse_local_times(lines: Iterable[str], now: int) -> Iterator[Line]:
     """Yield the lines that begin with a time such as "Dec 24 02:34:57"."""
     for line in lines:
         for year in (time.localtime(now).tm_year, time.localtime(now).tm_year - 1):

@@ -12,10 +12,10 @@ from mailha.why import watchdogs
 from mailha.why.logs import Logs
 from mailha.why.record import STARTED, time_of_day
 
-FENCING_TIME = 120
-"""The time within which a dead node is fenced, in seconds."""
+MAX_FENCING_DELAY = 120
+"""The maximum time in seconds from the loss of a node to its fencing."""
 
-BOOT_TIME = 3600
+MAX_BOOT_DELAY = 3600
 """How many seconds a dead node may take to boot and have systemd save its panic message."""
 
 MAX_DETECTION_TIME = 60
@@ -28,6 +28,7 @@ STILL_RUNNING = ("network", "corosync-died", "shutdown", "stall")
 class Explanation(NamedTuple):
     """The description of a cause.
 
+    kind: the name of the cause, for scripts.
     text: the words that follow "because".
     more: any further sentences.
     """
@@ -40,7 +41,8 @@ class Explanation(NamedTuple):
 class NodeStop(NamedTuple):
     """How the cluster stopped on a node.
 
-    last: the time of its last log entry, or 0 if unknown.
+    orderly: True if Corosync was shut down, False after a crash or a power cut.
+    last: the time of the node's last log entry, or 0 if unknown.
     back: the time when it came back.
     """
 
@@ -79,7 +81,7 @@ class LossAnalyzer:
         text = f"{node} reset itself at {time_of_day(reset.when)}, because {reset.reason}."
         return " ".join([text, *absences])
 
-    def _explain_loss(self, node: str, when: int, fenced: float, cut_from: str) -> Explanation:
+    def _explain_loss(self, node: str, when: int, fenced_at: float, cut_from: str) -> Explanation:
         search, others = self._logs.search, self._others(node)
         if search("by sysadmin", others, when - 5, when + 2):
             return Explanation("shutdown", f"Corosync was stopped on {node}")
@@ -93,12 +95,14 @@ class LossAnalyzer:
         if panic:
             return Explanation("panic", f"the kernel of {node} panicked",
                                f"Its log shows: Kernel panic{panic}.")
-        last = f"Its log ends at {time_of_day(end)}. " if end else ""
-        power = self._power_state(node, when, fenced)
+        log_end_sentence = f"Its log ends at {time_of_day(end)}. " if end else ""
+        power = self._power_state(node, when, fenced_at)
         if power == "off":
-            return Explanation("power-cut", f"{node} lost its power", f"{last}Its BMC reported "
+            return Explanation("power-cut", f"{node} lost its power",
+                               f"{log_end_sentence}Its BMC reported "
                                "'off' before the cluster fenced it.")
-        # A node that continues after a stall also logs that it has lost the others.
+        # A node that continues after a stall also logs that it has lost the others, as after a
+        # network cut. So the first of these lines decides.
         signs = search(f"{watchdogs.STALLS}|no active links|Members left|A processor failed",
                        [node], self.unresponsive_since(node, when) - 3, when + 3)
         if signs and watchdogs.STALLS in signs[0].text:
@@ -107,22 +111,22 @@ class LossAnalyzer:
         if cut_from:
             return Explanation("network", f"the network between {node} and {cut_from} was cut",
                                "Each side treated the other as dead.")
-        # A node that is just starting has no links yet.
+        # Ignore these lines around a start of Corosync, which has no links yet at that time.
         if any(not search(STARTED, [node], line.when - 3, line.when + 1) for line in search(
                 "no active links|Members left", [node], when - 10, when + 3)):
             return Explanation("network", f"the network between {node} and the others was cut",
                                f"{node} lost the other nodes at the same time, and kept running.")
-        # If the node's earlier log is available, it would have shown a network cut.
+        # If we have the node's log, it would have shown a network cut, so that cause is ruled out.
         has_log = bool(search("", [node], until=when + 3))
         causes, hint = ("a kernel panic or a hang", "") if has_log else (
             "a kernel panic, a hang or a network failure",
             " Its log will show more when it is back.")
         if power:
             return Explanation("hang" if has_log else "node-lost", f"{node} was lost with its "
-                               "power on", f"{last}The cause was {causes}.{hint}")
+                               "power on", f"{log_end_sentence}The cause was {causes}.{hint}")
         return Explanation("node-lost", f"{node} {'died' if has_log else 'was lost'}",
-                           f"{last}Possible causes: power, hardware, {causes}. Check its BMC with "
-                           f"--bmc {shlex.quote(node)}.{hint}")
+                           f"{log_end_sentence}Possible causes: power, hardware, {causes}. "
+                           f"Check its BMC with --bmc {shlex.quote(node)}.{hint}")
 
     def unresponsive_since(self, node: str, when: int) -> int:
         """Return when a node that was lost at `when` last passed on Corosync's token."""
@@ -140,10 +144,10 @@ class LossAnalyzer:
 
         nodes: the nodes that are online in the first input.
         """
-        ends = {node: self._find_stop(node, since, until) for node in nodes}
-        crashed = [node for node, end in ends.items() if end and not end.orderly]
-        stopped = [node for node, end in ends.items() if end and end.orderly]
-        unknown = [node for node, end in ends.items() if not end]
+        stops = {node: self._find_stop(node, since, until) for node in nodes}
+        crashed = [node for node, end in stops.items() if end and not end.orderly]
+        stopped = [node for node, end in stops.items() if end and end.orderly]
+        unknown = [node for node, end in stops.items() if not end]
         if not crashed and not unknown:
             return Explanation("shutdown", f"Corosync was stopped on {join_names(stopped)}")
         for node in crashed:
@@ -151,7 +155,7 @@ class LossAnalyzer:
             if reset:
                 return Explanation("watchdog", f"{node} reset itself, and no other node took over",
                                    self._describe_reset(node, reset))
-        more = [self._describe_crash(node, end, since) for node, end in ends.items()
+        more = [self._describe_crash(node, end, since) for node, end in stops.items()
                 if end and not end.orderly]
         if stopped:
             more.append(f"Corosync was stopped on {join_names(stopped)}.")
@@ -192,7 +196,8 @@ class LossAnalyzer:
         for old, new in zip(boots, boots[1:]):
             if old.first <= since < new.first:
                 return NodeStop(False, old.last, new.first) if old.last <= until else None
-        # Corosync started again without having logged an exit. A container has no list of boots.
+        # A container has no list of boots. There, a start of Corosync without a logged exit before
+        # it shows the crash.
         if lines and "exiting" not in lines[0].text and self._logs.search("", [node], until=since):
             return NodeStop(False, 0, lines[0].when)
         return None
@@ -209,14 +214,14 @@ class LossAnalyzer:
         """Return the message of a kernel panic at that time, as saved during the next boot."""
         later = [boot.first for boot in self._logs.boots(node) if boot.first > when]
         lines = self._logs.search("Kernel panic", [node], later[0] - 5 if later else when - 60,
-                                  min([when + BOOT_TIME, *(first - 5 for first in later[1:])]))
+                                  min([when + MAX_BOOT_DELAY, *(first - 5 for first in later[1:])]))
         return lines[0].text.partition("Kernel panic")[2] if lines else ""
 
-    def _power_state(self, node: str, when: int, fenced: float) -> str:
+    def _power_state(self, node: str, when: int, fenced_at: float) -> str:
         """Return the power state ("on", "off") that a fence agent read before it acted, or ""."""
         commands = self._logs.search(
             f"action=(off|reboot) node={re.escape(node)} .*(orders|found)=", self._others(node),
-            when - 5, fenced + 3 if fenced else when + FENCING_TIME)
+            when - 5, fenced_at + 3 if fenced_at else when + MAX_FENCING_DELAY)
         reading = re.search("found=(on|off)", commands[0].text) if commands else None
         return reading[1] if reading else ""
 

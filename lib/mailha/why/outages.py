@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find which resources were down, and when, from the operation histories in the inputs."""
+"""Find which resources were down, and when, from the operation histories in scheduler inputs."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ STARTED, PROMOTED = "started", "promoted"
 """The roles in which a resource provides its service."""
 
 ABSENT, DOWN, DEMOTED, UP = "absent", "down", "demoted", "up"
-"""Event states.
+"""The states of a ResourceEvent.
 
 ABSENT: a probe did not find the resource.
 DEMOTED: the resource is down after having been promoted.
 """
 
 REFUSED, UNRECORDED = "refused", "unrecorded"
-"""Further event states.
+"""Further states of a ResourceEvent.
 
 REFUSED: a start or a probe failed.
 UNRECORDED: all nodes stopped before a start was recorded.
@@ -74,8 +74,9 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
         role, cloned = role_of(resources[name]), resources[name].is_cloned
         serving: set[str] = set()
         outage = None
-        # The history keeps only the last operation. If that is a stop, the resource had been up.
-        presumed = not cloned and name in series[0].resources
+        # The history keeps only the last operation, so the start before a stop may be missing.
+        # If the first event is a stop, presume that the resource had been running.
+        presumed_running = not cloned and name in series[0].resources
         for when, state, node in events:
             if state == ABSENT:
                 serving.discard(node)
@@ -84,7 +85,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
                 if outage:
                     yield outage._replace(ended=when, is_on=node)
                 outage, serving = None, serving | {node} if cloned else {node}
-            elif not outage and (state == DOWN and (serving == {node} or presumed)
+            elif not outage and (state == DOWN and (serving == {node} or presumed_running)
                                  or state == DEMOTED and serving <= {node}):
                 outage, serving = Outage(name, int(when), None, node, "", role), set()
             elif state in (DOWN, DEMOTED):
@@ -93,7 +94,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
                 if outage:
                     yield outage._replace(unrecorded=True)
                 outage, serving = None, serving | {node} if cloned else {node}
-            presumed = False
+            presumed_running = False
         if outage:
             yield outage
 
@@ -102,13 +103,13 @@ def down(now: SchedulerInput) -> set[str]:
     """Return the resources that an input shows as stopped or failed, and not running anywhere."""
     return {name for name, events in _events([now], (), {}).items()
             if any(event.state != ABSENT for event in events)
-            and not now.resources[name].is_cloned and not _running(events)} \
+            and not now.resources[name].is_cloned and not _running_nodes(events)} \
         | {outage.resource for outage in find_outages([now]) if not outage.ended}
 
 
 def running(now: SchedulerInput) -> set[str]:
     """Return the resources that an input shows as running."""
-    return {name for name, events in _events([now], (), {}).items() if _running(events)}
+    return {name for name, events in _events([now], (), {}).items() if _running_nodes(events)}
 
 
 def services(pe_input: SchedulerInput) -> set[str]:
@@ -153,12 +154,13 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
                 losses.append((pe_input.when, node, names))
     for when, node, names in sorted(losses):
         for resource_events in (events[name] for name in names & events.keys()):
-            if node in _running(sorted(event for event in resource_events if event.when <= when)):
+            if node in _running_nodes(sorted(event
+                                             for event in resource_events if event.when <= when)):
                 resource_events.add(ResourceEvent(when, DOWN, node))
     return {name: sorted(resource_events) for name, resource_events in events.items()}
 
 
-def _running(events: Iterable[ResourceEvent]) -> set[str]:
+def _running_nodes(events: Iterable[ResourceEvent]) -> set[str]:
     """Return the nodes on which a resource is running after the given events."""
     last = {event.node: event.state for event in events}
     return {node for node, state in last.items() if state in (UP, UNRECORDED)}
@@ -187,7 +189,7 @@ def _event(operation: Element, node: str, role: str) -> ResourceEvent | None:
     if has_failed(operation):
         if operation.get("interval") != "0":
             return ResourceEvent(began, DOWN, node)
-        # Subtract half a second, because the following stop may have the same timestamp.
+        # Subtract half a second, so that this event sorts before a stop with the same timestamp.
         return ResourceEvent(began - 0.5, REFUSED, node) if kind in ("start", "monitor") else None
     if kind == "monitor" and code == "7":
         return ResourceEvent(began, ABSENT, node)

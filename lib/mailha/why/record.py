@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The record of one node: its scheduler inputs, its fencing history and its logs."""
+"""The record of one node: its scheduler inputs (pe-input files), fencing history and logs."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ MAX_SIZE = 8 << 20
 """The size limit of one input in bytes, compressed or not. An input of this size is not read."""
 
 NOW, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
+"""The names, in a record, of the current CIB, the fencing history and the list of boots."""
 
 LOGS = LOG, PACEMAKER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
 
@@ -33,7 +34,7 @@ STARTED = "Cluster Engine .*(starting up|started and ready)"
 """Matches the line that Corosync 3 or 2 logs when it starts."""
 
 NO_WITNESS = "Can't connect to qnetd|Connect timeout|Server didn't send echo reply"
-"""Matches the lines that corosync-qdevice repeats while it cannot reach the witness."""
+"""Matches the lines that corosync-qdevice repeats while it cannot reach the witness (qnetd)."""
 
 _RELEVANT = re.compile(
     b"no active links|Members (left|joined)|A processor failed|by sysadmin|Cluster Engine|"
@@ -51,15 +52,15 @@ COMMANDS = {
           *(f"SYSLOG_IDENTIFIER={agent}" for agent in FENCE_AGENTS)),
     PACEMAKER_LOG: ("journalctl", "--quiet", "--lines=10000",
                     "SYSLOG_IDENTIFIER=pacemaker-controld", "SYSLOG_IDENTIFIER=pacemaker-fenced"),
-    # A separate log, because its repeated errors would push all other lines out of a shared one.
+    # corosync-qdevice has its own query: its repeated errors would use up a shared --lines limit.
     WITNESS_LOG: ("journalctl", "--quiet", "--lines=10000", "SYSLOG_IDENTIFIER=corosync-qdevice"),
     BOOTS: ("journalctl", "--quiet", "--list-boots")}
-"""The other files of a record, and the commands that print them."""
+"""The files of a record besides the inputs, and the commands that print them."""
 
 QUERY_TIMEOUT = 3.0
 """The timeout for one Pacemaker or journal query, in seconds."""
 
-CRASHES = ("/sys/fs/pstore", "/var/lib/systemd/pstore")
+PSTORE_DIRECTORIES = ("/sys/fs/pstore", "/var/lib/systemd/pstore")
 """Where a kernel's panic message is stored after the next boot, and where systemd moves it."""
 
 PANIC = re.compile(rb"Kernel panic - .*")
@@ -89,7 +90,7 @@ class NodeRecord(NamedTuple):
 
 def collect(machine: Machine) -> NodeRecord:
     """Return the record of this node. Files that cannot be read are omitted."""
-    files = _newest(Path(machine.root + PENGINE_DIRECTORY))
+    files = _read_newest_inputs(Path(machine.root + PENGINE_DIRECTORY))
     for name, command in COMMANDS.items():
         try:
             files[name] = pacemaker.run_tool(machine, command, QUERY_TIMEOUT)
@@ -97,7 +98,7 @@ def collect(machine: Machine) -> NodeRecord:
             continue
         if name in LOGS:
             files[name] = relevant_lines(files[name].splitlines())
-    for directory in CRASHES:
+    for directory in PSTORE_DIRECTORIES:
         for path in Path(machine.root + directory).rglob("dmesg*"):
             panic = PANIC.search(path.read_bytes())
             if panic:
@@ -110,7 +111,7 @@ def collect(machine: Machine) -> NodeRecord:
     return NodeRecord(name, files)
 
 
-def _newest(directory: Path) -> dict[str, bytes]:
+def _read_newest_inputs(directory: Path) -> dict[str, bytes]:
     """Return the newest inputs in a directory."""
     inputs = {}
     for path in sorted(directory.glob("*.bz2"), key=os.path.getmtime)[-MAX_INPUTS:]:

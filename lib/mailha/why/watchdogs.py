@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find in the logs why a node reset itself, and when a node could not reach the witness.
 
-A reset does not flush the disk cache, so the last log lines of that node may be missing.
+The witness is the server of Corosync's quorum device (corosync-qnetd). A reset does not flush the
+disk cache, so the last log lines of a node that reset itself may be missing.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import NamedTuple
 from mailha.why.logs import Logs
 from mailha.why.record import NO_WITNESS, STARTED, time_of_day
 
-PAUSE = 30
+WITNESS_QUIET_TIME = 30
 """The witness counts as reachable after this many seconds without a corosync-qdevice error."""
 
 STALLS = "Servant cluster is outdated"
@@ -30,14 +31,21 @@ _REASONS = (
     (STALLS, "Corosync did not respond to sbd"),
     ("Servant pcmk is outdated", "sbd found Pacemaker unhealthy"),
     ("Our parent is dead", "the main process of sbd had died"))
-"""Log lines from sbd or Pacemaker, and their meaning. Causes are listed before their effects."""
+"""Log lines from sbd or Pacemaker, and their meaning.
+
+The first entry that matches is reported, so causes are listed before their effects.
+"""
 
 _RESETS = "Rebooting system|Signaling sbd.* to panic"
-_STOPS_FEEDING = "Latency: No liveness"
-_RECOVERS = "Servant .* is healthy|Quorum acquired|exiting normally"
-"""Log lines: sbd resets the node; sbd stops feeding the watchdog; the node has recovered."""
+"""Matches the log lines which show that sbd resets the node."""
 
-_MAX_DELAY = 90
+_STOPS_FEEDING = "Latency: No liveness"
+"""Matches the line that sbd logs when it stops feeding the watchdog. The node may still recover."""
+
+_RECOVERS = "Servant .* is healthy|Quorum acquired|exiting normally"
+"""Matches the log lines which show that the node has recovered, so no reset follows."""
+
+_MAX_RESET_DELAY = 90
 """The maximum time in seconds between a logged reason and the reset."""
 
 
@@ -71,7 +79,7 @@ def reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
     pattern = "|".join([STARTED, _RECOVERS, _RESETS, _STOPS_FEEDING, *dict(_REASONS)])
     texts: list[str] = []
     when, is_certain = 0.0, False
-    for line in logs.search(pattern, [node], since - _MAX_DELAY):
+    for line in logs.search(pattern, [node], since - _MAX_RESET_DELAY):
         has_booted = bool(re.search(STARTED, line.text))
         if has_booted and since <= when <= until:
             break
@@ -92,9 +100,10 @@ def absences(logs: Logs, since: float = -math.inf, until: float = math.inf) -> l
     periods: list[Absence] = []
     for node in logs.nodes:
         for line in logs.search(NO_WITNESS, [node]):
-            if periods and periods[-1].node == node and line.when <= periods[-1].ended + PAUSE:
+            if periods and periods[-1].node == node \
+                    and line.when <= periods[-1].ended + WITNESS_QUIET_TIME:
                 periods[-1] = periods[-1]._replace(ended=line.when)
             else:
                 periods.append(Absence(node, line.when, line.when))
-    return sorted((absence for absence in periods if since <= absence.ended + PAUSE
+    return sorted((absence for absence in periods if since <= absence.ended + WITNESS_QUIET_TIME
                    and absence.began <= until), key=lambda absence: absence.began)
