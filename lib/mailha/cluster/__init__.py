@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Read the configuration and state of Pacemaker and Corosync, and guard a group's start.
+"""Read the configuration and state of Pacemaker and Corosync; the fencing-guard agent.
+
+In this package, "the guard" is an ocf:mailha:fencing-guard resource. It is the first resource of a
+group, and lets the group start only if the other nodes can be fenced. "The witness" is a quorum
+device: corosync-qnetd on a third machine.
 
 cib           the configuration: nodes, resources, and the values that a setting can have
 status        the state of nodes and operations in a CIB
@@ -15,7 +19,7 @@ watchdog      the settings of sbd and of the witness, and the rules for them
 absence       verifies that a node is off after fencing by its watchdog
 boot          the delay before a rebooted node rejoins the cluster
 stonith       decides whether fencing allows this node to start a service
-disks         which disks start after a guard, and where else they are mounted
+disks         which disks are mounted after the guard starts, and where else they are mounted
 mirrors       the constraint that names the node with the newest DRBD data
 drbd_handler  the fence-peer handler of DRBD
 guard         ocf:mailha:fencing-guard

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Verify that a node is off after it was fenced by its watchdog.
 
-Pacemaker merely waits for the watchdog timeout. A node that stalls and rejoins during that time
-keeps its quorum, and keeps running its services until it learns that it was fenced. If it drops out
-again, it never finds out. A reset is certain only after the node has been absent from Corosync for
-the whole timeout.
+Pacemaker merely waits for the watchdog timeout, and then declares the node fenced. But a node that
+stalls and rejoins Corosync during that time keeps its quorum, so its watchdog does not reset it. It
+keeps running its services until it learns that it was fenced. If it drops out of Corosync again
+before that, it never learns. A reset is therefore certain only after the node has been absent from
+Corosync for the whole timeout without a break.
 """
 
 from __future__ import annotations
@@ -20,7 +21,11 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 
 RECORD = "/run/mailha/membership"
-"""At each membership change, mailha-vote appends a line with the uptime and MEMBERS' output."""
+"""The log of Corosync's membership changes.
+
+At each change, mailha-vote (the heuristic of corosync-qdevice) appends a line with the uptime and
+the output of MEMBERS_COMMAND.
+"""
 
 MEMBERS = ("/usr/sbin/corosync-cmapctl", "runtime.members.")
 
@@ -45,7 +50,7 @@ class MembershipSample(NamedTuple):
 
 
 def parse_sample(uptime: float, members: str, identifier: str) -> MembershipSample:
-    """Parse the state of one node id from the output of MEMBERS."""
+    """Parse the state of one node id from the output of MEMBERS_COMMAND."""
     values = {(node, key): value for node, key, value in
               re.findall(r"runtime\.members\.(\d+)\.(join_count|status) \(\w+\) = (\w+)", members)}
     joins = values.get((identifier, "join_count"), "0")
@@ -58,55 +63,62 @@ def parse_sample(uptime: float, members: str, identifier: str) -> MembershipSamp
 def longest_absence(samples: list[MembershipSample], after: float) -> float:
     """Return the length in seconds of the longest unbroken absence that ended at or after `after`.
 
-    The join count reveals a rejoin between two samples.
+    A node may rejoin and leave again between two samples. Its join count then rises, so the two
+    absences are not mistaken for one.
+
+    after: an uptime of this machine, in seconds.
     """
-    longest, first = 0.0, None
+    longest, absence_start = 0.0, None
     for sample in samples:
-        # A sample that shows a join ends the absence before it.
-        if first is not None and sample.joins == first.joins + sample.is_member:
+        # The absence lasted until this sample if the node has not joined in between. If the node
+        # is a member now, one join is expected: the one that ended the absence.
+        if absence_start is not None and sample.joins == absence_start.joins + sample.is_member:
             if sample.uptime >= after:
-                longest = max(longest, sample.uptime - first.uptime)
+                longest = max(longest, sample.uptime - absence_start.uptime)
         else:
-            first = None
-        first = None if sample.is_member else first or sample
+            absence_start = None
+        absence_start = None if sample.is_member else absence_start or sample
     return longest
 
 
 class FencedPeers:
-    """Tracks the other nodes across repeated calls of require_off()."""
+    """Verifies that fenced peers are off. It keeps its samples between calls of require_off()."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._samples: list[tuple[float, str]] = []       # uptime and the output of MEMBERS
+        self._samples: list[tuple[float, str]] = []       # uptime and the output of MEMBERS_COMMAND
         self._fenced: dict[tuple[str, str], float] = {}
 
-    def require_off(self, cib: Cib, own: str, timeout: float) -> None:
+    def require_off(self, cib: Cib, this_node: str, timeout: float) -> None:
         """Raise errors.Failed if another node may still be running after watchdog fencing.
 
         No queries are made if the cluster does not use a watchdog.
 
-        own: the name of this node.
+        this_node: the name of this node.
         timeout: the timeout for each query, in seconds.
         """
         for node in cib.members():
-            if node.name.lower() != own.lower() and devices.has_watchdog(cib, node.name):
+            if node.name.lower() != this_node.lower() and devices.has_watchdog(cib, node.name):
                 self._require_off(cib, node, timeout)
 
     def _require_off(self, cib: Cib, node: Node, timeout: float) -> None:
-        fenced = self._last_fencing(node.name, timeout)
-        if fenced is None:
+        fenced_at = self._last_fencing(node.name, timeout)
+        if fenced_at is None:
             return
-        needed = watchdog.fencing_time(cib, watchdog.read(self._machine) or watchdog.SbdSettings())
+        required_absence = watchdog.fencing_time(cib, watchdog.read(self._machine)
+                                                 or watchdog.SbdSettings())
         samples = self._all_samples(node, timeout)
-        age = samples[-1].uptime - fenced
-        # Immediately after fencing, the CIB may still show the node's previous state.
-        if longest_absence(samples, fenced) >= needed \
-                or age >= needed and self._has_rejoined(node, timeout) \
-                or self._device_succeeded(cib, node.name, age, needed, timeout):
+        age = samples[-1].uptime - fenced_at
+        # The node is harmless if it was absent for long enough, has rejoined Pacemaker, or was
+        # fenced by a device. Immediately after fencing, the CIB may still show the node's previous
+        # state, so a rejoin counts only after the timeout has passed.
+        if longest_absence(samples, fenced_at) >= required_absence \
+                or age >= required_absence and self._has_rejoined(node, timeout) \
+                or self._device_succeeded(cib, node.name, age, required_absence, timeout):
             return
         raise errors.Failed(
             f"node '{node.name}' was fenced by its watchdog but may still be running: it has not "
-            f"yet been absent from Corosync for {needed:g} s",
+            f"yet been absent from Corosync for {required_absence:g} s",
             remedy=f"power off '{node.name}', then clean up the failure")
 
     def _uptime(self) -> float:
@@ -136,7 +148,7 @@ class FencedPeers:
         return max(0.0, self._machine.clock.wall() - moment.timestamp())
 
     def _all_samples(self, node: Node, timeout: float) -> list[MembershipSample]:
-        """Take a sample, and return it after all earlier ones (ours and mailha-vote's) in order."""
+        """Take a new sample, and return all samples, oldest first, including mailha-vote's."""
         try:
             record = text_files.decode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
@@ -149,10 +161,10 @@ class FencedPeers:
                 for uptime, text in sorted(recorded + self._samples, key=lambda sample: sample[0])]
 
     def _has_rejoined(self, node: Node, timeout: float) -> bool:
-        """Return True if Pacemaker knows which resources are running on the node.
+        """Return True if the node has rejoined Pacemaker since it was fenced.
 
-        Fencing erases the node's resource history, which is written again only when the node
-        rejoins. A clean shutdown preserves the history.
+        Fencing erases the node's resource history, and only a rejoin writes it again. So a node
+        that has a history has rejoined, even if it has since shut down cleanly.
         """
         try:
             pacemaker.run_tool(self._machine, (*pacemaker.NODE_STATES[:-1],
@@ -164,23 +176,26 @@ class FencedPeers:
             raise
         return True
 
-    def _device_succeeded(self, cib: Cib, node: str, age: float, needed: float, timeout: float
+    def _device_succeeded(self, cib: Cib, node: str, age: float, watchdog_timeout: float,
+                          timeout: float
                           ) -> bool:
         """Return True if the fencing action that ended `age` seconds ago was done by a device.
 
-        Only the fencer's log names the device. The watchdog timeout starts after the last device
-        has answered, so a device's success within that timeout rules out the watchdog.
+        Only the fencer's log names the device. The fencer starts to wait for the watchdog only
+        after the last device has answered. So if a device succeeded less than one watchdog timeout
+        before the action ended, the action cannot have relied on the watchdog.
         """
         ended = self._machine.clock.wall() - age
         try:
             log = self._machine.children.run(
                 ["journalctl", "--quiet", "--no-pager", "--output=cat",
-                 f"--since=@{ended - needed + 2:.0f}", f"--until=@{ended + 2:.0f}",
+                 f"--since=@{ended - watchdog_timeout + 2:.0f}", f"--until=@{ended + 2:.0f}",
                  "_SYSTEMD_UNIT=pacemaker.service", "SYSLOG_IDENTIFIER=pacemaker-fenced"],
                 timeout=timeout).stdout
         except errors.MailhaError:
             return False
-        effective = {name
-                     for name, device in devices.devices(cib).items() if not device.why_unproven}
-        return any(target.lower() == node.lower() and device in effective
+        effective_devices = {name
+                             for name, device in devices.devices(cib).items()
+                             if not device.why_unproven}
+        return any(target.lower() == node.lower() and device in effective_devices
                    for target, device in _DEVICE_SUCCEEDED.findall(text_files.decode(log)))

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keep a booting node out of the cluster until its fencing has been reported.
+"""Delay Corosync at boot until the cluster has finished fencing this node.
 
-The other node needs the token timeout plus the consensus timeout to form a membership without the
-fenced node. A virtual machine can reboot in less time than that. It then receives the report of its
-own fencing ("We were allegedly just fenced"), and Pacemaker stays down until an administrator
+The surviving node reports the fencing only after it has formed a membership without the fenced
+node. That takes the token timeout plus the consensus timeout, and a virtual machine can reboot in
+less time. Without the delay, the rebooted node would join in time to receive the report of its own
+fencing ("We were allegedly just fenced"). Its Pacemaker would then stay down until an administrator
 starts it.
 """
 
@@ -44,8 +45,8 @@ def detection_time(corosync: str) -> float:
 def watchdog_time(machine: Machine) -> float:
     """Return how many seconds the other node waits for this node's watchdog; 0 without sbd.
 
-    Pacemaker is not running yet, and the sbd disk may be missing. If the timeout cannot be read,
-    the value that setup configures is used instead.
+    At boot, the timeout may be unreadable: Pacemaker is not running yet, and the sbd disk may be
+    missing. In that case, the value that `mailha setup` configures is assumed.
     """
     sbd = watchdog.read(machine) if machine.files.exists(watchdog.LINK) else None
     if sbd is None:

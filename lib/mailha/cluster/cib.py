@@ -41,7 +41,7 @@ _FALSE = frozenset(("false", "off", "no", "n", "0"))
 
 _CLONES = ("clone", "master", "bundle")
 _CONTAINERS = ("group", *_CLONES)
-_MOST_LEVELS = len(_CONTAINERS)
+_MAX_NESTING = len(_CONTAINERS)
 """Maximum nesting depth of containers. Pacemaker allows two levels: a group in a clone."""
 
 
@@ -57,8 +57,8 @@ def read(machine: Machine, timeout: float) -> Cib:
     cluster's CIB when it joins. The status section is not read: in a large cluster it is many times
     larger than the configuration, and it does not show whether a node can be fenced.
 
-    One attempt gets at most a third of the time, so that a hung client leaves time for a retry.
-    pacemaker-based may be starting, or busy writing to a slow disk.
+    An attempt can fail because pacemaker-based is starting, or is busy writing to a slow disk. Each
+    attempt gets only about a third of the time, so that a hung cibadmin leaves time for a retry.
 
     Raises CibUnreadable with the reason why the last attempt failed.
     """
@@ -67,9 +67,9 @@ def read(machine: Machine, timeout: float) -> Cib:
     while True:
         remaining = deadline - machine.clock.monotonic()
         try:
-            share = min(remaining, max(_SHORTEST_ATTEMPT, timeout / 3))
+            attempt_timeout = min(remaining, max(_SHORTEST_ATTEMPT, timeout / 3))
             # Rounded down to tenths, because the value appears in the timeout message.
-            data = pacemaker.run_tool(machine, QUERY, max(0.1, int(share * 10) / 10))
+            data = pacemaker.run_tool(machine, QUERY, max(0.1, int(attempt_timeout * 10) / 10))
             if len(data) >= LARGEST:
                 raise CibUnreadable(
                     f"the configuration is {LARGEST} bytes or larger, which exceeds mailha's limit",
@@ -166,7 +166,11 @@ class Cib:
                 if element.tag == "node" and element.get("uname")]
 
     def members(self) -> list[Node]:
-        """Return the nodes that run Corosync. Remote nodes are fenced through their connection."""
+        """Return the nodes that run Corosync, which excludes remote nodes.
+
+        A remote node needs no fencing check here, because it is fenced through its connection
+        resource.
+        """
         return [node for node in self.nodes() if node.kind == "member"]
 
 
@@ -348,7 +352,7 @@ def _collect(cib: Cib, element: Element, parents: list[Element], resources: list
     """
     if element.tag == "primitive":
         resources.append(Resource(cib, element, parents))
-    elif element.tag in _CONTAINERS and len(parents) < _MOST_LEVELS:
+    elif element.tag in _CONTAINERS and len(parents) < _MAX_NESTING:
         for child in element:
             _collect(cib, child, [*parents, element], resources)
 
@@ -367,12 +371,12 @@ def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | Non
     Since 3.0.2, the new name overrides the old one. Earlier versions ignore the new name. If the
     version of the designated controller is unknown, the values for both cases are returned.
     """
-    older = property_values(cib, old)
-    is_known = knows_new_names(cib)
-    if is_known is False:
-        return older
-    newer = join_layers([property_values(cib, new), older])
-    return newer if is_known else newer | older
+    old_name_values = property_values(cib, old)
+    uses_new_name = knows_new_names(cib)
+    if uses_new_name is False:
+        return old_name_values
+    new_name_values = join_layers([property_values(cib, new), old_name_values])
+    return new_name_values if uses_new_name else new_name_values | old_name_values
 
 
 def knows_new_names(cib: Cib) -> bool | None:
@@ -439,7 +443,11 @@ def _in_force(cib: Cib, attributes: Element, agent: tuple[str, str, str]) -> boo
 
 
 def join_layers(layers: Iterable[frozenset[str | None]]) -> frozenset[str | None]:
-    """Merge the values of layers. A later layer counts only if the earlier ones may be unset."""
+    """Merge the possible values of several layers, given in order of precedence.
+
+    A layer is a place where a setting can be made, such as a resource, its template or its group. A
+    later layer counts only if the setting may be unset in all earlier layers.
+    """
     possible: set[str | None] = set()
     for values in layers:
         possible |= values - {None}

@@ -28,25 +28,25 @@ def on_same_node(cib: Cib, name: str) -> set[str]:
 
 def orders(cib: Cib) -> list[Pair]:
     """Return pairs of resource sets in which the second set starts after the first."""
-    members = _members(cib)
-    pairs = _groups(cib, members)
+    members = _primitives_by_id(cib)
+    pairs = _group_pairs(cib, members)
     for order in cib.section("constraints"):
         if order.tag != "rsc_order" or order.get("kind", "Mandatory") != "Mandatory" \
                 or order.get("score") == "0" or order.get("first-action") in ("stop", "demote"):
             continue
         chain = []
         for resource_set in cib.children(order, "resource_set"):
-            names = _names(resource_set, members)
+            names = _primitives_of_set(resource_set, members)
             chain += names if _is_sequential(resource_set) else [frozenset().union(*names)]
-        pairs += _chained(chain or [members.get(order.get("first", ""), frozenset()),
-                                    members.get(order.get("then", ""), frozenset())])
+        pairs += _consecutive_pairs(chain or [members.get(order.get("first", ""), frozenset()),
+                                              members.get(order.get("then", ""), frozenset())])
     return pairs
 
 
 def colocations(cib: Cib) -> list[Pair]:
     """Return pairs of resource sets in which the second set runs only where the first runs."""
-    members = _members(cib)
-    pairs = _groups(cib, members)
+    members = _primitives_by_id(cib)
+    pairs = _group_pairs(cib, members)
     for constraint in cib.section("constraints"):
         if constraint.tag != "rsc_colocation" \
                 or score(constraint.get("score", "INFINITY")) != INFINITY:
@@ -55,10 +55,11 @@ def colocations(cib: Cib) -> list[Pair]:
                       members.get(constraint.get("rsc", ""), frozenset())))
         sets = cib.children(constraint, "resource_set")
         for resource_set in sets:
-            pairs += _chained(_names(resource_set, members)) if _is_sequential(resource_set) else []
+            pairs += _consecutive_pairs(_primitives_of_set(resource_set, members)) \
+                if _is_sequential(resource_set) else []
         # Each set runs where the next set runs.
-        pairs += _chained([frozenset().union(*_names(resource_set, members))
-                           for resource_set in reversed(sets)])
+        pairs += _consecutive_pairs([frozenset().union(*_primitives_of_set(resource_set, members))
+                                     for resource_set in reversed(sets)])
     return pairs
 
 
@@ -77,7 +78,7 @@ def closure(start: Iterable[str], pairs: Sequence[Pair]) -> set[str]:
         names |= dependents
 
 
-def _members(cib: Cib) -> dict[str, frozenset[str]]:
+def _primitives_by_id(cib: Cib) -> dict[str, frozenset[str]]:
     """Map each id to its primitives: the resource itself, or the members of a group or clone."""
     members: dict[str, set[str]] = {}
     for resource in all_resources(cib):
@@ -86,14 +87,15 @@ def _members(cib: Cib) -> dict[str, frozenset[str]]:
     return {name: frozenset(resources) for name, resources in members.items()}
 
 
-def _groups(cib: Cib, members: dict[str, frozenset[str]]) -> list[Pair]:
+def _group_pairs(cib: Cib, members: dict[str, frozenset[str]]) -> list[Pair]:
     """Return the pairs of consecutive members of each group."""
-    return [pair for group in cib.elements("group") for pair in _chained(
+    return [pair for group in cib.elements("group") for pair in _consecutive_pairs(
         [members.get(child.get("id", ""), frozenset()) for child in group
          if child.tag == "primitive"])]
 
 
-def _names(resource_set: Element, members: dict[str, frozenset[str]]) -> list[frozenset[str]]:
+def _primitives_of_set(resource_set: Element,
+                       members: dict[str, frozenset[str]]) -> list[frozenset[str]]:
     """Return the primitives for each entry of a resource set."""
     return [members.get(reference.get("id", ""), frozenset())
             for reference in resource_set.iter("resource_ref")]
@@ -103,5 +105,5 @@ def _is_sequential(resource_set: Element) -> bool:
     return boolean(resource_set.get("sequential", "true")) is True
 
 
-def _chained(steps: Sequence[frozenset[str]]) -> list[Pair]:
+def _consecutive_pairs(steps: Sequence[frozenset[str]]) -> list[Pair]:
     return list(zip(steps, steps[1:]))

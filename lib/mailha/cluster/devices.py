@@ -40,7 +40,7 @@ class Device(NamedTuple):
 
     name: the resource id.
     agent: the fence agent, such as "fence_ipmi".
-    nodes: the nodes that it fences, in lower case; None if only the device knows them.
+    nodes: the nodes that it fences, in lower case; None if the configuration does not list them.
     node: the 'node' parameter in lower case if the agent fences only one node, otherwise "".
     is_stopped: True if the administrator has disabled the device.
     """
@@ -79,7 +79,7 @@ def devices(cib: Cib) -> dict[str, Device]:
 
 
 def _nodes_of(device: Resource) -> frozenset[str] | None:
-    """Return the nodes that a device fences, in lower case; None if only the device knows them."""
+    """Return the nodes that a device fences, in lower case; None if there is no static list."""
     names = set(re.split(r"[\s,;]+", device.value("pcmk_host_list").lower()))
     names |= hosts_of_map(device.value("pcmk_host_map").lower()).keys()
     names.discard("")
@@ -102,14 +102,14 @@ def shared_addresses(cib: Cib) -> Iterator[tuple[str, str, str]]:
         address = next(filter(None, map(resource.value, ("ip", "ipaddr", "hostname"))), "")
         if name not in by_name or not address or by_name[name].method.kind != BMC_DEVICE:
             continue
-        first = by_address.setdefault((address, *_machine_behind(resource, by_name[name])), name)
+        first = by_address.setdefault((address, *_machine_selectors(resource, by_name[name])), name)
         nodes, first_nodes = by_name[name].nodes, by_name[first].nodes
         if nodes and first_nodes and nodes.isdisjoint(first_nodes):
             yield first, name, address
 
 
-def _machine_behind(resource: Resource, device: Device) -> Iterator[str]:
-    """Yield the parameters that select one machine behind the address of a device."""
+def _machine_selectors(resource: Resource, device: Device) -> Iterator[str]:
+    """Yield the parameter values that tell apart several machines at the same device address."""
     for parameter in (*device.method.addressed_by, *device.method.chosen_by):
         yield resource.value(parameter)
     if set(PLUG) <= set(device.method.chosen_by):
@@ -174,9 +174,10 @@ def _ask_fencer(machine: Machine, node: str, timeout: float) -> frozenset[str]:
 # Whether the devices really power the node off
 
 def ways_to_fence(cib: Cib, node: Node, usable: Collection[str]) -> list[list[Device]]:
-    """Return the ways to fence the node. Each is a list of devices that must all succeed.
+    """Return the ways to fence the node. Each way is a list of devices that must all succeed.
 
-    A topology level counts only if all its devices are usable. The "watchdog" level has no device;
+    With a fencing topology, each level is a way, provided that all its devices are usable. Without
+    one, each usable device is a way. The "watchdog" level is left out, because it has no device;
     see :func:`has_watchdog`.
 
     usable: the devices that would be used for the node if there were no topology.

@@ -1,13 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Find the disks that are mounted after a guard starts, and any other mounts of those disks.
+"""Find the disks that belong to a fencing-guard resource, and any stray mounts of those disks.
 
-Mounting a disk on two nodes damages it without any visible error. Apart from the group's Filesystem
-resource, three things can keep a disk mounted: a container or service whose mount namespace keeps
-the mount after Filesystem has unmounted it, a forgotten manual mount, and a second Filesystem
-resource for the same disk.
+The fencing-guard resource ("the guard") is the first resource of a group. Its disks are those of
+the Filesystem resources that start after it on the same node.
+
+Mounting a disk on two nodes damages it without any visible error. Apart from the group's own
+Filesystem resource, three things can keep a disk mounted:
+
+* a container or service that has a copy of the mount in its own mount namespace
+* a manual mount that was forgotten
+* a second Filesystem resource for the same disk
 
 Cluster and network file systems are ignored, because they are designed to be mounted on several
-nodes. A disk that is in use by a running resource is also left alone.
+nodes. A disk that a running resource has mounted is never unmounted here.
 """
 
 from __future__ import annotations
@@ -36,9 +41,9 @@ PAUSE = 0.5
 
 
 class HeldMount(NamedTuple):
-    """A mount of one of the disks.
+    """A mount of one of the guard's disks, in any mount namespace.
 
-    process: the pid of a process that can see the mount, or "self".
+    process: the pid of a process in that namespace, or "self" for our own namespace.
     """
 
     process: str
@@ -46,14 +51,17 @@ class HeldMount(NamedTuple):
 
 
 def conflict(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
-    """Return a warning if another resource can mount one of the guard's disks on another node."""
+    """Return a warning if a second Filesystem resource could mount a guarded disk on another node.
+
+    guard: the id of the fencing-guard resource.
+    """
     colocated = on_same_node(cib, guard)
-    others = [resource for resource in filesystems(cib) if resource.identifier not in colocated
-              and not resource.is_stopped]
-    for guarded in _filesystems_after(cib, guard) if others else ():
+    other_filesystems = [resource for resource in filesystems(cib)
+                         if resource.identifier not in colocated and not resource.is_stopped]
+    for guarded in _filesystems_after(cib, guard) if other_filesystems else ():
         device = guarded.value("device")
         number = device_number(machine, device)
-        for other in others:
+        for other in other_filesystems:
             if device == other.value("device") \
                     or number and number == device_number(machine, other.value("device")):
                 return errors.Degraded(
@@ -80,39 +88,44 @@ def damage(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
 def release(machine: Machine, cib: Cib, guard: str, node: str, seconds: float) -> str:
     """Unmount the guard's disks in every mount namespace on this node.
 
-    Return a message that names a disk that is still held and its holder; "" if none is held.
+    Return "" on success. Otherwise, return a message that says which disk is still in use, and
+    where.
 
+    node: the name of this node.
     seconds: how long to keep trying to unmount a busy disk.
 
     Raises errors.Failed if the mounts cannot be read.
     """
     deadline = machine.clock.monotonic() + seconds
-    numbers = {device_number(machine, resource.value("device")): resource.value("device")
-               for resource in _filesystems_after(cib, guard)}
-    numbers.pop("", None)
-    numbers.pop(mounts.mount_of(machine, "/").device, None)
-    while numbers:
-        held_mounts = mounts_of(machine, numbers)
+    devices_by_number = {device_number(machine, resource.value("device")): resource.value("device")
+                         for resource in _filesystems_after(cib, guard)}
+    # Skip devices that were not found, and never unmount the root file system.
+    devices_by_number.pop("", None)
+    devices_by_number.pop(mounts.mount_of(machine, "/").device, None)
+    while devices_by_number:
+        held_mounts = mounts_of(machine, devices_by_number)
         if any(held.process == "self" for held in held_mounts):
-            for number in _in_use(machine, cib, node, numbers):
-                del numbers[number]
-            held_mounts = [held
-                           for held in held_mounts if _device_of(machine, held.mount) in numbers]
+            # A mount in our own namespace is not stray if a running resource has made it.
+            for number in _mounted_by_resources(machine, cib, node, devices_by_number):
+                del devices_by_number[number]
+            held_mounts = [held for held in held_mounts
+                           if _device_of(machine, held.mount) in devices_by_number]
         for held in reversed(held_mounts):
             _unmount(machine, held)
-        held_mounts = mounts_of(machine, numbers)
-        hidden = [device for number, device in numbers.items() if _is_open(machine, number)]
-        if not held_mounts and not hidden:
+        held_mounts = mounts_of(machine, devices_by_number)
+        lazily_unmounted = [device for number, device in devices_by_number.items()
+                            if _is_open_in_kernel(machine, number)]
+        if not held_mounts and not lazily_unmounted:
             return ""
         if machine.clock.monotonic() + PAUSE > deadline:
-            return _description(machine, held_mounts, hidden)
+            return _describe_held_disk(machine, held_mounts, lazily_unmounted)
         machine.clock.sleep(PAUSE)
     return ""
 
 
 # Where the disks are mounted
 
-def mounts_of(machine: Machine, numbers: Iterable[str]) -> list[HeldMount]:
+def mounts_of(machine: Machine, device_numbers: Iterable[str]) -> list[HeldMount]:
     """Return all mounts of these devices: first in our mount namespace, then in the others."""
     namespaces = {machine.files.link("/proc/self/ns/mnt"): "self"}
     for process in sorted(filter(str.isdigit, machine.files.names("/proc")), key=int):
@@ -124,7 +137,7 @@ def mounts_of(machine: Machine, numbers: Iterable[str]) -> list[HeldMount]:
     for process in namespaces.values():
         try:
             held_mounts += [HeldMount(process, mount) for mount in mounts.mounts(machine, process)
-                            if _device_of(machine, mount) in numbers]
+                            if _device_of(machine, mount) in device_numbers]
         except mounts.MountTableDamaged:
             if process == "self":
                 raise
@@ -132,26 +145,35 @@ def mounts_of(machine: Machine, numbers: Iterable[str]) -> list[HeldMount]:
 
 
 def _device_of(machine: Machine, mount: Mount) -> str:
-    """Return the device number of a mount. btrfs shows a virtual one, so its source is used."""
+    """Return the number of the device that is mounted; "" unless it is a disk file system.
+
+    For btrfs, the mount table shows a virtual number, so the number is looked up from the source
+    path.
+    """
     if mount.fstype == "btrfs":
         return disks.number_of(machine, mount.source)
     return mount.device if mounts.kind_of(mount.fstype) is mounts.DISK else ""
 
 
-def _in_use(machine: Machine, cib: Cib, node: str, numbers: Iterable[str]) -> set[str]:
-    """Return the devices that, according to Pacemaker, a resource has mounted on this node."""
-    used = set(numbers)
+def _mounted_by_resources(machine: Machine, cib: Cib, node: str,
+                          device_numbers: Iterable[str]) -> set[str]:
+    """Return the numbers of those devices that a Filesystem resource has mounted on this node."""
+    used = set(device_numbers)
     for pause in (0.0, PAUSE):
-        # This node's copy of the CIB may still show a resource that stopped a moment ago.
+        # This node's copy of the CIB may still show a resource that stopped a moment ago. So if a
+        # device seems to be in use, ask again after a pause.
         machine.clock.sleep(pause if used else 0.0)
-        places = pacemaker.status(machine, QUERY_TIMEOUT).places if used else {}
+        nodes_by_resource = pacemaker.status(machine, QUERY_TIMEOUT).places if used else {}
         used &= {device_number(machine, resource.value("device")) for resource in filesystems(cib)
-                 if node.lower() in map(str.lower, places.get(resource.identifier, ()))}
+                 if node.lower() in map(str.lower, nodes_by_resource.get(resource.identifier, ()))}
     return used
 
 
 def _unmount(machine: Machine, held: HeldMount) -> None:
-    """Try to unmount once. A lazy unmount is never used, because it only hides the mount."""
+    """Try to unmount once, unless another mount now covers the mount point.
+
+    A lazy unmount is never used, because it would only hide the mount.
+    """
     mount_point = held.mount.mount_point
     namespace_option = [] if held.process == "self" else ["--namespace", held.process]
     try:
@@ -163,7 +185,7 @@ def _unmount(machine: Machine, held: HeldMount) -> None:
         pass        # the caller checks which mounts remain
 
 
-def _is_open(machine: Machine, number: str) -> bool:
+def _is_open_in_kernel(machine: Machine, number: str) -> bool:
     """Return True if the kernel has the file system open, even without a visible mount.
 
     This happens if a process had a file open during a lazy unmount (umount -l).
@@ -173,10 +195,12 @@ def _is_open(machine: Machine, number: str) -> bool:
                               for kind in ("ext4", "xfs", "f2fs"))
 
 
-def _description(machine: Machine, held_mounts: list[HeldMount], hidden: list[str]) -> str:
-    """Return a message that names the disk that is still held, and its holder."""
+def _describe_held_disk(machine: Machine, held_mounts: list[HeldMount],
+                        lazily_unmounted: list[str]) -> str:
+    """Return a message that says which disk is still in use, and where."""
     if not held_mounts:
-        return f"{hidden[0]} is still in use by a process that had a file open during the unmount"
+        return (f"{lazily_unmounted[0]} is still in use by a process that had a file open during "
+                "the unmount")
     held = held_mounts[0]
     message = f"{held.mount.source} is mounted at {held.mount.mount_point}"
     if held.process == "self":
@@ -199,16 +223,16 @@ def _filesystems_after(cib: Cib, guard: str) -> list[Resource]:
 
 def filesystems(cib: Cib) -> list[Resource]:
     """Return the Filesystem resources whose file system only one node may mount."""
-    shared = (mounts.CLUSTER, mounts.NFS, mounts.NETWORK)
+    multi_node_kinds = (mounts.CLUSTER, mounts.NFS, mounts.NETWORK)
     return [resource for resource in all_resources(cib) if resource.agent == FILESYSTEM
-            and mounts.kind_of(resource.value("fstype")) not in shared]
+            and mounts.kind_of(resource.value("fstype")) not in multi_node_kinds]
 
 
 def device_number(machine: Machine, device: str) -> str:
-    """Return the device number ("8:17") for Filesystem's 'device' parameter; "" if not found.
+    """Return the device number ("8:17") for Filesystem's 'device' parameter.
 
-    A snapshot has the same label and UUID as its origin, so several devices can match. In that
-    case, too, the result is "".
+    Return "" if no device matches, or if several do. Several can match because a snapshot has the
+    same label and UUID as its origin.
 
     device: a path, a label or UUID as in mount(8) or fstab(5), or a loop device's backing file.
     """

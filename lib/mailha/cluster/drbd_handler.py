@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Keep Pacemaker from promoting an outdated DRBD copy.
 
-DRBD calls this handler ("fence-peer") on a node that has lost the connection to its peer, and
-suspends all writes until the handler exits. As a result, the peer is barred from taking over before
-any message that exists on only one disk is acknowledged. DRBD calls the handler again
-("unfence-peer") when both copies are in sync.
+DRBD calls this handler ("fence-peer") when it has lost the connection to its peer, and suspends all
+writes until the handler exits. The handler adds a location constraint that allows a promotion only
+on this node. The peer is therefore unable to take over by the time that this node acknowledges a
+message which the peer does not have.
+
+DRBD also calls "fence-peer" before it promotes a node that is not connected. When both copies are
+in sync again, DRBD calls "unfence-peer", and the handler removes the constraint.
 
 The handler works with DRBD 8.4 and 9, and with Pacemaker 2.0 to 3.0.
 """
@@ -24,72 +27,92 @@ from mailha.node import drbd
 from mailha.node.machine import Machine
 
 FAILED = 1
-"""This exit code makes DRBD suspend writes until the peer returns, or refuse the promotion."""
-OUTDATED, GONE, POWERED_OFF = 4, 5, 7
-"""Exit codes for "fence-peer": the peer's copy is outdated, the peer is unreachable, and the peer
-is powered off, respectively.
-"""
+"""Exit code: DRBD keeps writes suspended until the peer returns, or refuses the promotion."""
+OUTDATED = 4
+"""Exit code: the peer is running, and its copy is outdated. DRBD continues."""
+GONE = 5
+"""Exit code: the peer is unreachable. DRBD continues only if a local disk is already UpToDate."""
+POWERED_OFF = 7
+"""Exit code: the peer is powered off. DRBD continues."""
 
 FENCING = 120.0
-"""Promise: writes wait at most this many seconds for a lost node to be fenced.
+"""Guarantee: writes wait at most this many seconds for a lost node to be fenced.
 
-A peer that has lost power together with its BMC must not bring the mail service down. A peer that
-is still running will have fenced this node within that time, unless the BMCs are also unreachable.
-docs/guarantees.md describes what is lost in that case.
+Writes then resume without fencing. A peer that has lost power together with its BMC can never be
+fenced, and that must not bring the mail service down. If the peer is in fact still running, it will
+have fenced this node by then, unless the BMCs are unreachable too. docs/guarantees.md describes
+what is lost in that case.
 """
-PROMOTION = 60.0
-"""Replaces FENCING during a promotion, for which Pacemaker allows 90 s. If a node is lost in the
-meantime, Pacemaker neither fences it nor starts anything else until the promotion has finished.
+PROMOTION_FENCING_TIMEOUT = 60.0
+"""Seconds to wait for a lost node to be fenced if DRBD calls the handler for a promotion.
+
+This is shorter than FENCING_TIMEOUT, because Pacemaker allows only 90 s for a promotion. A longer
+wait would not help: if a node is lost during a promotion, Pacemaker does not fence that node, or
+start anything else, until the promotion has finished.
 """
 CONSTRAINT_TIMEOUT = 400.0
-"""Additional seconds for Pacemaker to accept the constraint. drbdadm kills a handler at 600 s."""
+"""Seconds to keep trying to add the constraint after the wait for fencing has timed out.
+
+The two timeouts together must stay below 600 s, after which drbdadm kills the handler.
+"""
 REMOVAL_TIMEOUT = 30.0
 """Timeout for removing the constraint, in seconds. DRBD sends no data in the meantime."""
-PAUSE = 1.0
+RETRY_PAUSE = 1.0
 QUERY_TIMEOUT = 30.0
 """Timeout for one Pacemaker or DRBD query, in seconds. It allows for a busy node."""
 REPLY_TIMEOUT = 5.0
-"""Seconds to wait for another node's reply. A dead node never replies, and is fenced meanwhile."""
+"""Seconds to wait for another node's reply.
+
+A dead node never replies, so the handler retries until Pacemaker has fenced that node.
+"""
 
 
 def fence(machine: Machine, resource: str, peers: set[str]) -> int:
-    """Return the exit code for DRBD as soon as no other node can be promoted.
+    """Keep the other nodes from being promoted, and return the exit code for DRBD.
+
+    At first, every peer must either know of the constraint or be proven off. If that takes too
+    long, the handler settles for adding the constraint without such proof.
 
     resource: the DRBD resource.
     peers: DRBD's names for the nodes that hold the other copies.
     """
-    timeout = PROMOTION if _is_secondary(machine, resource) else FENCING
-    step = functools.partial(_fence, machine, resource, peers, FencedPeers(machine))
-    return _retry(machine, resource, timeout, step) \
-        or _retry(machine, resource, CONSTRAINT_TIMEOUT, lambda: step(sure=False)) or FAILED
+    timeout = PROMOTION_FENCING_TIMEOUT if _is_secondary(machine, resource) else FENCING
+    attempt = functools.partial(_try_fence, machine, resource, peers, FencedPeers(machine))
+    return _retry(machine, resource, timeout, attempt) \
+        or _retry(machine, resource, CONSTRAINT_TIMEOUT, lambda: attempt(require_proof=False)) \
+        or FAILED
 
 
 def unfence(machine: Machine, resource: str) -> int:
     """Allow the promotion of other nodes again if their copies are in sync."""
-    code = _retry(machine, resource, REMOVAL_TIMEOUT, lambda: _unfence(machine, resource))
+    code = _retry(machine, resource, REMOVAL_TIMEOUT, lambda: _try_unfence(machine, resource))
     return FAILED if code is None else code
 
 
-def _retry(machine: Machine, resource: str, seconds: float, step: Callable[[], int]) -> int | None:
-    """Repeat a step until it succeeds. Return None after the given number of seconds."""
-    deadline = machine.clock.monotonic() + seconds
+def _retry(machine: Machine, resource: str, timeout: float,
+           attempt: Callable[[], int]) -> int | None:
+    """Call `attempt` until it raises no error, and return its result; None on timeout."""
+    deadline = machine.clock.monotonic() + timeout
     last_error = ""
     while machine.clock.monotonic() < deadline:
         try:
-            return step()
+            return attempt()
         except (errors.MailhaError, OSError) as error:
             if str(error) != last_error:
                 last_error = str(error)
                 _log(resource, f"is waiting: {last_error}")
-        machine.clock.sleep(PAUSE)
+        machine.clock.sleep(RETRY_PAUSE)
     return None
 
 
-def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers, *,
-           sure: bool = True) -> int:
-    """Make one attempt to bar the peers. Raises errors.Failed if it must be retried.
+def _try_fence(machine: Machine, resource: str, peers: set[str], fenced_peers: FencedPeers, *,
+               require_proof: bool = True) -> int:
+    """Make one attempt to keep the peers from being promoted. Return the exit code for DRBD.
 
-    sure: if True, require proof that an unresponsive node is off.
+    require_proof: if True, a peer that does not reply must be proven off. If False, the state of
+        the peers is ignored.
+
+    Raises errors.Failed if the attempt must be repeated.
     """
     configuration = cib.read(machine, QUERY_TIMEOUT)
     if not mirrors.clone_of(configuration, resource):
@@ -97,46 +120,55 @@ def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers
         return GONE
     this_node = pacemaker.own_name(machine, QUERY_TIMEOUT)
     states = pacemaker.node_states(machine, QUERY_TIMEOUT)
-    if sure:
-        fenced.require_off(configuration, this_node, QUERY_TIMEOUT)
-    others = [member.name for member in configuration.members() if member.name != this_node]
+    if require_proof:
+        fenced_peers.require_off(configuration, this_node, QUERY_TIMEOUT)
+    peer_nodes = [member.name for member in configuration.members() if member.name != this_node]
     # If the cluster and DRBD use different node names, all other nodes are treated as peers.
-    others = [node for node in others if _short(node) in map(_short, peers)] or others
-    alive = [node for node in others if states.get(node.lower()) != pacemaker.OFF] if sure else []
-    # A node whose Pacemaker is stopped promotes nothing, and receives the constraint at startup.
-    online = [node for node in alive if states.get(node.lower()) != pacemaker.STOPPED]
-    # Pacemaker notices a dead node later than DRBD, so a node counts as online only if it replies.
-    for node in online:
+    peer_nodes = [node for node in peer_nodes
+                  if _short_name(node) in map(_short_name, peers)] or peer_nodes
+    running_peers = [node for node in peer_nodes
+                     if states.get(node.lower()) != pacemaker.OFF] if require_proof else []
+    # A node whose Pacemaker is stopped need not reply. It promotes nothing now, and receives the
+    # constraint when Pacemaker starts.
+    online_peers = [node for node in running_peers if states.get(node.lower()) != pacemaker.STOPPED]
+    # Pacemaker notices a dead node later than DRBD does, so verify that these nodes still reply.
+    for node in online_peers:
         _require_answer(machine, node, states)
     with mirrors.locked(machine, resource):
-        newest = mirrors.newest(cib.read(machine, QUERY_TIMEOUT), resource)
-        if newest not in ("", this_node):
-            _log(resource, f"is newer on {newest}")
+        node_with_newest_data = mirrors.newest(cib.read(machine, QUERY_TIMEOUT), resource)
+        if node_with_newest_data not in ("", this_node):
+            _log(resource, f"is newer on {node_with_newest_data}")
             return FAILED
-        # OUTDATED and POWERED_OFF turn any Consistent disk into an UpToDate one, however old it is.
-        # On an isolated node the constraint proves nothing, because the node's CIB may be stale.
+        # After OUTDATED or POWERED_OFF, DRBD marks a Consistent local disk UpToDate, even if its
+        # data is old. So continue only if the local data is known to be the newest: either DRBD
+        # says so, or the constraint names this node. The constraint counts only if all peers are
+        # running, because the CIB of an isolated node may be stale.
         mirror = drbd.status(machine, QUERY_TIMEOUT).get(resource)
-        if not (mirror and mirror.is_up_to_date or newest and alive == others):
+        if not (mirror and mirror.is_up_to_date
+                or node_with_newest_data and running_peers == peer_nodes):
             _log(resource, "may be older here than on the other node: bring that node online too")
-            # If only some of the disks are good, DRBD would continue after GONE.
+            # GONE stops DRBD only if no local disk is UpToDate. If a resource has several disks
+            # and some of them are UpToDate, it takes FAILED to stop DRBD.
             return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
-        if not newest:
+        if not node_with_newest_data:
             mirrors.reserve(machine, configuration, resource, this_node, QUERY_TIMEOUT)
-    # Cluster messages arrive in order, so a node that replies now also has the constraint.
-    for node in online:
+    # Ask the peers again. Cluster messages arrive in order, so a node that replies now has also
+    # received the constraint.
+    for node in online_peers:
         _require_answer(machine, node, states)
-    # If DRBD has reconnected in the meantime, it will never call "unfence-peer".
+    # If DRBD has reconnected in the meantime, it will never call "unfence-peer", so try to remove
+    # the constraint here. Normally the copies are not in sync, and the constraint stays.
     if mirrors.release(machine, resource, QUERY_TIMEOUT):
         _log(resource, f"may be promoted only on {this_node} until the copies are in sync again")
-    return GONE if not sure else OUTDATED if alive else POWERED_OFF
+    return GONE if not require_proof else OUTDATED if running_peers else POWERED_OFF
 
 
-def _unfence(machine: Machine, resource: str) -> int:
+def _try_unfence(machine: Machine, resource: str) -> int:
     """Make one attempt to remove the constraint. Raises errors.Failed if it must be retried."""
-    behind = mirrors.release(machine, resource, QUERY_TIMEOUT)
-    _log(resource, f"must not be promoted elsewhere yet: {behind}" if behind else
+    why_behind = mirrors.release(machine, resource, QUERY_TIMEOUT)
+    _log(resource, f"must not be promoted elsewhere yet: {why_behind}" if why_behind else
          "may be promoted on every node: the copies are in sync")
-    return FAILED if behind else 0
+    return FAILED if why_behind else 0
 
 
 def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> None:
@@ -149,7 +181,10 @@ def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> N
 
 
 def _is_secondary(machine: Machine, resource: str) -> bool:
-    """Return True if DRBD called the handler for a promotion, not for suspended writes."""
+    """Return True if this node is Secondary, which means that DRBD is about to promote it.
+
+    On a Primary, DRBD calls the handler because it has suspended writes.
+    """
     try:
         mirror = drbd.status(machine, QUERY_TIMEOUT).get(resource)
     except errors.MailhaError:
@@ -157,7 +192,7 @@ def _is_secondary(machine: Machine, resource: str) -> bool:
     return mirror is not None and not mirror.is_primary
 
 
-def _short(name: str) -> str:
+def _short_name(name: str) -> str:
     """Return the name of a node without its domain."""
     return name.partition(".")[0].lower()
 

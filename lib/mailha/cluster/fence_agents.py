@@ -46,8 +46,8 @@ class FencingMethod(NamedTuple):
     addressed_by: the parameters that are part of the address, such as a port, or a second BMC to
         which the first one forwards commands.
     resumes: True if the agent treats a suspended virtual machine as off, and resumes it during a
-        reboot. This only causes a warning, because setting `unproven` would block the next
-        failover.
+        reboot. This only causes a warning. Such an agent is not marked `unproven`, because the
+        fencing-guard resource would then refuse the next failover.
     """
 
     kind: str
@@ -70,7 +70,7 @@ _TABLE = (
     (FencingMethod(BMC_DEVICE, chosen_by=("systems_uri",)), "fence_redfish"),
     # The management module of a Dell chassis has the same interface as the BMC of one server.
     (FencingMethod(BMC_DEVICE, chosen_by=PLUG), "fence_drac5"),
-    # These two manage a chassis, but would match the patterns below.
+    # These two manage a chassis. They must precede the BMC patterns below, which also match them.
     (FencingMethod(MANAGER, chosen_by=PLUG), "fence_ilo_moonshot external/dracmc-telnet"),
     (FencingMethod(BMC_DEVICE, addressed_by=("ipport", "target")),
      "fence_ipmilan* fence_idrac* fence_ilo* fence_imm fence_drac fence_rsa fence_rsb fence_amt* "

@@ -9,8 +9,9 @@ still be running after watchdog fencing. It then removes any leftover mounts of 
 writes a state file. The monitor action reports later problems as "degraded", and never fails
 because of them.
 
-A guard holds no process, no address and no mount. Its state file is in /run, so a power loss
-removes it together with everything else that was started.
+A guard holds no process, no address and no mount, so only its state file shows that it is running.
+That file is in /run. After a power loss, the guard therefore counts as stopped, like the rest of
+the group.
 """
 
 from __future__ import annotations
@@ -30,16 +31,19 @@ from mailha.node.machine import Machine
 DIRECTORY = "/run/mailha/fencing-guard"
 
 QUERY_TIMEOUT = 40.0
-"""Timeout for one Pacemaker query, in seconds. A query normally takes 0.1 s. If the start timeout
-is longer than the advertised 60 s, a higher limit would only delay the error message.
+"""Maximum timeout for one Pacemaker query, in seconds. A query normally takes 0.1 s.
+
+The limit matters only if the start timeout is much longer than the advertised 60 s. Waiting longer
+for a query would then merely delay the error message.
 """
 
 VALIDATE_TIMEOUT = 1.5
 """Timeout for reading the CIB in validate-all, in seconds. An administrator is waiting."""
 
 UNMOUNT_TIMEOUT = 8.0
-"""Promise: stray mounts of the disks are removed within this many seconds. Existing
-configurations use a stop timeout of 20 s.
+"""Guarantee: stray mounts of the disks are removed within this many seconds.
+
+This must fit into the stop timeout, which is 20 s in existing configurations.
 """
 
 PAUSE = 0.5
@@ -62,12 +66,12 @@ def start(call: Call, machine: Machine) -> None:
                                   timeout=min(QUERY_TIMEOUT, call.time_left() * 0.4))
         if warning is not None:
             call.log.warning(str(warning))
-        configuration = _configuration(call, machine)
+        configuration = _read_configuration(call, machine)
         _wait_for_watchdogs(call, machine, configuration)
-        held = _release(call, machine, configuration)
-        if held:
+        held_message = _unmount_stray_mounts(call, machine, configuration)
+        if held_message:
             raise errors.NotAllowedHere(
-                f"{held}, and would be damaged if the group also mounted it",
+                f"{held_message}, and would be damaged if the group also mounted it",
                 remedy="unmount it there, then clean up the failure")
     else:
         call.log.info("called by hand, outside a cluster: there is no automatic failover, so "
@@ -85,7 +89,7 @@ def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | N
                 "watchdog may still be running",
                 remedy="check that pacemaker-based is running on this node")
         return
-    peers, reported = FencedPeers(machine), ""
+    peers, logged_reason = FencedPeers(machine), ""
     deadline = machine.clock.monotonic() + call.time_left() - UNMOUNT_TIMEOUT
     while True:
         try:
@@ -96,9 +100,9 @@ def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | N
         except errors.Failed as error:
             if machine.clock.monotonic() + PAUSE > deadline:
                 raise
-            if error.reason != reported:
-                reported = error.reason
-                call.log.warning(f"waiting: {reported}")
+            if error.reason != logged_reason:
+                logged_reason = error.reason
+                call.log.warning(f"waiting: {logged_reason}")
         machine.clock.sleep(PAUSE)
 
 
@@ -164,8 +168,8 @@ def _still_failed(call: Call, machine: Machine, configuration: cib.Cib, failed: 
     """Return the failed devices, except those that respond now.
 
     Pacemaker remembers a failure for minutes, or until a cleanup, but still fences with the device.
-    The device that fences this node is not tested, because it only matters whether the other nodes
-    can use it.
+    The device that fences this node is not tested. Only the other nodes use that device, so a test
+    from here would prove nothing.
     """
     candidates = [device for name, device in devices.devices(configuration).items()
                   if name in failed and power.can_be_called(device)
@@ -184,10 +188,10 @@ def stop(call: Call, machine: Machine) -> None:
     """
     state_file = StateFile(machine, DIRECTORY, call.resource)
     if call.in_cluster and _was_started(state_file):
-        held = _release(call, machine, _configuration(call, machine))
-        if held:
+        held_message = _unmount_stray_mounts(call, machine, _read_configuration(call, machine))
+        if held_message:
             raise errors.Failed(
-                f"{held}, and the next node would damage it",
+                f"{held_message}, and the next node would damage it",
                 remedy="stop the process that is using it; Pacemaker will fence this node")
         mirrors.leave(machine, call.resource, call.node)
     warning = state_file.clear()
@@ -203,7 +207,7 @@ def _was_started(state_file: StateFile) -> bool:
         return False
 
 
-def _configuration(call: Call, machine: Machine) -> cib.Cib | None:
+def _read_configuration(call: Call, machine: Machine) -> cib.Cib | None:
     """Return the cluster's configuration; None, with a warning, if it cannot be read."""
     try:
         return cib.read(machine, min(5.0, call.time_left() / 4))
@@ -212,10 +216,10 @@ def _configuration(call: Call, machine: Machine) -> cib.Cib | None:
         return None
 
 
-def _release(call: Call, machine: Machine, configuration: cib.Cib | None) -> str:
-    """Remove stray mounts of the group's disks. Return a message if a disk is still held.
+def _unmount_stray_mounts(call: Call, machine: Machine, configuration: cib.Cib | None) -> str:
+    """Remove stray mounts of the group's disks. Return a message if a disk is still in use.
 
-    The result is "" if no disk is held, or if the mounts cannot be checked.
+    The result is "" if all disks are free, or if the mounts cannot be checked.
     """
     if configuration is None:
         return ""
@@ -250,7 +254,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         call.log.debug(f"fencing was not checked: {error}")
         return
     try:
-        # crm and pcs pass no node name. In that case, check whether manual_node could start.
+        # crm and pcs pass no node name. In that case, check a start on the node in manual_node.
         stonith.require_allowed(result, node=call.node or manual_node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         yield error

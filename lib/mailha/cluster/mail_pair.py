@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from mailha.cluster.cib import Cib, all_resources
 
-_HELPERS = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts")
+_AGENTS_WITHOUT_MAIL_SERVER = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts")
 """The mailha agents that can also run in a cluster without a mail server."""
 
 
 def is_mail_pair(cib: Cib) -> bool:
     """Return True if the cluster has two nodes and runs a mail server with a mailha agent."""
     return len(cib.nodes()) == 2 and any(
-        resource.provider == "mailha" and resource.type not in _HELPERS
+        resource.provider == "mailha" and resource.type not in _AGENTS_WITHOUT_MAIL_SERVER
         for resource in all_resources(cib))

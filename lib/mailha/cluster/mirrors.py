@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Record which node has the newest DRBD data, and report a missing second copy.
 
-As long as the other nodes must not be promoted, a constraint names the node with the newest data. A
-node attribute on the active node shows why the second copy is missing. This is not reported as a
-"degraded" resource, because the resource would stay degraded for ten minutes after the resync, and
-would trigger an alert at every failover.
+While the other node's copy is outdated, a location constraint allows a promotion only on the node
+with the newest data. Both DRBD's handler (drbd_handler.py) and the fencing-guard resource ("the
+guard") add and remove this constraint.
+
+The guard also sets a node attribute on the active node, which says why the second copy is missing.
+It does not report "degraded" instead, because that state would last for ten minutes after the
+resync, and would trigger an alert at every failover.
 """
 
 from __future__ import annotations
@@ -24,9 +27,11 @@ AGENT = "ocf:linbit:drbd"
 DIRECTORY = "/run/mailha"
 
 GUARD_TIMEOUT = 1.5
-"""Timeout for each of the guard's queries, in seconds. Its monitor and stop actions have only 20 s
-each. The next monitor retries, and the handler refuses an outdated copy even without the
-constraint.
+"""Timeout for each query that the guard makes here, in seconds.
+
+It is short because the guard's monitor and stop actions have only 20 s each. A query that times out
+does no harm: the next monitor tries again, and DRBD's handler refuses to promote an outdated copy
+even without the constraint.
 """
 
 
@@ -68,27 +73,29 @@ def reserve(machine: Machine, configuration: Cib, resource: str, node: str, time
     name = constraint(resource)
     version = cib.only_value(cib.property_values(configuration, "dc-version"))
     role = "Master" if version.startswith("2.0.") else "Promoted"
-    _change(machine, "--create", timeout,
-            f'<rsc_location id="{name}" rsc="{clone_of(configuration, resource)}">'
-            f'<rule id="{name}-rule" score="-INFINITY" role="{role}"><expression id="{name}-node" '
-            f'attribute="#uname" operation="ne" value="{node}"/></rule></rsc_location>')
+    _change_constraints(
+        machine, "--create", timeout,
+        f'<rsc_location id="{name}" rsc="{clone_of(configuration, resource)}">'
+        f'<rule id="{name}-rule" score="-INFINITY" role="{role}"><expression id="{name}-node" '
+        f'attribute="#uname" operation="ne" value="{node}"/></rule></rsc_location>')
 
 
 def release(machine: Machine, resource: str, timeout: float) -> str:
-    """Remove the constraint if the copies are in sync; otherwise return why they are not.
+    """Remove the constraint if the copies are in sync. Return why they are not; "" if they are.
 
     Raises errors.Failed.
     """
     with locked(machine, resource):
-        # The connection may have been lost again by now.
+        # Check under the lock, because the connection may have been lost again by now.
         mirror = drbd.status(machine, timeout).get(resource)
         behind = mirror.why_behind if mirror else "DRBD is not running"
         if not behind and newest(cib.read(machine, timeout), resource):
-            _change(machine, "--delete", timeout, f'<rsc_location id="{constraint(resource)}"/>')
+            _change_constraints(machine, "--delete", timeout,
+                                f'<rsc_location id="{constraint(resource)}"/>')
         return behind
 
 
-def _change(machine: Machine, verb: str, timeout: float, element: str) -> None:
+def _change_constraints(machine: Machine, verb: str, timeout: float, element: str) -> None:
     """Change the cluster's constraints. Raises errors.Failed."""
     pacemaker.run_tool(machine, ["/usr/sbin/cibadmin", verb, "--scope", "constraints", "--xml-text",
                                  element], timeout)
@@ -99,31 +106,35 @@ def _change(machine: Machine, verb: str, timeout: float, element: str) -> None:
 def watch(machine: Machine, configuration: Cib, guard: str, node: str) -> None:
     """Update the constraint and the attribute for the disks that are promoted after a guard.
 
-    DRBD calls no handler when the peer's disk fails, because the connection stays up. It also does
-    not call "unfence-peer" if it reconnects while the constraint is being created.
+    The guard's monitor calls this to cover two cases that DRBD's handler misses. If the peer's disk
+    fails, the connection stays up, so DRBD does not call "fence-peer". If DRBD reconnects while the
+    constraint is being added, it does not call "unfence-peer".
     """
     with contextlib.suppress(errors.Failed):
         mirrors = _promoted_after_guard(machine, configuration, guard)
-        _bar_bad_copies(machine, configuration, mirrors, node)
+        _add_missing_constraints(machine, configuration, mirrors, node)
         if mirrors:
             problem = next(filter(None, (drbd.describe_problem(machine, mirror)
                                          for mirror in mirrors.values())), "")
-            _update(machine, guard, ["--update", problem] if problem else ["--delete"])
+            _update_attribute(machine, guard, ["--update", problem] if problem else ["--delete"])
         for name, mirror in mirrors.items():
             if not mirror.why_behind and newest(configuration, name):
                 release(machine, name, GUARD_TIMEOUT)
 
 
 def leave(machine: Machine, guard: str, node: str) -> None:
-    """Bar a copy that has become outdated since the last monitor, and remove the attribute."""
+    """Add any missing constraint, and remove the attribute. The guard's stop action calls this.
+
+    A constraint is missing if the peer's copy has become outdated since the last monitor.
+    """
     if not machine.files.exists(drbd.PROGRESS):
         return
     with contextlib.suppress(errors.Failed):
         configuration = cib.read(machine, GUARD_TIMEOUT)
-        _bar_bad_copies(machine, configuration,
-                        _promoted_after_guard(machine, configuration, guard), node)
+        _add_missing_constraints(machine, configuration,
+                                 _promoted_after_guard(machine, configuration, guard), node)
     with contextlib.suppress(errors.Failed):
-        _update(machine, guard, ["--delete"])
+        _update_attribute(machine, guard, ["--delete"])
 
 
 def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str
@@ -136,17 +147,20 @@ def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str
     return {name: running[name] for name in names if name in running}
 
 
-def _bar_bad_copies(machine: Machine, configuration: Cib, mirrors: Mapping[str, drbd.Mirror],
-                    node: str) -> None:
+def _add_missing_constraints(machine: Machine, configuration: Cib,
+                             mirrors: Mapping[str, drbd.Mirror],
+                             node: str) -> None:
     """Create the constraint for each resource whose only good copy is on this node."""
     for name, mirror in mirrors.items():
         if mirror.is_ahead and not newest(configuration, name):
             with contextlib.suppress(errors.Failed), locked(machine, name):
-                # A resync may have just ended, and its handler found no constraint to remove.
+                # Check again under the lock. If a resync has just ended, "unfence-peer" has already
+                # run, and would not remove a constraint that is added now.
                 if drbd.status(machine, GUARD_TIMEOUT).get(name, mirror).is_ahead:
                     reserve(machine, configuration, name, node, GUARD_TIMEOUT)
 
 
-def _update(machine: Machine, name: str, value: Sequence[str]) -> None:
+def _update_attribute(machine: Machine, name: str, options: Sequence[str]) -> None:
     """Change an attribute of this node. Raises errors.Failed."""
-    pacemaker.run_tool(machine, ["/usr/sbin/attrd_updater", "--name", name, *value], GUARD_TIMEOUT)
+    pacemaker.run_tool(machine, ["/usr/sbin/attrd_updater", "--name", name, *options],
+                       GUARD_TIMEOUT)

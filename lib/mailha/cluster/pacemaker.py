@@ -26,8 +26,10 @@ _KEPT_VARIABLES = ("PCMK_ipc_buffer", "PCMK_ipc_type")
 """The environment variables that are passed on to Pacemaker's tools."""
 
 TASK = "mailha-task"
-"""The node attribute that names the running mailha command. It is removed when the command's unit
-ends or the node leaves."""
+"""The node attribute that names the mailha command in progress, such as a switchover.
+
+It is removed when the systemd unit that runs the command ends, or when the node leaves the cluster.
+"""
 
 ONLINE = "online"
 STOPPED = "stopped"
@@ -54,14 +56,15 @@ def node_states(machine: Machine, timeout: float) -> dict[str, str]:
     STOPPED: Pacemaker has shut down cleanly, and Corosync is still running.
     OFF: the node was fenced, confirmed to be off, or shut down, so its expected state is "down".
 
-    The expected state of a lost node remains "member" until it is fenced. Pacemaker has no record
-    of a node that it has never seen.
+    A lost node is recognised by its expected state, which remains "member" until it is fenced. A
+    node that Pacemaker has never seen is left out too, because it has no entry in the CIB.
 
     Raises errors.Failed.
     """
     states = {}
     for state in query_xml(machine, NODE_STATES, timeout).iter("node_state"):
-        # For an absent node, in_ccm is "false", or 0 since Pacemaker 2.1.7 stores the join time.
+        # For an absent node, in_ccm is "false". Since Pacemaker 2.1.7 it is "0" instead, because
+        # the attribute now holds the time at which the node joined.
         name, has_left = state.get("uname", "").lower(), state.get("expected") == "down"
         if state.get("in_ccm", "false") not in ("false", "0"):
             states[name] = STOPPED if has_left and state.get("crmd") in ("offline", "0") else ONLINE
@@ -154,7 +157,8 @@ class Status:
         for node in root.findall("nodes/node"):
             name = node.get("name", "")
             self.nodes.append(name)
-            # A node running Corosync but not Pacemaker is "pending", "online" and in "standby".
+            # crm_mon marks a node that runs Corosync but not Pacemaker as "pending", "online" and
+            # "standby" at once. So a pending node counts as neither online nor in standby.
             if _is(node, "online") and not _is(node, "unclean") and not _is(node, "pending"):
                 self.online.append(name)
             if _is(node, "standby") and not _is(node, "pending"):
@@ -173,10 +177,11 @@ class Status:
             name = resource.get("id", "").partition(":")[0]
             places = {node.get("name", "") for node in resource.iter("node")}
             self.places.setdefault(name, set()).update(places)
-            # A past failure stays in the list until it is cleaned up.
+            # A past failure is listed until it is cleaned up, so check that the resource is down.
             if name in reasons and (_is(resource, "failed") or not places):
                 self.failed[name] = reasons[name]
-            # A start or stop appears as a role. All other actions, even monitors, are "pending".
+            # crm_mon shows a start or stop in progress in "role", and any other action in
+            # "pending". Monitors and probes appear there too, but change nothing.
             if resource.get("role") in _CHANGING \
                     or resource.get("pending", "") not in ("", "Monitoring", "Probing"):
                 self.changing.add(name)
@@ -237,7 +242,8 @@ def _failures(root: Element) -> Iterator[Failure]:
             continue
         if not any(operation.get("task") in ("start", "stop") and _number(operation, "call") > call
                    for operation in history):
-            # A monitor that is still active has a second entry in addition to the failure entry.
+            # An active monitor has a second history entry besides the failure entry. So a single
+            # entry means that the monitor may have been cancelled.
             yield failure._replace(is_monitored=len(monitors) != 1)
 
 

@@ -27,8 +27,8 @@ class Quorum(NamedTuple):
     nodes: the id of each named node; "" if it has none.
     tie_breaker: auto_tie_breaker_node; "" if auto_tie_breaker is off.
     known: True if the settings were read rather than assumed.
-    notes: remarks about lines that do not have the effect in Corosync that they appear to have.
-        Each is a sentence without a full stop.
+    notes: remarks about lines that Corosync treats differently than a reader would expect. Each
+        remark is a sentence without a full stop.
     """
 
     two_node: bool = True
@@ -54,24 +54,24 @@ class Quorum(NamedTuple):
     def tie_breakers(self, nodes: Mapping[str, str]) -> list[str]:
         """Return the nodes that can break a tie, in order of precedence.
 
-        The first of them that was in the last membership breaks the tie.
+        Corosync uses the first of these nodes that was in the last membership.
 
         nodes: the id of each node in the CIB, used if corosync.conf has no id for the node.
         """
         ids = {name: self.nodes.get(name) or number for name, number in nodes.items()}
         names = {int(number): name for name, number in ids.items() if number.isdecimal()}
         order = sorted(names, reverse=self.tie_breaker == HIGHEST) \
-            if self.tie_breaker in (LOWEST, HIGHEST) else _ids(self.tie_breaker)
+            if self.tie_breaker in (LOWEST, HIGHEST) else _parse_node_ids(self.tie_breaker)
         return [names[number] for number in order if number in names]
 
 
 def parse(text: str) -> Quorum:
     """Return the quorum settings in corosync.conf. Raises errors.Failed if there are none."""
-    votes = parse_partial(text)
-    if not votes.known:
+    quorum = parse_partial(text)
+    if not quorum.known:
         raise errors.Failed("the file has no 'quorum' section with a provider",
                             remedy="specify the cluster's corosync.conf")
-    return votes
+    return quorum
 
 
 def parse_partial(text: str) -> Quorum:
@@ -79,16 +79,16 @@ def parse_partial(text: str) -> Quorum:
     values, nodes, notes = settings(text)
     two_node = values.get("quorum.two_node") == "1"
     wait_for_all = values.get("quorum.wait_for_all", str(int(two_node))) == "1"
-    votes = 0
+    device_votes = 0
     if "quorum.device.model" in values:
         # A device has one vote by default. With "lms" it has enough to give one node quorum.
         default = len(nodes) - 1 if values.get("quorum.device.net.algorithm") == "lms" else 1
         configured = values.get("quorum.device.votes", "")
-        votes = int(configured) if configured.isdecimal() else max(1, default)
+        device_votes = int(configured) if configured.isdecimal() else max(1, default)
     tie_breaker = ""
     if values.get("quorum.auto_tie_breaker") == "1":
         tie_breaker = values.get("quorum.auto_tie_breaker_node", LOWEST)
-        if tie_breaker not in (LOWEST, HIGHEST) and not _ids(tie_breaker):
+        if tie_breaker not in (LOWEST, HIGHEST) and not _parse_node_ids(tie_breaker):
             notes.append("auto_tie_breaker is off, because auto_tie_breaker_node is neither "
                          f"{LOWEST}, {HIGHEST} nor a list of node ids")
             tie_breaker = ""
@@ -99,7 +99,8 @@ def parse_partial(text: str) -> Quorum:
         elif two_node:
             notes.append("two_node is off, because auto_tie_breaker overrides it")
             two_node = False
-    return Quorum(two_node, wait_for_all, values.get("quorum.last_man_standing") == "1", votes,
+    return Quorum(two_node, wait_for_all, values.get("quorum.last_man_standing") == "1",
+                  device_votes,
                   {node["name"]: node.get("nodeid", "") for node in nodes if "name" in node},
                   tie_breaker, known="quorum.provider" in values, notes=notes)
 
@@ -111,11 +112,11 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
     nodes: list[dict[str, str]] = []
     notes: list[str] = []
     for number, line in enumerate(text.splitlines(), 1):
-        clean = text_files.parse_value(line)
-        match = _LINE.fullmatch(clean)
+        cleaned_line = text_files.parse_value(line)
+        match = _LINE.fullmatch(cleaned_line)
         if not match:
             continue
-        if clean != line.strip() and section[:1] in (["quorum"], ["nodelist"]):
+        if cleaned_line != line.strip() and section[:1] in (["quorum"], ["nodelist"]):
             notes = notes or [f"line {number} of corosync.conf has quotes or a comment, which "
                               "mailha ignores but Corosync does not"]
         if match[1]:
@@ -131,7 +132,7 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
     return values, nodes, notes
 
 
-def _ids(text: str) -> list[int]:
+def _parse_node_ids(text: str) -> list[int]:
     """Return the leading node ids in a string. Corosync stops parsing at anything else."""
     return [int(word) for word in re.split(r"[^\d\s]", text)[0].split()]
 

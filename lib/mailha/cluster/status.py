@@ -126,7 +126,11 @@ def failures(state: Element) -> dict[str, FailedRun]:
 
 
 def remove_failures(history: Element, before: Iterable[Element] = ()) -> None:
-    """Remove a resource's failed operations, or replace them with their entries in `before`."""
+    """Remove the failed operations from a resource's history.
+
+    before: an earlier version of that history. If it has a successful entry with the same id as a
+        failed operation, that entry is restored.
+    """
     earlier = {entry.get("id"): entry for entry in before if not has_failed(entry)}
     entries = [earlier.get(entry.get("id")) if has_failed(entry) else entry for entry in history]
     history[:] = [entry for entry in entries if entry is not None]

@@ -10,8 +10,9 @@ fencing is enabled (``stonith-enabled``), and whether a setting lets a resource 
 (``requires``, ``startup-fencing``).
 
 A start is refused if another node may still be running, or could never be fenced. Any other problem
-only causes a warning, which the guard's monitor also reports, because a refusal would go unnoticed
-until a failover, possibly in the middle of the night.
+only causes a warning, which the monitor of the fencing-guard resource also reports. Refusing the
+start for such a problem would be worse: nobody would notice until a failover fails, possibly in the
+middle of the night.
 """
 
 from __future__ import annotations
@@ -31,15 +32,17 @@ from mailha.node.machine import Machine
 COROSYNC = "/etc/corosync/corosync.conf"
 
 RECORD = "/run/mailha/fencing-verdict"
+"""The file with the result of the last check. A start uses it if Pacemaker does not answer."""
 
 PAUSE = 1.0
 """Pause between checks of whether a lost node has been fenced, in seconds."""
 
-_NEW, _OLD = "fencing-enabled", "stonith-enabled"
-"""The name of the property that enables fencing: in Pacemaker 3.0.2 and later, and before that."""
+_NEW_PROPERTY, _OLD_PROPERTY = "fencing-enabled", "stonith-enabled"
+"""The property that enables fencing. The new name exists since Pacemaker 3.0.2."""
 
-_ENABLE = "'crm configure property {0}=true' or 'pcs property set {0}=true'"
-_CREATE = "'crm configure primitive NAME stonith:AGENT ...' or 'pcs stonith create NAME AGENT ...'"
+_ENABLE_COMMANDS = "'crm configure property {0}=true' or 'pcs property set {0}=true'"
+_CREATE_COMMANDS = ("'crm configure primitive NAME stonith:AGENT ...' or "
+                    "'pcs stonith create NAME AGENT ...'")
 
 
 class FencingVerdict(NamedTuple):
@@ -49,8 +52,8 @@ class FencingVerdict(NamedTuple):
     reason: why this node must not start the service; empty if it may.
     remedy: how to fix the problem given in `reason`.
     warning: a fencing problem that does not prevent the start.
-    may_pass: True if the problem may be temporary, because Pacemaker may be about to fence the node
-        that the reason names.
+    may_pass: True if the problem may go away by itself, because Pacemaker may be about to fence the
+        node that the reason names.
     """
 
     nodes: list[str]
@@ -80,14 +83,14 @@ def verdict(machine: Machine, *, node: str, manual_node: str, resource: str, tim
             machine.clock.sleep(PAUSE)
             result = check_fencing(machine, configuration, node, resource, timeout)
     except errors.Failed as error:
-        recorded = _recorded(machine)
+        recorded = _read_saved_result(machine)
         if recorded is None:
             raise errors.Failed(
                 f"cannot check whether STONITH protects this cluster: {error.reason}, and no "
                 "result was recorded since this node booted", remedy=error.remedy) from None
         result = recorded
     else:
-        _record(machine, result)
+        _save_result(machine, result)
     require_allowed(result, node=node, manual_node=manual_node)
     return result.warning
 
@@ -133,11 +136,11 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
         return FencingVerdict(names, reason, remedy)
     warnings: list[errors.Degraded] = []
     peers = [peer for peer in cib.members() if peer.name.lower() != node.lower()]
-    loophole = _start_without_fencing(cib, resource)
+    loophole = _find_fencing_loophole(cib, resource)
     if loophole is not None:
-        nodes = pacemaker.node_states(machine, timeout)
+        node_states = pacemaker.node_states(machine, timeout)
         for peer in peers:
-            if peer.name.lower() not in nodes:
+            if peer.name.lower() not in node_states:
                 confirm = "mailha takeover" if is_mail_pair(cib) \
                     else f"stonith_admin --confirm {shlex.quote(peer.name)}"
                 return FencingVerdict(
@@ -156,47 +159,50 @@ def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout:
                 remedy="delete the device, or put it in the same fencing level as a real device")
                 for way in ineffective]
         elif has_watchdog(cib, peer.name):
-            warnings += _only_watchdogs(machine, cib)
+            warnings += _watchdog_only_warnings(machine, cib)
         else:
             reason = (f"node '{peer.name}' cannot be fenced: "
                       f"{why_not_fenced(cib, peer, usable, failed)}")
             remedy = "repair that device" if usable.intersection(failed) else \
-                f"give every node a fencing device that another node may use: {_CREATE}"
-            # Pacemaker starts nothing until a lost node is off. If there is no device, OFF means
-            # that the administrator has confirmed it. With an ineffective device, it is no proof.
+                f"give every node a fencing device that another node may use: {_CREATE_COMMANDS}"
+            # Pacemaker starts nothing until a lost node is OFF. If the peer has no device, OFF
+            # means that the administrator has confirmed it, so a warning is enough. If it has an
+            # ineffective device, OFF proves nothing, so the start is refused.
             if ineffective or pacemaker.node_states(machine, timeout).get(
                     peer.name.lower()) != pacemaker.OFF:
                 return FencingVerdict(names, reason, remedy)
             warnings.append(errors.Degraded(reason, remedy=remedy))
     warnings += devices.unknown_node_warnings(cib)
-    warnings += _no_takeover(cib, node, failed) if peers else []
+    warnings += _takeover_warnings(cib, node, failed) if peers else []
     return FencingVerdict(names, warning=warnings[0] if warnings else None)
 
 
 def fencing_disabled(cib: Cib) -> tuple[str, str]:
     """Return why fencing is disabled, and the remedy; both are empty if it is enabled."""
-    values = renamed_property_values(cib, _NEW, _OLD)
+    values = renamed_property_values(cib, _NEW_PROPERTY, _OLD_PROPERTY)
     for value in sorted(value for value in values if value is not None):
-        name = fencing_option(cib) if value in property_values(cib, _NEW) else _OLD
+        name = fencing_option(cib) if value in property_values(cib,
+                                                               _NEW_PROPERTY) else _OLD_PROPERTY
         # Pacemaker's daemons disagree on the meaning of an invalid boolean, so it is rejected.
         if boolean(value) is None:
             return (f"the cluster property {name} is '{value}', which is neither true nor false",
-                    f"set it with {_ENABLE.format(name)}")
+                    f"set it with {_ENABLE_COMMANDS.format(name)}")
         if boolean(value) is False:
             state = ("STONITH may be off, depending on a rule or a second property set"
                      if len(values) > 1 else "STONITH is off")
             return (f"{state} (cluster property {name}={value})",
-                    f"enable it with {_ENABLE.format(name)}")
+                    f"enable it with {_ENABLE_COMMANDS.format(name)}")
     return "", ""
 
 
 def fencing_option(cib: Cib) -> str:
     """Return the name of the property that must be set to true to enable fencing."""
-    is_off = any(value is not None and not boolean(value) for value in property_values(cib, _NEW))
-    return _NEW if is_off and knows_new_names(cib) is not False else _OLD
+    is_off = any(value is not None and not boolean(value)
+                 for value in property_values(cib, _NEW_PROPERTY))
+    return _NEW_PROPERTY if is_off and knows_new_names(cib) is not False else _OLD_PROPERTY
 
 
-def _start_without_fencing(cib: Cib, resource: str) -> errors.Degraded | None:
+def _find_fencing_loophole(cib: Cib, resource: str) -> errors.Degraded | None:
     """Return a finding if a setting lets the resource start before a lost node is fenced."""
     for value in property_values(cib, "startup-fencing"):
         if value is not None and boolean(value) is not True:
@@ -214,7 +220,7 @@ def _start_without_fencing(cib: Cib, resource: str) -> errors.Degraded | None:
     return None
 
 
-def _no_takeover(cib: Cib, node: str, failed: Mapping[str, str]) -> list[errors.Degraded]:
+def _takeover_warnings(cib: Cib, node: str, failed: Mapping[str, str]) -> list[errors.Degraded]:
     """Return a finding if the other nodes cannot fence this node, and so can never take over."""
     this_node = next((member for member in cib.members() if member.name.lower() == node.lower()),
                      None)
@@ -229,19 +235,20 @@ def _no_takeover(cib: Cib, node: str, failed: Mapping[str, str]) -> list[errors.
         remedy="check 'crm_mon' and the journal of the fence agent")]
 
 
-def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
+def _watchdog_only_warnings(machine: Machine, cib: Cib) -> list[errors.Degraded]:
     """Return a warning if two nodes have only their watchdogs for fencing, and no witness.
 
     Without a quorum device, SBD also resets the surviving node (sbd-cluster.c: "requires both nodes
     present"), unless the survivor is the tie breaker.
     """
     try:
-        votes = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC)))
+        quorum_settings = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC)))
     except (OSError, errors.MailhaError):
         return []
-    if len(cib.members()) != 2 or votes.device_votes:
+    if len(cib.members()) != 2 or quorum_settings.device_votes:
         return []
-    tie_breakers = votes.tie_breakers({node.name: node.identifier for node in cib.members()})
+    tie_breakers = quorum_settings.tie_breakers({node.name: node.identifier
+                                                 for node in cib.members()})
     return [errors.Degraded(
         f"no node can take over from '{tie_breakers[0]}' (auto_tie_breaker): the other node "
         "resets itself when that node is lost" if tie_breakers else
@@ -251,7 +258,7 @@ def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
 
 # The last result since boot, for a start that cannot read the CIB
 
-def _record(machine: Machine, result: FencingVerdict) -> None:
+def _save_result(machine: Machine, result: FencingVerdict) -> None:
     """Save the result, in case a later start cannot read the CIB. It is kept until the next boot.
 
     A write error is ignored, because it is no reason to refuse a start that the CIB allows.
@@ -265,21 +272,21 @@ def _record(machine: Machine, result: FencingVerdict) -> None:
         machine.files.make_directory("/run/mailha", 0o755)
         machine.files.write_atomic(RECORD, pack(lines))
     except errors.MailhaError:
-        _remove_record(machine)
+        _remove_saved_result(machine)
 
 
-def _remove_record(machine: Machine) -> None:
-    """Remove an outdated record, and ignore errors."""
+def _remove_saved_result(machine: Machine) -> None:
+    """Remove the saved result, because it is outdated. Errors are ignored."""
     try:
         machine.files.remove(RECORD)
     except errors.MailhaError:
         pass
 
 
-def _recorded(machine: Machine) -> FencingVerdict | None:
+def _read_saved_result(machine: Machine) -> FencingVerdict | None:
     """Return the last result since boot; None if there is none or it is incomplete.
 
-    The record needs no timestamp, because /run is empty after a boot.
+    The file needs no timestamp, because /run is empty after a boot.
     """
     try:
         lines = unpack(machine.files.read(RECORD))

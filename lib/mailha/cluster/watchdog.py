@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Fencing by a watchdog (sbd): the settings that setup writes, and checks of a node's settings.
 
-A lost node resets itself, and the other node merely waits. Each timeout must therefore be longer
-than the event that it covers. The defaults of sbd, Pacemaker and corosync-qdevice are all unsafe
-for a pair.
+A lost node resets itself. The other node gets no confirmation: it waits for a fixed time, and then
+assumes that the reset has happened. Each timeout must therefore be longer than the event that it
+waits for. The defaults of sbd, Pacemaker and corosync-qdevice are all unsafe for a pair.
+
+"The witness" is the quorum device: corosync-qnetd on a third machine.
 """
 
 from __future__ import annotations
@@ -18,40 +20,53 @@ from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 
 TIMEOUT = 10
-"""Promise: a watchdog that is no longer fed resets its node after this many seconds."""
+"""Guarantee: a watchdog that is no longer fed resets its node after this many seconds."""
 
-HEARTBEAT, SYNC = 3, 5
-"""The interval between heartbeats to the witness, and the time to wait for its vote after a
-membership change, both in seconds. The witness takes 1.2 heartbeat intervals to drop a dead node;
-the heuristic runs during that time.
+HEARTBEAT_INTERVAL = 3
+"""The interval between heartbeats to the witness, in seconds."""
+
+SYNC_TIMEOUT = 5
+"""Seconds to wait for the witness's vote after a membership change (sync_timeout).
+
+This must exceed the 1.2 heartbeat intervals that the witness takes to drop a dead node. HEURISTIC
+runs during those intervals, so it needs no extra time.
 """
 
-MARGIN = 5
+QUORUM_LOSS_DELAY = 5
 """Time allowed for sbd to notice that its node has lost quorum, in seconds."""
 
-FENCING = SYNC + TIMEOUT + MARGIN
-"""Promise: with a witness, a lost node is considered off after this many seconds."""
+FENCING = SYNC_TIMEOUT + TIMEOUT + QUORUM_LOSS_DELAY
+"""Guarantee: with a witness, a lost node is considered off after this many seconds."""
 
 MESSAGE_WAIT = 2 * TIMEOUT
 """If sbd uses a disk, a lost node is considered off after this many seconds (msgwait)."""
 
 GUARD_START = 120
-"""A fencing-guard's start timeout, in seconds. It may have to wait for a node that has rejoined."""
+"""The start timeout of a fencing-guard resource, in seconds.
+
+It is long because the start may have to wait for a fenced node that rejoined Corosync before its
+watchdog reset it (see absence.py).
+"""
 
 LEVEL = "watchdog"
 """The name of the watchdog in a fencing topology. It is not a resource."""
 
 PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING}s", "no-quorum-policy": "suicide",
               "fence-reaction": "panic"}
-"""The cluster properties for a pair with a witness. With no-quorum-policy=freeze, both nodes could
-write to the disk when quorum returns.
+"""The cluster properties for a pair with a witness.
+
+no-quorum-policy must not be "freeze", because both nodes could then write to the disk when quorum
+returns.
 """
 
 FILES = ("/etc/default/sbd", "/etc/sysconfig/sbd")
 """The sbd configuration file: first the Debian path, then the RHEL and SUSE path."""
 
 HEURISTIC = "/usr/sbin/mailha-vote"
-"""This program succeeds if the given directory is mounted, so the active node wins a split."""
+"""The heuristic of corosync-qdevice. It succeeds only where the given directory is mounted.
+
+If the nodes lose contact with each other, the witness therefore votes for the active node.
+"""
 
 PROGRAM = "/usr/sbin/sbd"
 
@@ -60,8 +75,9 @@ LINK = "/etc/systemd/system/corosync.service.requires/sbd.service"
 
 VOTES = ("/usr/sbin/corosync-quorumtool", "-s")
 
-_UNITS = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0, "min": 60.0,
-          "h": 3600.0, "hr": 3600.0}
+_SECONDS_PER_UNIT = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0,
+                     "min": 60.0,
+                     "h": 3600.0, "hr": 3600.0}
 
 
 class SbdSettings(NamedTuple):
@@ -118,8 +134,8 @@ quorum {{
     device {{
         model: net
         votes: 1
-        timeout: {HEARTBEAT * 1000}
-        sync_timeout: {SYNC * 1000}
+        timeout: {HEARTBEAT_INTERVAL * 1000}
+        sync_timeout: {SYNC_TIMEOUT * 1000}
         net {{
             host: {witness}
             tls: required
@@ -144,8 +160,8 @@ def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
     """
     def seconds(value: str) -> float:
         match = re.fullmatch(r"\s*\+?(\d+)\s*([a-z]*)\s*", value.lower())
-        if match and match[2] in _UNITS:
-            return int(match[1]) * _UNITS[match[2]]
+        if match and match[2] in _SECONDS_PER_UNIT:
+            return int(match[1]) * _SECONDS_PER_UNIT[match[2]]
         return 2.0 * sbd.timeout
 
     return max(seconds(value or "0") for value in renamed_property_values(
@@ -164,7 +180,7 @@ def message_wait(machine: Machine, disk: str, timeout: float) -> int:
 def witness_votes(quorumtool: str) -> bool:
     """Return True if this node has the witness's vote.
 
-    quorumtool: the output of VOTES.
+    quorumtool: the output of 'corosync-quorumtool -s'.
     """
     return quorum.parse_votes(quorumtool).has_witness_vote
 
@@ -182,8 +198,8 @@ def no_vote_finding(corosync: str) -> errors.Degraded:
     corosync: the text of corosync.conf.
     """
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
-    # check/watchdog.py recognises this reason by the words before the colon, and the reason may
-    # come from an older release on the other node.
+    # Do not change the words before the colon. check/watchdog.py recognises the reason by them,
+    # including when it comes from an older release on the other node.
     return errors.Degraded(
         f"the witness {host} gives no vote: if one node stops now, the other one resets itself",
         remedy="do not stop or reboot a node; check corosync-qnetd on the witness, and run "
@@ -203,7 +219,7 @@ def wrong_reaction(cib: Cib) -> list[errors.Degraded]:
 def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Degraded]:
     """Return a finding for each timeout that is too short relative to another, worst first.
 
-    The cluster must have a watchdog timeout.
+    Call this only if stonith-watchdog-timeout is set.
 
     corosync: the text of corosync.conf.
     """
@@ -211,19 +227,20 @@ def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Deg
     if "quorum.device.model" not in values:
         return []
 
-    def device(name: str, default: int) -> float:
+    def device_setting(name: str, default: int) -> float:
         value = values.get(f"quorum.device.{name}", "")
         return (int(value) if value.isdecimal() else default) / 1000
 
-    heartbeat, sync = device("timeout", 10000), device("sync_timeout", 30000)
-    # With any other policy, Pacemaker does not reset the node, and sbd takes 4 s longer.
-    resets = all((value or "").lower() in ("suicide", "fence")
-                 for value in property_values(cib, "no-quorum-policy"))
-    required, fencing = sync + sbd.timeout + MARGIN + (0 if resets else 4), fencing_time(cib, sbd)
+    heartbeat, sync = device_setting("timeout", 10000), device_setting("sync_timeout", 30000)
+    # With any other no-quorum-policy, Pacemaker leaves the reset to sbd, which takes 4 s longer.
+    pacemaker_resets_node = all((value or "").lower() in ("suicide", "fence")
+                                for value in property_values(cib, "no-quorum-policy"))
+    required, configured = sync + sbd.timeout + QUORUM_LOSS_DELAY + (0 if pacemaker_resets_node
+                                                                     else 4), fencing_time(cib, sbd)
     findings = []
-    if fencing < required:
+    if configured < required:
         findings.append(errors.Degraded(
-            f"stonith-watchdog-timeout is {fencing:g} s, but a lost node can run for "
+            f"stonith-watchdog-timeout is {configured:g} s, but a lost node can run for "
             f"{required:g} s: two nodes can mount the disk",
             remedy=f"set it with 'crm_attribute --name stonith-watchdog-timeout --update "
                    f"{math.ceil(required)}s'"))
@@ -231,12 +248,12 @@ def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Deg
         findings.append(errors.Degraded(
             f"sync_timeout of the quorum device is {sync:g} s, more than SBD_WATCHDOG_TIMEOUT "
             f"({sbd.timeout} s): sbd can reset both nodes",
-            remedy=f"set timeout: {HEARTBEAT * 1000} and sync_timeout: {SYNC * 1000} in "
-                   "corosync.conf on both nodes"))
+            remedy=f"set timeout: {HEARTBEAT_INTERVAL * 1000} and sync_timeout: "
+                   f"{SYNC_TIMEOUT * 1000} in corosync.conf on both nodes"))
     if sync <= 1.2 * heartbeat:
         findings.append(errors.Degraded(
             f"sync_timeout of the quorum device is {sync:g} s, but the witness needs "
             f"{1.2 * heartbeat:g} s to drop a dead node: the survivor resets itself",
-            remedy=f"set timeout: {HEARTBEAT * 1000} and sync_timeout: {SYNC * 1000} in "
-                   "corosync.conf on both nodes"))
+            remedy=f"set timeout: {HEARTBEAT_INTERVAL * 1000} and sync_timeout: "
+                   f"{SYNC_TIMEOUT * 1000} in corosync.conf on both nodes"))
     return findings

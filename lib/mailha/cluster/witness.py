@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Check the vote of the witness (a quorum device), as Corosync on this node counts it.
 
-A pair with a witness needs two of three votes. While one vote is missing, the cluster loses quorum
-if a second vote is lost. With a watchdog, the active node then resets itself.
+A pair with a witness needs two of the three votes. So while one vote is missing, losing another one
+costs the cluster its quorum. If the cluster uses watchdogs, the active node then resets itself.
 """
 
 from __future__ import annotations
@@ -16,11 +16,14 @@ from mailha.node.machine import Machine
 NOT_QUORATE = 2
 """The exit code of corosync-quorumtool when there is no quorum."""
 
-TIMEOUT = 10.0
+QUERY_TIMEOUT = 10.0
 
-ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1"
-"""The commands that give a single node quorum. Giving the node a second vote would also work, but
-that cannot be undone, and corosync-qdevice then refuses to start.
+SINGLE_NODE_QUORUM_COMMANDS = ("corosync-cmapctl -s quorum.device.votes u32 0; "
+                               "corosync-quorumtool -e 1")
+"""The commands that give a single node quorum, by lowering the expected votes to one.
+
+Giving the node a second vote would also work. But that cannot be undone, and corosync-qdevice then
+refuses to start.
 """
 
 
@@ -53,9 +56,9 @@ def single_node_remedy(corosync: str, other: str) -> str:
     """Return the remedy for a node that has lost both the other node and the witness."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
     return (f"start {other} or the witness {host}, and the mail service will start automatically. "
-            f"If both are dead, unplug {other} so that it cannot boot, run '{ALONE}', and then "
-            "'mailha takeover'. When both are back, run 'corosync-cfgtool -R', and restart "
-            "corosync-qdevice")
+            f"If both are dead, unplug {other} so that it cannot boot, run "
+            f"'{SINGLE_NODE_QUORUM_COMMANDS}', and then 'mailha takeover'. When both are back, run "
+            "'corosync-cfgtool -R', and restart corosync-qdevice")
 
 
 def require_spare_vote(machine: Machine, action: str) -> None:
@@ -72,7 +75,7 @@ def require_spare_vote(machine: Machine, action: str) -> None:
         return
     if not quorum.parse_partial(corosync).device_votes:
         return
-    votes = query_votes(machine, TIMEOUT)
+    votes = query_votes(machine, QUERY_TIMEOUT)
     if votes.can_spare_a_node:
         return
     refusal = f"so {action} could break quorum and stop the mail service"
