@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Read Cyrus's configuration without blocking on a dead server or disk.
 
-/etc/imapd.conf may be a link to the shared disk. It may also be on a network file system by
-mistake, and that must be reported without waiting for the server. The file is therefore read by a
-child process, which follows links one component at a time, and only on local file systems (see
-mailha.node.paths).
+/etc/imapd.conf may be a link to the shared disk, which may hang. The file is therefore read by a
+child process with a timeout. The file may also be on a network file system by mistake, which must
+be reported without waiting for the file server. So the child follows links one component at a time,
+and stops at the first file system that is not local (see mailha.node.paths).
 """
 
 from __future__ import annotations

@@ -4,12 +4,12 @@
 Cyrus reports these problems only in its log, or not at all (measured with 3.6):
 
 * A command without "-C FILE" reads the node's /etc/imapd.conf, whatever file the master was given.
-  It then "recovers" the databases of another instance, or serves that instance's mail.
-* A listener on "*" or "localhost" goes to the instance that starts first. The second instance runs
+  The command then "recovers" the databases of another instance, or serves that instance's mail.
+* Only the instance that starts first gets a listener on "*" or "localhost". The second one runs
   without the service, and merely logs the fact.
 * Cyrus removes a unix socket before creating it, so the second instance takes it from the first.
-* Two sets of locks for the same mailbox protect nothing. A shared `proc` directory shows the
-  sessions of both instances.
+* If two instances use different lock directories for the same mailbox, the locks protect nothing.
+* If two instances share a `proc` directory, each shows the sessions of both.
 * Without "ctl_cyrusdb -r" in START, the databases are opened in whatever state a crash left them.
 """
 
@@ -23,11 +23,11 @@ from mailha.products.cyrus import cyrusconf, profile
 from mailha.products.cyrus.cyrusconf import START, CyrusListener, MasterEntry
 from mailha.products.cyrus.imapd import ConfigurationUnusable, Imapd
 
-_TEMPORARY = "temp_path"
+_TEMP_PATH_OPTION = "temp_path"
 """Instances may share this directory, because the names of temporary files are unique."""
 
 # The imapd.conf options that name a unix socket. By default the socket is in configdirectory.
-_SOCKETS = ("lmtpsocket", "idlesocket", "notifysocket", "ptloader_sock", "nntpsocket")
+_SOCKET_OPTIONS = ("lmtpsocket", "idlesocket", "notifysocket", "ptloader_sock", "nntpsocket")
 
 
 # Paths that only one instance may use
@@ -42,31 +42,31 @@ class PathClaim(NamedTuple):
     place: str
 
 
-def claims(configuration: Imapd, places: Iterable[CyrusListener]) -> list[PathClaim]:
+def claims(configuration: Imapd, listeners: Iterable[CyrusListener]) -> list[PathClaim]:
     """Return every path in imapd.conf and cyrus.conf that only this instance may use.
 
-    places: where the services in its cyrus.conf listen.
+    listeners: where the services in its cyrus.conf listen.
     """
     lines = {option.key: option.place for option in configuration.options}
     paths = [PathClaim(use.path, f"{lines.get(use.key, configuration.path)}: {use.key}")
              for use in configuration.uses
-             if use.key != _TEMPORARY and not use.key.endswith("_" + _TEMPORARY)]
+             if use.key != _TEMP_PATH_OPTION and not use.key.endswith("_" + _TEMP_PATH_OPTION)]
     for option in configuration.options:
-        if option.key.endswith(_SOCKETS) and option.value.startswith("/"):
+        if option.key.endswith(_SOCKET_OPTIONS) and option.value.startswith("/"):
             paths.append(PathClaim(option.value, f"{option.place}: {option.key}"))
-    paths += [PathClaim(place.path, f"{place.entry.place}: {place.entry.name}")
-              for place in places if place.path]
+    paths += [PathClaim(listener.path, f"{listener.entry.place}: {listener.entry.name}")
+              for listener in listeners if listener.path]
     return paths
 
 
-def conflict(own: Sequence[PathClaim], others: Sequence[PathClaim], resource: str
+def conflict(own_claims: Sequence[PathClaim], other_claims: Sequence[PathClaim], resource: str
              ) -> ConfigurationUnusable | None:
     """Return an error for the first of our paths that overlaps another instance's, or None.
 
     resource: the name of the other instance, for the message.
     """
-    for ours in own:
-        for theirs in others:
+    for ours in own_claims:
+        for theirs in other_claims:
             if overlap(ours.path, theirs.path):
                 overlapping = "" if ours.path == theirs.path \
                     else f" overlaps '{theirs.path}', which"
@@ -76,28 +76,28 @@ def conflict(own: Sequence[PathClaim], others: Sequence[PathClaim], resource: st
     return None
 
 
-def outside(own: Sequence[PathClaim], root: str) -> list[PathClaim]:
+def outside(own_claims: Sequence[PathClaim], root: str) -> list[PathClaim]:
     """Return the paths that are outside the instance's directory."""
-    return [claim for claim in own if not is_at_or_below(claim.path, root)]
+    return [claim for claim in own_claims if not is_at_or_below(claim.path, root)]
 
 
 # The entries of cyrus.conf
 
-def findings(entries: Sequence[MasterEntry], places: Sequence[CyrusListener], *, path: str,
+def findings(entries: Sequence[MasterEntry], listeners: Sequence[CyrusListener], *, path: str,
              configuration: str, address: str) -> Iterator[ConfigurationUnusable]:
     """Yield the errors in the entries of a cyrus.conf, the most serious first.
 
-    places: where the entries listen.
+    listeners: where the entries listen.
     path: the path of the cyrus.conf.
     configuration: the path of the imapd.conf.
     address: the instance's floating address; "" if it is the only instance.
     """
-    yield from _configurations(entries, configuration)
+    yield from _wrong_imapd_conf_errors(entries, configuration)
     if address:
-        yield from _listeners(places, address)
-    yield from _duplicates(places)
-    yield from _recovery(entries, path, configuration)
-    if not places:
+        yield from _listener_errors(listeners, address)
+    yield from _duplicate_listener_errors(listeners)
+    yield from _recovery_errors(entries, path, configuration)
+    if not listeners:
         yield ConfigurationUnusable(f"{path} defines no service, so no client could connect",
                                     remedy="add a SERVICES section with the services")
 
@@ -137,8 +137,8 @@ def runs_cyrus_program(entry: MasterEntry) -> bool:
         or "/cyrus" in words[0].rpartition("/")[0]
 
 
-def _configurations(entries: Sequence[MasterEntry], configuration: str
-                    ) -> Iterator[ConfigurationUnusable]:
+def _wrong_imapd_conf_errors(entries: Sequence[MasterEntry], configuration: str
+                             ) -> Iterator[ConfigurationUnusable]:
     """Find commands that read the imapd.conf of another instance."""
     for entry in entries:
         option_file = entry.configuration
@@ -154,47 +154,54 @@ def _configurations(entries: Sequence[MasterEntry], configuration: str
                 "add the option to each command, because the master does not pass on its own -C")
 
 
-def _listeners(places: Sequence[CyrusListener], address: str) -> Iterator[ConfigurationUnusable]:
+def _listener_errors(listeners: Sequence[CyrusListener],
+                     address: str) -> Iterator[ConfigurationUnusable]:
     """Find listeners that are not on the instance's own address."""
-    for place in places:
-        host = canonical(place.host)
-        if place.path or host == canonical(address):
+    for listener in listeners:
+        host = canonical(listener.host)
+        if listener.path or host == canonical(address):
             continue
-        if host and (":" in host) != (":" in canonical(address)) and not _is_common(host):
+        if host and (":" in host) != (":" in canonical(address)) \
+                and not _is_wildcard_or_loopback(host):
             continue        # the instance's second address, of the other IP version
-        listen = place.entry.listen
-        if place.host in ("", "*") or host in ("0.0.0.0", "::"):
+        listen = listener.entry.listen
+        if listener.host in ("", "*") or host in ("0.0.0.0", "::"):
             problem = "listens on every address of the node, not only on the instance's address"
-        elif place.host == "localhost" or _is_common(host):
+        elif listener.host == "localhost" or _is_wildcard_or_loopback(host):
             problem = "is an address that all instances share, not the instance's own address"
         elif not host:
             problem = "is a host name, which may resolve differently from the instance's address"
         else:
             problem = "is not the address of the instance"
         own_host = f"[{address}]" if ":" in address else address
-        yield place.entry.error(f"listen=\"{listen}\" {problem} ({address})",
-                                f'write listen="{own_host}:{place.port}"')
+        yield listener.entry.error(f"listen=\"{listen}\" {problem} ({address})",
+                                   f'write listen="{own_host}:{listener.port}"')
 
 
-def _is_common(host: str) -> bool:
+def _is_wildcard_or_loopback(host: str) -> bool:
     """Return True if a canonical address is a wildcard or loopback address."""
     return host in ("0.0.0.0", "::", "::1") or host.startswith("127.")
 
 
-def _duplicates(places: Sequence[CyrusListener]) -> Iterator[ConfigurationUnusable]:
+def _duplicate_listener_errors(listeners: Sequence[CyrusListener]
+                               ) -> Iterator[ConfigurationUnusable]:
     """Find services that use the same address and port as an earlier service in the file."""
     by_endpoint: dict[tuple[str, int, str], MasterEntry] = {}
-    for place in places:
-        first = by_endpoint.setdefault(cyrusconf.endpoint_of(place), place.entry)
-        if first is not place.entry:
-            yield place.entry.error(f"listen=\"{place.entry.listen}\" is already used by "
-                                    f"{first.name} on line {first.line}, so Cyrus would skip this "
-                                    "service", "remove one of the two")
+    for listener in listeners:
+        first = by_endpoint.setdefault(cyrusconf.endpoint_of(listener), listener.entry)
+        if first is not listener.entry:
+            yield listener.entry.error(f"listen=\"{listener.entry.listen}\" is already used by "
+                                       f"{first.name} on line {first.line}, so Cyrus would skip "
+                                       "this service", "remove one of the two")
 
 
-def _recovery(entries: Sequence[MasterEntry], path: str, configuration: str
-              ) -> Iterator[ConfigurationUnusable]:
-    """Yield an error if START does not recover the databases. Any custom script is assumed to."""
+def _recovery_errors(entries: Sequence[MasterEntry], path: str, configuration: str
+                     ) -> Iterator[ConfigurationUnusable]:
+    """Yield an error if START does not recover the databases.
+
+    If START runs a program that is not part of Cyrus, such as a script, that program is assumed to
+    recover them.
+    """
     if not any(recovers(entry) or entry.section == START and not runs_cyrus_program(entry)
                for entry in entries):
         yield ConfigurationUnusable(

@@ -9,8 +9,8 @@ The syntax follows the master's parser (master/masterconf.c, 2.4 to 3.10; verifi
 * "#" begins a comment, even between quotes.
 * If a key or a section occurs twice, the first one counts.
 
-An error that makes the master exit is reported with file and line. So is an obvious mistake that
-the master silently ignores.
+Two kinds of problems are reported, with file and line: errors that make the master exit, and
+obvious mistakes that the master silently ignores.
 
 If the master cannot listen on an address, it logs one line, skips the service, and serves the
 others. Such problems must therefore be found before the start.
@@ -40,8 +40,9 @@ _BLANKS = " \t\n\v\f\r"
 _TRANSPORTS = ("tcp", "tcp4", "tcp6", "udp", "udp4", "udp6")
 
 TLS = "tls"
+"""The protocol name for a service with implicit TLS, whose banner cannot be read in plain text."""
 NO_BANNER = "cyrus"
-"""Two values beyond those in _PROTOCOLS: implicit TLS, and any protocol with no known banner."""
+"""The protocol name for any other service without a known banner."""
 
 # The protocol of each program.
 _PROTOCOLS = {"imapd": "imap", "proxyd": "imap", "pop3d": "pop3", "pop3proxyd": "pop3",
@@ -50,7 +51,10 @@ _PROTOCOLS = {"imapd": "imap", "proxyd": "imap", "pop3d": "pop3", "pop3proxyd": 
 _WITH_TLS = ("imapd", "proxyd", "pop3d", "pop3proxyd", "httpd", "nntpd")
 
 _PORT_OF_LMTP = "24"
-"""Cyrus's documentation uses "lmtp", which is often missing from /etc/services, as in Debian."""
+"""The port to suggest for LMTP.
+
+Cyrus's documentation uses the name "lmtp", but /etc/services often lacks it, for example in Debian.
+"""
 
 
 class MasterEntry(NamedTuple):
@@ -82,17 +86,17 @@ class MasterEntry(NamedTuple):
     def command(self) -> list[str]:
         """The words from the Cyrus program onwards, without a wrapper such as nice."""
         words = self.words
-        if words and _name(words[0]) in WRAPPERS:
+        if words and _file_name(words[0]) in WRAPPERS:
             for number, word in enumerate(words):
-                if _name(word) == "cyrus" or _name(word) in PROGRAMS:
+                if _file_name(word) == "cyrus" or _file_name(word) in PROGRAMS:
                     return words[number:]
         return words
 
     @property
     def program(self) -> str:
-        """The file name of the program; COMMAND for Debian's "/usr/sbin/cyrus COMMAND"."""
+        """The file name of the program. For Debian's wrapper, "cyrus COMMAND", it is COMMAND."""
         words = self.command
-        name = _name(words[0]) if words else ""
+        name = _file_name(words[0]) if words else ""
         return words[1] if name == "cyrus" and len(words) > 1 else name
 
     @property
@@ -218,7 +222,7 @@ def places(entries: Iterable[MasterEntry], ports: Mapping[str, int]) -> list[Cyr
     for entry in entries:
         if entry.section == SERVICES:
             try:
-                listeners.append(_place(entry, ports))
+                listeners.append(_parse_listener(entry, ports))
             except ConfigurationUnusable as error:
                 faults.append(error)
     if faults:
@@ -261,11 +265,11 @@ def split(listen: str) -> tuple[str, str]:
     return (host, port) if colon else ("", listen)
 
 
-def endpoint_of(place: CyrusListener) -> tuple[str, int, str]:
+def endpoint_of(listener: CyrusListener) -> tuple[str, int, str]:
     """Return the endpoint that two services cannot share: address, port and transport, or path."""
-    if place.path:
-        return place.path, 0, ""
-    return canonical(place.host) or place.host, place.port, place.entry.protocol[:3]
+    if listener.path:
+        return listener.path, 0, ""
+    return canonical(listener.host) or listener.host, listener.port, listener.entry.protocol[:3]
 
 
 def _section_name(text: str, place: str) -> str:
@@ -321,7 +325,7 @@ def _require_arguments(entry: MasterEntry) -> None:
                           f"use one of {', '.join(_TRANSPORTS)}")
 
 
-def _place(entry: MasterEntry, ports: Mapping[str, int]) -> CyrusListener:
+def _parse_listener(entry: MasterEntry, ports: Mapping[str, int]) -> CyrusListener:
     """Return where one service listens."""
     listen = entry.listen
     if listen.startswith("/"):
@@ -341,7 +345,7 @@ def _place(entry: MasterEntry, ports: Mapping[str, int]) -> CyrusListener:
     return CyrusListener(entry, speaks(entry), host, number, "")
 
 
-def _name(word: str) -> str:
+def _file_name(word: str) -> str:
     """Return the file name of a program."""
     return word.rpartition("/")[2]
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find the mailboxes damaged by a power cut, so that the agent can report them.
 
-A systemd unit repairs them (see index_repair.py). The agent starts the unit after Cyrus, stops it
-before Cyrus, and reports "degraded" as long as a mailbox remains damaged. The agents for Cyrus and
-for BlueMind 3 and 4 share this code.
+A systemd unit, mailha-mailboxes@RESOURCE.service, repairs them (see index_repair.py). The agent
+starts this repair unit after Cyrus, and stops it before Cyrus. The monitor reports "degraded" as
+long as a mailbox remains damaged. The agents for Cyrus and for BlueMind 3 and 4 share this code.
 """
 
 from __future__ import annotations
@@ -24,8 +24,11 @@ from mailha.services.service import SYSTEMD, Group, Service
 DIRECTORY = "/run/mailha/closed"
 """Contains one file for each resource, listing the mailboxes that could not be repaired."""
 
-LARGEST = 1 << 28
-"""Maximum size of such a file, in bytes. It is large because an upgrade may drop every mailbox."""
+MAX_FILE_SIZE = 1 << 28
+"""Maximum size of one file in DIRECTORY, in bytes.
+
+It is large because an upgrade may drop every mailbox, and the file then lists them all.
+"""
 
 STOP_TIMEOUT = 10.0
 """Timeout for stopping the repair unit, in seconds. The next start resumes the repair."""
@@ -70,12 +73,12 @@ def find_damaged(machine: Machine, directories: Sequence[str], timeout: float
 
     Raises paths.DiskTimedOut if the disk does not answer at all.
     """
-    end = time.monotonic() + timeout
+    deadline = time.monotonic() + timeout
 
     def scan() -> bytes:
         damaged: list[str] = []
         for number, directory in enumerate(directories):
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 return pickle.dumps((damaged, number))
             if index.is_damaged(f"{machine.root}{directory}/{index.NAME}"):
                 damaged.append(directory)
@@ -87,22 +90,22 @@ def find_damaged(machine: Machine, directories: Sequence[str], timeout: float
     return answer
 
 
-def save_unrepaired(machine: Machine, resource: str, refused: Mapping[str, str]) -> None:
+def save_unrepaired(machine: Machine, resource: str, reasons: Mapping[str, str]) -> None:
     """Save which mailboxes are still damaged after a check of all mailboxes, and why.
 
-    refused: the reasons, keyed by directory, or by name for a mailbox without a directory.
+    reasons: keyed by directory, or by name for a mailbox that an upgrade has dropped.
 
     Raises errors.Failed.
     """
     machine.files.make_directory(DIRECTORY, 0o755)
     machine.files.write_atomic(resource_path(DIRECTORY, resource), pack(
-        f"{directory}\t{errors.one_line(why)}" for directory, why in refused.items()))
+        f"{directory}\t{errors.one_line(why)}" for directory, why in reasons.items()))
 
 
 def read_unrepaired(machine: Machine, resource: str) -> dict[str, str] | None:
-    """Return the last saved result since the start; None if there is none. Never raises."""
+    """Return what save_unrepaired() has saved since Cyrus started, or None. Never raises."""
     try:
-        lines = unpack(machine.files.read(resource_path(DIRECTORY, resource), LARGEST))
+        lines = unpack(machine.files.read(resource_path(DIRECTORY, resource), MAX_FILE_SIZE))
     except (OSError, ValueError, errors.MailhaError):
         return None
     return dict(line.split("\t", 1) for line in lines if "\t" in line)
@@ -130,7 +133,7 @@ def require_undamaged(machine: Machine, group: Group, timeout: float) -> None:
         unusable = [key for key in unrepaired if not key.startswith("/")] \
             + find_damaged(machine, [key for key in unrepaired if key.startswith("/")], timeout)[0]
     except errors.MailhaError:
-        return              # the disk has its own check
+        return              # another check reports a disk that does not answer
     if unusable:
         more = f" ({len(unusable) - 1} more cannot be opened)" if len(unusable) > 1 else ""
         restore_hint = "" if unusable[0].startswith("/") \

@@ -30,12 +30,12 @@ from mailha.products.cyrus.profile import CONFIGURATION
 # Programs, certificates and passwords
 
 # imapd.conf(5) options in Cyrus 2.4 to 3.10. Each may be prefixed with a service name.
-_CERTIFICATES = ("tls_server_cert", "tls_cert_file")
-_KEYS = ("tls_server_key", "tls_key_file")
+_CERTIFICATE_OPTIONS = ("tls_server_cert", "tls_cert_file")
+_KEY_OPTIONS = ("tls_server_key", "tls_key_file")
 _AUTHORITIES = ("tls_client_ca_file", "tls_client_ca_dir", "tls_ca_file", "tls_ca_path",
                 "tls_server_ca_file", "tls_server_ca_dir", "tls_server_dhparam")
-_PASSWORDS = "sasl_sasldb_path"
-OFF = "disabled"
+_PASSWORD_FILE_OPTION = "sasl_sasldb_path"
+TLS_DISABLED = "disabled"
 """The value of a certificate option that turns TLS off."""
 
 MISSING, UNREADABLE = "missing", "hidden"
@@ -60,9 +60,9 @@ def missing_programs(machine: Machine, entries: Sequence[MasterEntry], search_pa
     def find_missing() -> bytes:
         missing = []
         for name in sorted(programs):
-            places = [name] if name.startswith("/") \
+            candidates = [name] if name.startswith("/") \
                 else [f"{directory}/{name}" for directory in search_path]
-            if not any(map(machine.files.exists, places)):
+            if not any(map(machine.files.exists, candidates)):
                 missing.append(os.fsencode(name))
         return b"\0".join(missing)
 
@@ -78,30 +78,30 @@ def missing_programs(machine: Machine, entries: Sequence[MasterEntry], search_pa
                               "install it, or correct or remove the line"), is_fatal
 
 
-def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[CyrusListener], user: str,
+def unreadable_files(machine: Machine, imapd: Imapd, listeners: Sequence[CyrusListener], user: str,
                      timeout: float) -> Iterator[Finding]:
     """Yield a finding for each file in imapd.conf that Cyrus cannot read.
 
-    The certificate and key are essential only if a service uses implicit TLS.
+    A problem with the certificate or its key is fatal only if a service uses implicit TLS.
 
-    places: where the services listen.
+    listeners: where the services listen.
     user: the user who must be able to read the files.
 
     Raises ChildFailed.
     """
-    tls_services = [place.entry for place in places if place.speaks == TLS]
-    certificates = [option for option in imapd.options if _is_one_of(option, _CERTIFICATES)]
-    keys = [option for option in imapd.options if _is_one_of(option, _KEYS)]
+    tls_services = [listener.entry for listener in listeners if listener.speaks == TLS]
+    certificates = [option for option in imapd.options if _is_one_of(option, _CERTIFICATE_OPTIONS)]
+    keys = [option for option in imapd.options if _is_one_of(option, _KEY_OPTIONS)]
     for entry in tls_services[:1]:
-        if all(option.value == OFF for option in certificates):
+        if all(option.value == TLS_DISABLED for option in certificates):
             yield entry.error(f"it uses TLS (-s), but {imapd.path} sets no certificate",
                               "set tls_server_cert and its key"), True
-    passwords = [option for option in imapd.options if _is_one_of(option, (_PASSWORDS,))]
+    passwords = [option for option in imapd.options if _is_one_of(option, (_PASSWORD_FILE_OPTION,))]
     essential = [*(certificates + keys if tls_services else ()),
                  *(passwords if imapd.sasldb else ())]
     others = [option for option in imapd.options
               if option not in essential
-              and _is_one_of(option, (*_CERTIFICATES, *_KEYS, *_AUTHORITIES))]
+              and _is_one_of(option, (*_CERTIFICATE_OPTIONS, *_KEY_OPTIONS, *_AUTHORITIES))]
     file_options = [option for option in essential + others if option.value.startswith("/")]
     if not file_options:
         return
@@ -124,12 +124,13 @@ def _is_one_of(option: Option, names: Iterable[str]) -> bool:
 def _unreadable(machine: Machine, files: Sequence[str], user: str, timeout: float
                 ) -> dict[str, str]:
     """Return MISSING or UNREADABLE for each file that a user cannot read. Raises ChildFailed."""
-    places = {path: machine.root + path for path in files}
+    full_paths = {path: machine.root + path for path in files}
 
     def check_access() -> bytes:
-        problems = {path: MISSING for path, place in places.items() if not os.path.exists(place)}
+        problems = {path: MISSING
+                    for path, place in full_paths.items() if not os.path.exists(place)}
         switch_user(user)
-        problems.update((path, UNREADABLE) for path, place in places.items()
+        problems.update((path, UNREADABLE) for path, place in full_paths.items()
                         if path not in problems and not os.access(place, os.R_OK))
         return pickle.dumps(problems)
 
@@ -193,20 +194,23 @@ def require_owner(machine: Machine, imapd: Imapd, user: str, timeout: float) -> 
             remedy=remedy)
 
 
-PATH = "mboxlist_db_path"
-TYPE = "mboxlist_db"
-IN_FILES = ("twoskip", "skiplist", "zeroskip", "flat", "berkeley", "berkeley-nosync",
-            "berkeley-hash", "berkeley-hash-nosync")
+LIST_PATH_OPTION = "mboxlist_db_path"
+LIST_TYPE_OPTION = "mboxlist_db"
+FILE_DATABASE_TYPES = ("twoskip", "skiplist", "zeroskip", "flat", "berkeley", "berkeley-nosync",
+                       "berkeley-hash", "berkeley-hash-nosync")
 """The database types that are stored in a file or directory, unlike sql."""
 
-HAS_RUN = "db/skipstamp"
-"""A file in configdirectory. Every 'ctl_cyrusdb -r' writes it, for all database types."""
+RECOVERY_STAMP = "db/skipstamp"
+"""A file in configdirectory whose existence shows that Cyrus has run on this data.
+
+Every 'ctl_cyrusdb -r' writes it, for all database types.
+"""
 
 HEADER = "cyrus.header"
 """The file that every mailbox directory contains."""
 
 MAX_DIRECTORIES = 10000
-"""Maximum number of directories to search for a mailbox. If any exists, a few are enough."""
+"""Maximum number of directories to search for a mailbox. A spool with mail needs only a few."""
 
 
 def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) -> None:
@@ -218,23 +222,24 @@ def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) ->
     timeout: the timeout for disk access, in seconds.
     """
     values = {option.key: option.value for option in imapd.options}
-    if values.get(TYPE, IN_FILES[0]) not in IN_FILES \
-            or any(key.endswith(("_" + PATH, "_" + TYPE)) for key in values):
+    if values.get(LIST_TYPE_OPTION, FILE_DATABASE_TYPES[0]) not in FILE_DATABASE_TYPES \
+            or any(key.endswith(("_" + LIST_PATH_OPTION, "_" + LIST_TYPE_OPTION))
+                   for key in values):
         return
-    path = next((use.path for use in imapd.uses if use.key == PATH),
+    path = next((use.path for use in imapd.uses if use.key == LIST_PATH_OPTION),
                 imapd.directory + "/mailboxes.db")
     partitions = [use.path for use in imapd.uses if use.purpose in (DATA, METADATA)]
 
     def find_mailbox() -> bytes:
-        if _exists(machine.root + path, may_be_empty=values.get(TYPE) == "flat") \
-                or not os.path.exists(f"{machine.root}{imapd.directory}/{HAS_RUN}"):
+        if _exists(machine.root + path, may_be_empty=values.get(LIST_TYPE_OPTION) == "flat") \
+                or not os.path.exists(f"{machine.root}{imapd.directory}/{RECOVERY_STAMP}"):
             return b""
         return os.fsencode(_find_mailbox([machine.root + partition for partition in partitions]))
 
     try:
         mailbox = os.fsdecode(paths.access_in_child(machine, path, find_mailbox, timeout))
     except (ChildFailed, paths.DiskTimedOut):
-        return      # a service that needs the disk reports it
+        return      # another check reports a disk that does not answer
     if mailbox:
         option = "" if imapd.path == CONFIGURATION else f" -C {imapd.path}"
         raise errors.NotAllowedHere(
@@ -247,7 +252,10 @@ def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) ->
 
 
 def _exists(path: str, *, may_be_empty: bool) -> bool:
-    """Return True if the list exists. Cyrus treats an empty file as a new list."""
+    """Return True if the list of mailboxes exists.
+
+    An empty file normally counts as missing, because Cyrus treats it as a new list.
+    """
     try:
         status = os.stat(path)
     except FileNotFoundError:

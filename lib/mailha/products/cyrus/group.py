@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One Cyrus instance as a service: its paths and its configuration.
+"""The paths and the configuration of one Cyrus instance, and the Service that represents it.
 
-A resource has one service: a master and its children.
+mailha.services runs a group of services as one resource. For Cyrus, that group has only one
+service: the master with its children.
 """
 
 from __future__ import annotations
@@ -23,14 +24,15 @@ NAME = "cyrus"
 RUN_DIRECTORY = "/run/mailha/cyrus"
 PID_DIRECTORY = "/run/mailha/cyrus-pid"
 
-PORTS = ("/etc/services", "/usr/etc/services")
-"""The files that define port names. openSUSE uses the second; its first holds local additions."""
+PORT_NAME_FILES = ("/etc/services", "/usr/etc/services")
+"""The files that define port names. openSUSE keeps only local additions in /etc/services."""
 
 
 class CyrusInstance:
     """The paths of one instance, derived from the resource's parameters.
 
-    configuration, services: its imapd.conf and cyrus.conf.
+    configuration: the path of its imapd.conf.
+    services: the path of its cyrus.conf.
     program: the path of its master, with all links resolved; "" until that is known.
     data: its data directory; "" if imapd.conf determines it.
     alone: True if it is the only instance on its node, and is run by the distribution's unit.
@@ -84,7 +86,7 @@ class CyrusInstance:
         """Return the instance as a service.
 
         If no parameter specifies the imapd.conf, the instance's processes cannot be distinguished
-        from those of other instances, so the service claims none.
+        from those of other instances. The service then matches no process.
 
         places: where the instance listens, if cyrus.conf has been read.
         """
@@ -147,7 +149,7 @@ class Configurations:
     def _ports(self) -> dict[str, int]:
         """Return the port numbers by name, from this node's services files."""
         ports: dict[str, int] = {}
-        for path in PORTS:
+        for path in PORT_NAME_FILES:
             try:
                 ports = {**cyrusconf.parse_services(self._machine.files.read(path)), **ports}
             except OSError:

@@ -7,10 +7,10 @@ continues it (since 3.2), and "@include: /path" inserts another file. An error t
 starting is reported with file and line, because such a file has no defined meaning. If an option
 occurs twice, all its values are kept, so that every path that might be intended is checked.
 
-The path options are those documented in imapd.conf(5) for 2.4 to 3.10. By default their files are
-in `configdirectory`. A few default directories are listed separately, because administrators often
-relocate them with a mount or a link. An option prefixed with a service name ("imap_proc_path")
-applies only to that service.
+The path options are those documented in imapd.conf(5) for 2.4 to 3.10. If such an option is not
+set, its files are usually in `configdirectory`, and need no separate check. A few default
+directories (_DEFAULTS) are checked anyway, because administrators often relocate them with a mount
+or a link. An option prefixed with a service name ("imap_proc_path") applies only to that service.
 """
 
 from __future__ import annotations
@@ -54,31 +54,34 @@ ARCHIVE_CACHE = "archivecache"
 """The only value of `metapartition_files` that applies to an archive partition."""
 
 DIRECTORY = "configdirectory"
-_PREFIX = "{configdirectory}"
+_DIRECTORY_VARIABLE = "{configdirectory}"
 
-_PARTITIONS = {"partition": DATA, "metapartition": METADATA, "archivepartition": ARCHIVE,
-               "backuppartition": BACKUP}
+_PARTITION_PURPOSES = {"partition": DATA, "metapartition": METADATA, "archivepartition": ARCHIVE,
+                       "backuppartition": BACKUP}
 
-_OPTIONS = {DIRECTORY: STATE, "sievedir": SCRIPTS, "mboxname_lockpath": TRANSIENT,
-            "proc_path": TRANSIENT, "temp_path": TRANSIENT, "prometheus_stats_dir": TRANSIENT,
-            "backup_staging_path": TRANSIENT}
+_OPTION_PURPOSES = {DIRECTORY: STATE, "sievedir": SCRIPTS, "mboxname_lockpath": TRANSIENT,
+                    "proc_path": TRANSIENT, "temp_path": TRANSIENT,
+                    "prometheus_stats_dir": TRANSIENT,
+                    "backup_staging_path": TRANSIENT}
 
 # Databases that Cyrus recreates if they are missing. Its documentation puts them in memory.
 _CACHES = ("duplicate_db_path", "jmap_emailsearch_db_path", "ptscache_db_path",
            "statuscache_db_path", "sync_cache_db_path", "tls_sessions_db_path", "tlscache_db_path")
 
-_DEFAULTS = {"mboxname_lockpath": _PREFIX + "/lock", "proc_path": _PREFIX + "/proc",
+_DEFAULTS = {"mboxname_lockpath": _DIRECTORY_VARIABLE + "/lock", "proc_path": _DIRECTORY_VARIABLE
+             + "/proc",
              "temp_path": "/tmp"}
 SIEVE_DEFAULT = "/usr/sieve"
 """Where Cyrus keeps Sieve scripts without a sievedir (lib/imapoptions)."""
 
-_STATE = ("db", "domain", "quota", "sync", "user")
+_STATE_DIRECTORIES = ("db", "domain", "quota", "sync", "user")
 """The persistent directories directly in configdirectory, in addition to the databases."""
 
-_ARCHIVING = "archive_enabled"
+_ARCHIVE_SWITCH = "archive_enabled"
 """Unless this option is on, Cyrus ignores all archive partitions."""
 
-_STATISTICS = ("prometheus_enabled", "prometheus_stats_dir", _PREFIX + "/stats")
+_STATISTICS = ("prometheus_enabled", "prometheus_stats_dir", _DIRECTORY_VARIABLE + "/stats")
+"""The option that turns statistics on, the option for their directory, and its default."""
 
 
 SASLDB = "/etc/sasldb2"
@@ -174,7 +177,7 @@ class Imapd:
         self._with_metadata: set[str] = set()
         self.metadata_files: frozenset[str] = frozenset()
         self.warnings: list[str] = []
-        # A service may have its own configdirectory, which does not apply to the other services.
+        # Use the option without a prefix. A prefixed one applies only to a single service.
         directory = next((option for option in options if option.key == DIRECTORY), None)
         if directory is None:
             raise ConfigurationUnusable(f"{path} has no {DIRECTORY}, so Cyrus will not start",
@@ -190,7 +193,7 @@ class Imapd:
                 self.warnings.append(f"{option.place}: {option.key} is also set in {first.place}, "
                                      "so Cyrus refuses to start")
             self._add(option)
-        if not any(_is_one_of(key, (_ARCHIVING,)) and _is_on(option)
+        if not any(_is_one_of(key, (_ARCHIVE_SWITCH,)) and _is_on(option)
                    for key, option in by_key.items()):
             self.uses = [use for use in self.uses if use.purpose != ARCHIVE]
         defaults = dict(_DEFAULTS)
@@ -199,12 +202,13 @@ class Imapd:
             defaults[key] = value
         for key, value in defaults.items():
             if key not in by_key:
-                self.uses.append(PathUse(TRANSIENT, key, value.replace(_PREFIX, self.directory),
+                self.uses.append(PathUse(TRANSIENT, key,
+                                         value.replace(_DIRECTORY_VARIABLE, self.directory),
                                          is_default=True))
         if _is_on(by_key.get("sieveusehomedir")):
             self.uses = [use for use in self.uses if use.purpose != SCRIPTS]
         elif not any(use.purpose == SCRIPTS for use in self.uses):
-            # Only a warning, or a site without Sieve would be refused over an unused directory.
+            # An error would refuse the start of a site without Sieve, over an unused directory.
             self.warnings.append(f"{path} has no sievedir: the users' Sieve scripts are stored in "
                                  f"Cyrus's default, {SIEVE_DEFAULT}, and do not move with the "
                                  "mail; set sievedir to a directory on the mail disk")
@@ -257,9 +261,9 @@ class Imapd:
             return
         kind, dash, partition = key.partition("-")
         kind = kind.rpartition("_")[2]
-        if dash and kind in _PARTITIONS:
+        if dash and kind in _PARTITION_PURPOSES:
             # Cyrus does not substitute {configdirectory} in options with a free-form name.
-            use = PathUse(_PARTITIONS[kind], key, _path(option, option.value), partition)
+            use = PathUse(_PARTITION_PURPOSES[kind], key, _path(option, option.value), partition)
             self.uses.append(use)
             if use.purpose == METADATA:
                 self._with_metadata.add(partition)
@@ -269,8 +273,8 @@ class Imapd:
             purpose = _purpose(key)
             if purpose:
                 value = option.value
-                if value[:len(_PREFIX)].lower() == _PREFIX:
-                    value = self.directory + value[len(_PREFIX):]
+                if value[:len(_DIRECTORY_VARIABLE)].lower() == _DIRECTORY_VARIABLE:
+                    value = self.directory + value[len(_DIRECTORY_VARIABLE):]
                 self.uses.append(PathUse(purpose, key, _path(option, value)))
 
 
@@ -315,8 +319,9 @@ def parse(content: bytes, path: str) -> list[Option]:
         text = (pending + line).strip(_BLANKS)
         is_continued = line.endswith("\\")
         if text.startswith("#"):
-            # Since 3.2, a backslash continues the comment. Earlier versions read the next line,
-            # which may name a path, so that line is used if it is valid.
+            # Since 3.2, a backslash continues the comment on the next line. Earlier versions read
+            # that line as an option, which may name a path. So use the line if it is a valid
+            # option, and otherwise treat it as part of the comment.
             pending, may_be_comment = "", is_continued
             continue
         if is_continued:
@@ -349,7 +354,7 @@ def require_text(content: bytes, path: str) -> None:
 
 def is_state(name: str) -> bool:
     """Return True if a file or directory of this name in configdirectory is persistent data."""
-    return name in _STATE or name.endswith(".db") or name.startswith("db.")
+    return name in _STATE_DIRECTORIES or name.endswith(".db") or name.startswith("db.")
 
 
 def _read(content: bytes, load: Load, path: str, options: list[Option], files: list[str]) -> None:
@@ -397,9 +402,10 @@ def _purpose(key: str) -> str:
     """Return the purpose of an option's path; "" if the option is not a known path option."""
     if key.endswith("_db_path"):
         return REBUILDABLE if _is_one_of(key, _CACHES) else STATE
-    result = _OPTIONS.get(key)
+    result = _OPTION_PURPOSES.get(key)
     if result is None and "_" in key:
-        result = next((purpose for name, purpose in _OPTIONS.items() if key.endswith("_" + name)),
+        result = next((purpose
+                       for name, purpose in _OPTION_PURPOSES.items() if key.endswith("_" + name)),
                       None)
     return result or ""
 

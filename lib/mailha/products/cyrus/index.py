@@ -3,9 +3,11 @@
 
 A delivery appends a record and increments the count in the header. After a power cut, the disk may
 contain the new header but not the new file length. Cyrus then permanently refuses to open the
-mailbox ("Mailbox has an invalid format"). The message whose record is missing was never
-acknowledged, so its sender will retry. This damage occurred in 12 of 140 power cuts with ext4, and
-in none of 140 with data=journal.
+mailbox ("Mailbox has an invalid format"). Lowering the count again loses no mail: the message whose
+record is missing was never acknowledged, so its sender will retry.
+
+In tests, this damage occurred in 12 of 140 power cuts with ext4, and in none of 140 with ext4 and
+data=journal.
 """
 
 from __future__ import annotations
@@ -24,10 +26,10 @@ HEADER_SIZES = {12: 128, 13: 128, 14: 160, 15: 160, 16: 160, 17: 160, 18: 160, 1
 """The header size by minor version of the file (Cyrus 2.4 to 3.12). The last four bytes are a
 checksum. The fields used here have the same offset in all versions (imap/mailbox.h)."""
 
-_BEGIN = struct.Struct(">8x4I")
+_HEADER_START = struct.Struct(">8x4I")
 """Minor version, offset of the first record, record size, number of records."""
 
-_COUNT = 20
+_COUNT_OFFSET = 20
 """The offset of the record count in the header."""
 
 _RECORD = struct.Struct(">I28xI")
@@ -36,16 +38,22 @@ _RECORD = struct.Struct(">I28xI")
 _EXPUNGED = 1 << 31 | 1 << 30
 """The flags of a message whose file may have been deleted."""
 
-_WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+_WHOLE_FILE_LOCK = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 """struct flock for an exclusive lock."""
 
 
 class IndexUnknown(errors.Failed):
-    """The index is damaged in some other way, or its version is unknown."""
+    """The index cannot be repaired here: its header is damaged, or its version is unknown."""
 
 
 class RecordCounts(NamedTuple):
-    """The layout of an index, with the record counts from its header and from its actual length."""
+    """The layout of an index, and its number of records.
+
+    start: the offset of the first record.
+    size: the size of one record, in bytes.
+    counted: the number of records according to the header.
+    present: the number of records according to the length of the file.
+    """
 
     version: int
     start: int
@@ -61,10 +69,10 @@ class RecordCounts(NamedTuple):
 
 def count(descriptor: int) -> RecordCounts | None:
     """Return the record counts of an open index; None if it has no header. Raises OSError."""
-    header_start = os.pread(descriptor, _BEGIN.size, 0)
-    if len(header_start) < _BEGIN.size:
+    header_start = os.pread(descriptor, _HEADER_START.size, 0)
+    if len(header_start) < _HEADER_START.size:
         return None
-    version, start, size, counted = _BEGIN.unpack(header_start)
+    version, start, size, counted = _HEADER_START.unpack(header_start)
     if not size:
         return None
     return RecordCounts(version, start, size, counted,
@@ -87,7 +95,10 @@ def is_damaged(path: str) -> bool:
 
 
 def can_open(descriptor: int) -> bool:
-    """Return True if Cyrus can open the index, or its version is unknown. Raises OSError."""
+    """Return True if Cyrus can open the index. Raises OSError.
+
+    If the version of the index is unknown, only the record count is checked.
+    """
     counts = count(descriptor)
     return counts is not None and not counts.damaged \
         and (counts.version not in HEADER_SIZES or _has_valid_header(descriptor, counts))
@@ -105,13 +116,13 @@ class LockedIndex:
     """A context manager that locks an index against all Cyrus programs. Raises OSError.
 
     Cyrus uses either fcntl(2) or flock(2), depending on how it was built, so both locks are taken.
-    The fcntl lock is an OFD lock, so that it is not lost when this process reopens the index to
-    copy it.
+    The fcntl lock is an open file description (OFD) lock. An ordinary one would be lost when this
+    process opens the index a second time to copy it, and closes it again.
     """
 
     def __init__(self, path: str) -> None:
         self._descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
-        fcntl.fcntl(self._descriptor, fcntl.F_OFD_SETLKW, _WHOLE_FILE)
+        fcntl.fcntl(self._descriptor, fcntl.F_OFD_SETLKW, _WHOLE_FILE_LOCK)
         fcntl.flock(self._descriptor, fcntl.LOCK_EX)
 
     def __enter__(self) -> LockedIndex:
@@ -143,7 +154,7 @@ class LockedIndex:
         """
         counts = self._require_valid()
         header = bytearray(os.pread(self._descriptor, HEADER_SIZES[counts.version], 0))
-        struct.pack_into(">I", header, _COUNT, counts.present)
+        struct.pack_into(">I", header, _COUNT_OFFSET, counts.present)
         struct.pack_into(">I", header, len(header) - 4, zlib.crc32(header[:-4]))
         os.pwrite(self._descriptor, header, 0)
         os.ftruncate(self._descriptor, counts.start + counts.present * counts.size)

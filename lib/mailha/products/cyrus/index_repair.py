@@ -8,7 +8,8 @@ everything again.
 
 reconstruct drops any message whose file it cannot find, for example one on an unmounted archive
 disk. A mailbox is therefore repaired only if all disks are mounted and every message file exists.
-A copy is made first, consisting of hard links to the messages and real copies of the other files.
+Before the repair, the mailbox is copied as a precaution. The copy consists of hard links to the
+messages and real copies of the other files.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ from mailha.services.service import Service
 COPIES = ".mailha-mended"
 """The directory for the copies. Each partition needs its own, because hard links are used."""
 
-KEPT_FOR = 14 * 86400.0
-"""Promise: the copy of a mailbox is kept for this many seconds."""
+COPY_LIFETIME = 14 * 86400.0
+"""Guarantee: the copy of a mailbox is kept for this many seconds."""
 
 CIB_TIMEOUT = 3.0
 """Timeout for reading the cluster configuration, in seconds."""
@@ -47,16 +48,16 @@ CHECK_TIMEOUT = 8.0
 and longer if they are not cached.
 """
 
-REPORTS = 5.0
-RECENT = 300.0
-"""The log is searched every REPORTS seconds for mailboxes that users cannot open. The search goes
-back to RECENT seconds before the repair began.
-"""
+LOG_SEARCH_INTERVAL = 5.0
+"""Seconds between searches of Cyrus's log for mailboxes that users cannot open."""
+
+LOG_LOOKBACK = 300.0
+"""The search of the log starts this many seconds before the repair began."""
 
 _TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
-_BEGUN = ".begun"
+_UNFINISHED_SUFFIX = ".begun"
 _MESSAGE_FILE = re.compile(r"([0-9]+)\.$")
-_REPORTED = re.compile(r"refreshing index (?:failed: .*?mailbox=<(.+?)>|for (.+?):)")
+_LOGGED_MAILBOX = re.compile(r"refreshing index (?:failed: .*?mailbox=<(.+?)>|for (.+?):)")
 
 
 class NotRepairable(errors.Failed):
@@ -67,7 +68,8 @@ class RepairCopy(NamedTuple):
     """A copy of a mailbox, made before it was repaired.
 
     when: the time of the copy, in seconds since 1970.
-    begun: True if the repair was interrupted.
+    begun: True if the repair has begun but not finished. In a copy from an earlier run, this means
+        that the repair was interrupted.
     """
 
     name: str
@@ -91,7 +93,7 @@ class MailboxRepair:
         self._list = mailbox_list
         self._report = report
         self._begin = machine.clock.wall()
-        self._last_report = -REPORTS
+        self._last_log_search = -LOG_SEARCH_INTERVAL
         self._mount_points: list[str] | None = None
 
     def run(self) -> dict[str, str]:
@@ -102,19 +104,19 @@ class MailboxRepair:
         Raises errors.Failed if the list of mailboxes cannot be read.
         """
         listed = self._list.listed()
-        refused = self._dropped(listed)
+        unrepaired = self._dropped(listed)
         names = [self._list.external(name) for name in listed]
         for copy in copies(self._machine, self._list.partitions()):
             if copy.begun:
                 for directory in self._list.directories([copy.name]):
-                    self._try_repair(Mailbox(copy.name, directory), refused, copy)
-        for directory in self._in_order(self._list.indexes(names)):
-            if directory not in refused and index.is_damaged(f"{directory}/{index.NAME}"):
+                    self._try_repair(Mailbox(copy.name, directory), unrepaired, copy)
+        for directory in self._by_urgency(self._list.indexes(names)):
+            if directory not in unrepaired and index.is_damaged(f"{directory}/{index.NAME}"):
                 mailbox = self._list.mailbox(directory, names)
                 if mailbox is not None:       # otherwise it has since been deleted or renamed
-                    self._try_repair(mailbox, refused)
-        damaged_mailboxes.save_unrepaired(self._machine, self._resource, refused)
-        return refused
+                    self._try_repair(mailbox, unrepaired)
+        damaged_mailboxes.save_unrepaired(self._machine, self._resource, unrepaired)
+        return unrepaired
 
     def _dropped(self, listed: Sequence[str]) -> dict[str, str]:
         """Return a message for each mailbox that an upgrade has dropped, by its name."""
@@ -123,40 +125,49 @@ class MailboxRepair:
         for reason in reasons.values():
             self._report(reason)
         try:
-            # Expect only these from now on, because users may delete the other mailboxes.
+            # From now on, watch only for the dropped mailboxes. Otherwise a mailbox that a user
+            # deletes later would also be reported as dropped.
             upgrade.expect(self._machine, self._list.imapd, dropped)
         except errors.Failed as error:
             self._report(str(error))
         return reasons
 
-    def _in_order(self, directories: Sequence[str]) -> Iterator[str]:
-        """Yield all directories: those in Cyrus's error log first, then most recently changed."""
+    def _by_urgency(self, directories: Sequence[str]) -> Iterator[str]:
+        """Yield all directories, the most urgent first. A directory may be yielded more than once.
+
+        Mailboxes in Cyrus's error log come first, because a user is waiting for them. The others
+        follow, starting with the most recently changed.
+        """
         changed = []
         for directory in directories:
-            yield from self._reported()
-            changed.append((_changed(directory), directory))
+            yield from self._logged_directories()
+            changed.append((_index_change_time(directory), directory))
         for _, directory in sorted(changed, reverse=True):
-            yield from self._reported()
+            yield from self._logged_directories()
             yield directory
 
-    def _reported(self) -> list[str]:
-        """Return the directories of mailboxes in Cyrus's error log; [] if it was just read."""
+    def _logged_directories(self) -> list[str]:
+        """Return the directories of the mailboxes in Cyrus's error log.
+
+        Return [] if the last search was less than LOG_SEARCH_INTERVAL seconds ago.
+        """
         now = self._machine.clock.monotonic()
-        if now < self._last_report + REPORTS:
+        if now < self._last_log_search + LOG_SEARCH_INTERVAL:
             return []
-        self._last_report = now
-        lines = managers.journal_lines(self._machine, self._unit, self._begin - RECENT, "err")
-        reported = [match[1] or match[2] for match in map(_REPORTED.search, lines) if match]
+        self._last_log_search = now
+        lines = managers.journal_lines(self._machine, self._unit, self._begin - LOG_LOOKBACK, "err")
+        reported = [match[1] or match[2] for match in map(_LOGGED_MAILBOX.search, lines) if match]
         names = [self._list.external(name) for name in dict.fromkeys(reported)]
         return self._list.directories(names) if names else []
 
-    def _try_repair(self, mailbox: Mailbox, refused: dict[str, str], copy: RepairCopy | None = None
+    def _try_repair(self, mailbox: Mailbox, unrepaired: dict[str, str],
+                    copy: RepairCopy | None = None
                     ) -> None:
-        """Repair one mailbox. If that fails, add the reason to `refused`."""
+        """Repair one mailbox. If that fails, add the reason to `unrepaired`."""
         try:
             self._repair(mailbox, copy)
         except (errors.MailhaError, OSError) as error:
-            refused[mailbox.directory] = f"{mailbox.name}: {error}"
+            unrepaired[mailbox.directory] = f"{mailbox.name}: {error}"
             self._report(f"{mailbox.name} is damaged, and cannot be repaired: {error}")
 
     def _repair(self, mailbox: Mailbox, copy: RepairCopy | None) -> None:
@@ -173,21 +184,21 @@ class MailboxRepair:
             if not is_damaged and copy is None:
                 return
             self._require_disks()
-            places = self._message_directories(mailbox)
-            _require_messages(locked.message_uids(), places)
+            message_directories = self._message_directories(mailbox)
+            _require_messages(locked.message_uids(), message_directories)
             if is_damaged:
                 if copy is not None:
                     shutil.rmtree(copy.path)
-                copy = self._make_copy(mailbox, places)
+                copy = self._make_copy(mailbox, message_directories)
                 locked.correct()
         assert copy is not None
         for line in self._list.run("reconstruct", "--", mailbox.name).splitlines():
             if line != mailbox.name:
                 self._report(f"reconstruct: {line}")
-        kept = copy.path[:-len(_BEGUN)]
-        os.rename(copy.path, kept)
+        final_path = copy.path[:-len(_UNFINISHED_SUFFIX)]
+        os.rename(copy.path, final_path)
         self._report(f"{mailbox.name} was damaged by a power cut, and has been repaired; a copy "
-                     f"from before the repair is kept for 14 days in {kept}")
+                     f"from before the repair is kept for 14 days in {final_path}")
 
     def _require_disks(self) -> None:
         """Raise NotRepairable unless every disk that holds a partition is mounted."""
@@ -216,17 +227,17 @@ class MailboxRepair:
         return [directory for directories in by_kind
                 for directory in directories if os.path.isdir(directory)]
 
-    def _make_copy(self, mailbox: Mailbox, places: Sequence[str]) -> RepairCopy:
+    def _make_copy(self, mailbox: Mailbox, message_directories: Sequence[str]) -> RepairCopy:
         """Copy a mailbox: hard links to the messages, and real copies of the other files."""
         now = self._machine.clock.wall()
         timestamp = time.strftime(_TIME_FORMAT, time.gmtime(now))
         name = f"{timestamp} {quote(mailbox.name, safe=' @')[:200]}"
-        first = ""
-        for directory in dict.fromkeys([mailbox.directory, *places]):
+        first_copy = ""
+        for directory in dict.fromkeys([mailbox.directory, *message_directories]):
             partition = max((path for path in self._list.partitions()
                              if mounts.is_at_or_below(directory, path)), key=len)
-            copy = f"{partition}/{COPIES}/{name}{_BEGUN if not first else ''}"
-            first = first or copy
+            copy = f"{partition}/{COPIES}/{name}{_UNFINISHED_SUFFIX if not first_copy else ''}"
+            first_copy = first_copy or copy
             os.makedirs(copy, 0o700, exist_ok=True)
             with os.scandir(directory) as entries:
                 for entry in entries:
@@ -236,19 +247,19 @@ class MailboxRepair:
                         shutil.copy2(entry.path, f"{copy}/{entry.name}")
                         status = entry.stat()
                         os.chown(f"{copy}/{entry.name}", status.st_uid, status.st_gid)
-        return RepairCopy(mailbox.name, now, first, True)
+        return RepairCopy(mailbox.name, now, first_copy, True)
 
 
-def _require_messages(uids: Sequence[int], places: Sequence[str]) -> None:
+def _require_messages(uids: Sequence[int], message_directories: Sequence[str]) -> None:
     """Raise NotRepairable unless every message has a file in one of the directories."""
     present = set()
-    for directory in places:
+    for directory in message_directories:
         present |= {int(match[1])
                     for match in map(_MESSAGE_FILE.match, os.listdir(directory)) if match}
     missing = [uid for uid in uids if uid not in present]
     if missing:
         raise NotRepairable(f"{len(missing)} of its {len(uids)} messages have no file in "
-                            f"{' and '.join(places)}, and reconstruct would drop them",
+                            f"{' and '.join(message_directories)}, and reconstruct would drop them",
                             remedy="check that all disks are mounted, or restore it from a backup")
 
 
@@ -271,7 +282,7 @@ def _mount_points(machine: Machine) -> list[str]:
             for directory in directories if directory.startswith("/") and directory != "/"]
 
 
-def _changed(directory: str) -> float:
+def _index_change_time(directory: str) -> float:
     """Return when the index in a directory was last changed; 0 if there is no index."""
     try:
         return os.stat(f"{directory}/{index.NAME}").st_mtime
@@ -301,7 +312,7 @@ def states(machine: Machine, configuration: cib.Cib, agent: str, unknown: list[s
            ) -> dict[str, MailboxState]:
     """Return the mailbox state for each resource of the given agent that is running Cyrus here.
 
-    unknown: a list to which any checks that could not be made are appended.
+    unknown: an output list. A message is appended for each check that could not be made.
     """
     by_resource: dict[str, MailboxState] = {}
     for name in (resource.identifier
@@ -322,12 +333,12 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
     If there is not enough time to check all mailboxes, the result of the last repair run is used
     for the rest.
 
-    Raises errors.Failed on errors, and if time runs out and there is no such result.
+    Raises errors.Failed if a query fails, or if time runs out before any repair run has finished.
     """
     service = mailboxes.running(machine, resource)
     if service is None:
         return None
-    end = machine.clock.monotonic() + CHECK_TIMEOUT
+    deadline = machine.clock.monotonic() + CHECK_TIMEOUT
     mailbox_list = MailboxList(machine, service, CHECK_TIMEOUT)
     unrepaired = damaged_mailboxes.read_unrepaired(machine, resource)
     listed = mailbox_list.listed()
@@ -335,15 +346,15 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
     directories = mailbox_list.indexes(names)
     damaged, checked = damaged_mailboxes.find_damaged(
         machine, [*filter(os.path.isabs, unrepaired or ()), *directories],
-        max(1.0, end - machine.clock.monotonic()))
+        max(1.0, deadline - machine.clock.monotonic()))
     if checked < len(directories) and unrepaired is None:
         raise errors.Failed(f"timed out after {checked} of {len(directories)} mailboxes",
                             remedy=f"mailha mailboxes {resource}")
-    kept = copies(machine, mailbox_list.partitions())
+    saved_copies = copies(machine, mailbox_list.partitions())
     return MailboxState(
         [getattr(mailbox_list.mailbox(directory, names), "name", directory)
          for directory in dict.fromkeys(damaged)],
-        list(dict.fromkeys(copy.name for copy in kept if not copy.begun)),
+        list(dict.fromkeys(copy.name for copy in saved_copies if not copy.begun)),
         [mailbox_list.external(name)
          for name in upgrade.dropped(machine, mailbox_list.imapd, listed)])
 
@@ -371,8 +382,8 @@ def copies(machine: Machine, partitions: Sequence[str]) -> list[RepairCopy]:
         directory = f"{partition}/{COPIES}"
         for entry in machine.files.names(directory):
             moment, _, name = entry.partition(" ")
-            begun = name.endswith(_BEGUN)
-            name = name[:-len(_BEGUN)] if begun else name
+            begun = name.endswith(_UNFINISHED_SUFFIX)
+            name = name[:-len(_UNFINISHED_SUFFIX)] if begun else name
             try:
                 when = float(calendar.timegm(time.strptime(moment, _TIME_FORMAT)))
             except ValueError:
@@ -388,11 +399,11 @@ def remove_old(machine: Machine, partitions: Sequence[str]) -> float:
     remaining = []
     for partition in partitions:
         for copy in copies(machine, [partition]):
-            end = copy.when + KEPT_FOR - machine.clock.wall()
-            if end <= 0:
+            time_left = copy.when + COPY_LIFETIME - machine.clock.wall()
+            if time_left <= 0:
                 shutil.rmtree(copy.path, ignore_errors=True)
             else:
-                remaining.append(end)
+                remaining.append(time_left)
     return min(remaining, default=0.0)
 
 

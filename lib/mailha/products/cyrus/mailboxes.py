@@ -93,8 +93,8 @@ class MailboxList:
     def indexes(self, mailboxes: Sequence[str]) -> list[str]:
         """Return the index directories of the mailboxes.
 
-        Raises errors.Failed on errors, and if no directory is found, because the caller would
-        otherwise wrongly conclude that no mailbox is damaged.
+        Raises errors.Failed if the query fails or finds no directory at all. With an empty result,
+        the caller would wrongly conclude that no mailbox is damaged.
         """
         directories = self.directories(mailboxes)
         if mailboxes and not directories:
@@ -106,8 +106,8 @@ class MailboxList:
     def mailbox(self, directory: str, among: Sequence[str]) -> Mailbox | None:
         """Return the mailbox whose index is in a directory; None if it is not among the names.
 
-        No command that maps a directory to a name exists in every Cyrus release, so a binary search
-        is used.
+        Not every Cyrus release has a command that maps a directory to a name, so this does a
+        binary search over the names.
 
         Raises errors.Failed.
         """
@@ -166,7 +166,10 @@ class MailboxList:
 
 
 def _owner(machine: Machine, directory: str) -> str:
-    """Return the owner of a directory. A Cyrus command run by root switches to that user."""
+    """Return the owner of a directory, for CYRUS_USER.
+
+    A Cyrus command that is run by root switches to the user in that variable.
+    """
     try:
         return pwd.getpwuid(os.stat(machine.root + directory).st_uid).pw_name
     except (OSError, KeyError):
@@ -193,7 +196,7 @@ def running(machine: Machine, resource: str) -> Service | None:
     service = next((recorded for recorded in services if recorded.name == NAME), None)
     if service is None or service.program:
         return service
-    # For BlueMind's Cyrus only the unit is recorded.
+    # For BlueMind's Cyrus, the start has recorded only the unit, so look up the running master.
     process = master.find(machine, profile.CONFIGURATION, DISK_TIMEOUT)
     return service._replace(configuration=profile.CONFIGURATION,
                             program=process.executable if process is not None else "")

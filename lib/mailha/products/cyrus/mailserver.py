@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The Cyrus-specific parts of start, stop and monitor."""
+"""The Cyrus-specific parts of start, stop and monitor.
+
+A "start record" is the file in /run in which the start action notes what it has started (see
+mailha.services.records).
+"""
 
 from __future__ import annotations
 
@@ -30,8 +34,9 @@ SOCKETS_MODE = 0o750
 """The mode of a new socket directory: accessible to Cyrus's user and group, as in Debian."""
 
 PARENT_MODE = 0o755
-"""The mode of its parent directories in /run, as for Debian's /run/cyrus. Postfix must be able to
-traverse them.
+"""The mode of a socket directory's parents in /run, as for Debian's /run/cyrus.
+
+Postfix must be able to traverse them to reach the LMTP socket.
 """
 
 
@@ -82,7 +87,8 @@ class Cyrus(MailServer):
     def is_still_starting(self, group: Group) -> bool:
         """Return True if the master is still running the START section of cyrus.conf.
 
-        START recovers the databases. An interrupted recovery would start over on either node.
+        START recovers the databases. It is worth waiting for, because an interrupted recovery would
+        start over, on this node or on the other one.
         """
         return bool(self._running_start_command())
 
@@ -111,14 +117,14 @@ class Cyrus(MailServer):
     def clean_up(self, group: Group) -> None:
         """Remove the files that a start has left in /run.
 
-        The master locks its pid file, and never relies on its contents.
+        Removing the pid file is safe: the master only locks it, and never relies on its contents.
         """
         instance = CyrusInstance(self.call)
         for path in (instance.variables, instance.pid_file):
             self.machine.files.remove(path)
 
     def before_launch(self) -> None:
-        """Release the lock that all instances share, because this instance now has its record."""
+        """Release the lock that validate() took. Other instances can now see our start record."""
         if self._common_lock is not None:
             self._common_lock.release()
             self._common_lock = None
@@ -126,8 +132,9 @@ class Cyrus(MailServer):
     def validate(self) -> Group:
         """Validate this node, keep the configuration that was read, and return the group.
 
-        Two instances that share a path by mistake may start at the same time. A lock makes the
-        second one wait until the first one has written its record or has failed.
+        Two instances that share a path by mistake may start at the same time, and then neither
+        would see the other. A lock that all instances share makes the second one wait until the
+        first one has written its start record or has failed.
         """
         if self._common_lock is None:
             self._common_lock = records.lock_product(self.machine, profile.SOFTWARE,
@@ -165,21 +172,21 @@ class Cyrus(MailServer):
             return
         for directory in (RUN_DIRECTORY, PID_DIRECTORY):
             machine.files.make_directory(directory, 0o755)
-        lines = {"MASTER": instance.program, "IMAPD_CONF": instance.configuration,
-                 "CYRUS_CONF": instance.services, "PID_FILE": instance.pid_file,
-                 "CYRUS_USER": self.call.parameters["user"]}
-        text = "".join(f"{name}={_quoted(value)}\n" for name, value in lines.items())
+        variables = {"MASTER": instance.program, "IMAPD_CONF": instance.configuration,
+                     "CYRUS_CONF": instance.services, "PID_FILE": instance.pid_file,
+                     "CYRUS_USER": self.call.parameters["user"]}
+        text = "".join(f"{name}={_quoted(value)}\n" for name, value in variables.items())
         machine.files.write_atomic(instance.variables, text.encode("utf-8", "surrogateescape"))
 
     def _prepare_upgrade(self) -> None:
         """Refuse the start if upgrading the list of mailboxes would drop a mailbox."""
         instance, imapd = self._validation.instance, self._validation.configurations.imapd
         try:
-            before = release.read(self.machine, instance.data, disk_timeout(self.call))
+            last_release = release.read(self.machine, instance.data, disk_timeout(self.call))
         except release.RecordDamaged:
             return              # the version check has already accepted this start
-        if before is not None and imapd is not None and self._installed is not None \
-                and upgrade.upgrades_list(before.version, self._installed):
+        if last_release is not None and imapd is not None and self._installed is not None \
+                and upgrade.upgrades_list(last_release.version, self._installed):
             tool = f"{instance.program.rpartition('/')[0]}/cyr_dbtool"
             try:
                 upgrade.check_upgrade(self.machine, imapd, [tool, "-C", instance.configuration],
@@ -207,8 +214,8 @@ class Cyrus(MailServer):
     def _provide_logins(self) -> None:
         """Start saslauthd if Cyrus uses it and it is not running.
 
-        Raises errors.Degraded if it cannot be started, because failing logins must not stop
-        deliveries.
+        Raises errors.Degraded if it cannot be started. This is not a failure, because Cyrus can
+        still receive mail while no user can log in.
         """
         call, machine = self.call, self.machine
         try:
@@ -232,7 +239,7 @@ class Cyrus(MailServer):
         imapd = configurations.imapd
         directories = {place.path.rpartition("/")[0]
                        for place in configurations.places if place.path}
-        sockets = set(directories)
+        socket_directories = set(directories)
         if imapd is not None:
             # These hold the database timestamps, and the sockets of idled and other daemons.
             directories |= {imapd.directory + "/db", imapd.directory + "/socket"}
@@ -244,7 +251,8 @@ class Cyrus(MailServer):
             entry = pwd.getpwnam(user)
             for directory in sorted({ancestor for path in directories
                                      for ancestor in _with_parents(path)}):
-                is_parent = directory.startswith(profile.MEMORY) and directory not in sockets \
+                is_parent = directory.startswith(profile.MEMORY) \
+                    and directory not in socket_directories \
                     and any(path.startswith(directory + "/") for path in directories)
                 _make(machine.root + directory, PARENT_MODE if is_parent else SOCKETS_MODE,
                       entry.pw_uid, entry.pw_gid)

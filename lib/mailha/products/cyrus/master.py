@@ -20,13 +20,13 @@ from mailha.products.cyrus.profile import CONFIGURATION, MASTERS, PROGRAM_DIRECT
 PACKAGES = ("cyrus-common", "cyrus-imapd")
 """The package that contains the master: first in Debian, then in Red Hat and SUSE."""
 
-REFUSED = 78
+EX_CONFIG = 78
 """EX_CONFIG from <sysexits.h>: Cyrus's exit code for an invalid configuration."""
 
-SIMILAR = 0.9
+MIN_SIMILARITY = 0.9
 """How similar an unknown option must be to a known one to count as misspelt, from 0 to 1."""
 
-_PRINTED = re.compile(r"(?:cyrus-imapd |v)([0-9][0-9A-Za-z.+~^_-]*)")
+_PRINTED_VERSION = re.compile(r"(?:cyrus-imapd |v)([0-9][0-9A-Za-z.+~^_-]*)")
 
 
 # The installed program
@@ -64,10 +64,12 @@ def installed(machine: Machine, directories: Sequence[str], timeout: float) -> s
 def version(machine: Machine, program: str, configuration: str, timeout: float) -> Version:
     """Return the version of the Cyrus installation that a master belongs to.
 
-    The first source is the cyr_info next to the master, which can print the version since 3.2. The
-    second is the master itself. A 2.4 master does not support -V and would start normally, so it is
-    given a configuration that makes it exit at once. The last source, used only for the
-    distribution's master, is the package database.
+    Three sources are tried in this order:
+
+    1. The cyr_info next to the master, which can print the version since 3.2.
+    2. 'master -V'. A 2.4 master does not support -V and would start normally, so it is given an
+       empty configuration, which makes it exit at once.
+    3. The package database, but only for the distribution's master.
 
     configuration: the instance's imapd.conf.
     timeout: the total time allowed, in seconds.
@@ -78,7 +80,7 @@ def version(machine: Machine, program: str, configuration: str, timeout: float) 
     attempt_timeout = timeout / (len(PACKAGES) + 2)
     for command in ([f"{directory}/cyr_info", "-C", configuration, "version"],
                     [program, "-V", "-C", "/dev/null", "-M", "/dev/null"]):
-        printed = _PRINTED.search(_output_of(machine, command, attempt_timeout))
+        printed = _PRINTED_VERSION.search(_output_of(machine, command, attempt_timeout))
         if printed:
             return Version(printed.group(1))
     for package in PACKAGES if directory in PROGRAM_DIRECTORIES else ():
@@ -104,7 +106,7 @@ def configuration_error(machine: Machine, program: str, configuration: str, time
     except ChildFailed:
         return ""
     stderr = finished.stderr.decode("utf-8", "replace")
-    return stderr.partition("fatal error: ")[2].partition("\n")[0] if finished.code == REFUSED \
+    return stderr.partition("fatal error: ")[2].partition("\n")[0] if finished.code == EX_CONFIG \
         else ""
 
 
@@ -112,9 +114,9 @@ def misspelt(machine: Machine, program: str, configuration: str, services: str, 
              ) -> dict[str, str]:
     """Return the misspelt options in an imapd.conf, each with the name that was probably intended.
 
-    'cyr_info conf-lint' also prints valid options: those for another server or service, and
-    newsspool in Debian's file. A name is therefore reported only if it is very similar to a known
-    one. Values are not returned, because they may be passwords.
+    'cyr_info conf-lint' lists the unknown options, but also some valid ones: options for another
+    server or service, and newsspool in Debian's file. A name is therefore reported only if it is
+    very similar to a known name. Values are not returned, because they may be passwords.
 
     services: the path of the cyrus.conf.
     """
@@ -125,10 +127,10 @@ def misspelt(machine: Machine, program: str, configuration: str, services: str, 
     unknown = names("-M", services, "conf-lint")
     # conf-all prints the unknown ones, too.
     known = set(names("conf-all")) - set(unknown) if unknown else set()
-    # PREFIX_OPTION is for one service, and HOST_password or HOST_mechs for one server.
-    endings = ("_password", "_mechs", *(f"_{option}" for option in known))
-    return {name: suggestion for name in unknown if not name.endswith(endings)
-            for suggestion in difflib.get_close_matches(name, known, 1, SIMILAR)}
+    # These are valid: SERVICE_OPTION for one service, HOST_password and HOST_mechs for one server.
+    valid_suffixes = ("_password", "_mechs", *(f"_{option}" for option in known))
+    return {name: suggestion for name in unknown if not name.endswith(valid_suffixes)
+            for suggestion in difflib.get_close_matches(name, known, 1, MIN_SIMILARITY)}
 
 
 def _output_of(machine: Machine, command: Sequence[str], timeout: float) -> str:
@@ -151,7 +153,8 @@ def find(machine: Machine, configuration: str, timeout: float) -> Process | None
     timeout: the timeout for resolving the symbolic links in one path, in seconds.
     """
     for process in machine.processes.find_named(MASTERS):
-        if is_program(process.executable) and _reads(machine, process, configuration, timeout):
+        if is_program(process.executable) and _uses_configuration(machine, process, configuration,
+                                                                  timeout):
             return process
     return None
 
@@ -176,15 +179,17 @@ def sees_other_mounts(machine: Machine, process: Process) -> bool:
     return bool(ours and theirs) and ours != theirs
 
 
-def _reads(machine: Machine, process: Process, configuration: str, timeout: float) -> bool:
+def _uses_configuration(machine: Machine, process: Process, configuration: str,
+                        timeout: float) -> bool:
     """Return True if a master was started with this imapd.conf, under any path name."""
-    # The master keeps its initial working directory, unless it runs as a daemon.
-    named = posixpath.normpath(posixpath.join(
+    # A relative path is resolved against the master's working directory. That is still the
+    # directory in which it was started, unless it runs as a daemon.
+    process_configuration = posixpath.normpath(posixpath.join(
         process.directory(), configuration_of(process.arguments, CONFIGURATION, "-C")))
-    if named == posixpath.normpath(configuration):
+    if process_configuration == posixpath.normpath(configuration):
         return True
     try:
-        return paths.resolve(machine, named, timeout=timeout) \
+        return paths.resolve(machine, process_configuration, timeout=timeout) \
             == paths.resolve(machine, configuration, timeout=timeout)
     except errors.MailhaError:
         return False

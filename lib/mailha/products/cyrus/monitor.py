@@ -22,8 +22,9 @@ from mailha.services.health import Health
 from mailha.services.service import Group, Service
 
 RETRY_TIME = 5.0
+"""How long to keep retrying after a bad banner, in seconds."""
 RETRY_PAUSE = 0.5
-"""How long to keep retrying after a bad banner, and the pause between attempts, in seconds."""
+"""Pause between those attempts, in seconds."""
 
 
 def check_banners(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
@@ -40,13 +41,13 @@ def check_banners(call: Call, machine: Machine, group: Group, states: list[Healt
 def _check_service(call: Call, machine: Machine, service: Service) -> None:
     """Read the banners of one service. Raises the same errors as check_banners()."""
     bad_banner = _read_banners(call, machine, service)
-    end = machine.clock.monotonic() + min(RETRY_TIME, call.time_left() / 2)
-    while bad_banner is not None and machine.clock.monotonic() < end:
+    deadline = machine.clock.monotonic() + min(RETRY_TIME, call.time_left() / 2)
+    while bad_banner is not None and machine.clock.monotonic() < deadline:
         machine.clock.sleep(RETRY_PAUSE)
         bad_banner = _read_banners(call, machine, service)
     if bad_banner is None:
         return
-    busy = _busy(call, machine, service) if bad_banner.cause == "timeout" else ""
+    busy = _describe_busy_services(call, machine, service) if bad_banner.cause == "timeout" else ""
     if busy:
         raise errors.Degraded(f"{bad_banner.reason}: {busy}",
                               remedy="raise maxchild, or check which clients hold the connections")
@@ -62,7 +63,7 @@ def _read_banners(call: Call, machine: Machine, service: Service) -> banners.Bad
     return None
 
 
-def _busy(call: Call, machine: Machine, service: Service) -> str:
+def _describe_busy_services(call: Call, machine: Machine, service: Service) -> str:
     """Return a message that names the services that have reached maxchild; "" if none has."""
     configurations = Configurations(call, machine, CyrusInstance(call))
     try:
@@ -74,19 +75,21 @@ def _busy(call: Call, machine: Machine, service: Service) -> str:
              for path, processes in machine.processes.find_each(service.helpers).items()
              for process in processes if service.claims(process)]
     full = full_services(configurations.places, names)
-    return "; ".join(f"all {place.entry.max_children} processes of {place.entry.name} are in use "
-                     f"({place.entry.place}: maxchild)" for place in full)
+    return "; ".join(f"all {listener.entry.max_children} processes of {listener.entry.name} are in "
+                     f"use ({listener.entry.place}: maxchild)" for listener in full)
 
 
-def full_services(places: Sequence[CyrusListener], programs: Sequence[str]) -> list[CyrusListener]:
+def full_services(listeners: Sequence[CyrusListener],
+                  programs: Sequence[str]) -> list[CyrusListener]:
     """Return the services that are running as many processes as cyrus.conf allows.
 
     programs: the program name of each process of the instance.
     """
     full = []
-    for place in places:
-        name, limit = place.entry.program, place.entry.max_children
-        # Services with the same program share one count, so a full service is never missed.
-        if 0 <= limit <= programs.count(name) and place.speaks != NO_BANNER:
-            full.append(place)
+    for listener in listeners:
+        name, limit = listener.entry.program, listener.entry.max_children
+        # Processes are counted by program, so two services that run imapd share one count. A
+        # service may then seem full when it is not, but a full service is never missed.
+        if 0 <= limit <= programs.count(name) and listener.speaks != NO_BANNER:
+            full.append(listener)
     return full

@@ -78,23 +78,25 @@ class CyrusProduct(Product):
         if not machine.files.exists(CONFIGURATION):
             return Accounts()
         imapd = config_reader.read_imapd(machine, CONFIGURATION, timeout)
-        unread = imapd.sasldb not in ("", SASLDB) and machine.files.exists(SASLDB) \
-            and not machine.files.link(SASLDB) and not _postfix_reads_it(machine)
+        is_default_sasldb_unused = imapd.sasldb not in ("",
+                                                        SASLDB) and machine.files.exists(SASLDB) \
+            and not machine.files.link(SASLDB) and not _postfix_uses_sasldb(machine)
         return Accounts(imapd.saslauthd, imapd.sasldb, imapd.value("servername"),
-                        SASLDB if unread else "")
+                        SASLDB if is_default_sasldb_unused else "")
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
         """Return the settings of each instance that the next start would refuse or ignore.
 
-        A running Cyrus does not notice these settings, and the other node has the same files.
+        A running Cyrus keeps working with such settings, so they would go unnoticed until a
+        restart. A failover would not help then, because the other node has the same files.
         """
         settings = []
         for resource in all_resources(cib) if cib is not None else ():
             if resource.agent != self.type \
                     or any(len(resource.values(parameter.name)) > 1
                            for parameter in AGENT.parameters):
-                continue        # with a rule, it is not certain which files it uses
-            settings += validation.dangers(_validation(machine, resource), machine)
+                continue        # a parameter has several possible values, so its files are unknown
+            settings += validation.dangers(_validation_call(machine, resource), machine)
         return settings
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
@@ -115,7 +117,7 @@ class _NoLog(Output):
         """Log nothing."""
 
 
-def _validation(machine: Machine, resource: Resource) -> Call:
+def _validation_call(machine: Machine, resource: Resource) -> Call:
     """Return a validate-all call with the parameters of a resource."""
     environment = {f"OCF_RESKEY_{parameter.name}": resource.value(parameter.name)
                    for parameter in AGENT.parameters}
@@ -125,10 +127,10 @@ def _validation(machine: Machine, resource: Resource) -> Call:
     return call
 
 
-def _postfix_reads_it(machine: Machine) -> bool:
+def _postfix_uses_sasldb(machine: Machine) -> bool:
     """Return True if Postfix reads its passwords from SASLDB.
 
-    Postfix cannot read a password file on Cyrus's disk.
+    Postfix cannot read a password file on Cyrus's disk, so it may still need the default file.
     """
     for path in POSTFIX_SASL:
         try:

@@ -24,7 +24,11 @@ PROGRAM_DIRECTORIES = ("/usr/lib/cyrus/bin", "/usr/libexec/cyrus-imapd", "/usr/l
 """The program directories: Debian's, Red Hat's and SUSE's (new, old), and upstream's (new, old)."""
 
 MASTERS = ("master", "cyrus-master", "cyrmaster")
-"""The master's names: upstream's and BlueMind's, Red Hat's and SUSE's, and Debian's link to it."""
+"""The names of the master.
+
+"master" is used upstream and by BlueMind, and "cyrus-master" by Red Hat and SUSE. "cyrmaster" is a
+link in Debian.
+"""
 
 STOP_TIMEOUT = 90.0
 """Time allowed for Cyrus's processes to exit, in seconds. Debian's unit allows the same time."""

@@ -13,7 +13,7 @@ from mailha.node.sockets import ConnectionFailed
 
 UNIT = "saslauthd.service"
 
-CONNECT = 1.0
+CONNECT_TIMEOUT = 1.0
 """Timeout for connecting to saslauthd's socket, in seconds."""
 
 START = 5.0
@@ -27,7 +27,7 @@ SETTINGS = ("/etc/default/saslauthd", "/etc/sysconfig/saslauthd")
 def listens(machine: Machine, path: str) -> bool:
     """Return True if a process is listening on a socket, even if it is too busy to answer."""
     try:
-        machine.sockets.connect(path, CONNECT).close()
+        machine.sockets.connect(path, CONNECT_TIMEOUT).close()
     except ConnectionFailed as error:
         return error.cause not in ("refused", "missing")
     return True
@@ -46,11 +46,13 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
     try:
         unit = machine.systemd.units([UNIT], timeout=timeout)[UNIT]
         if unit.load == "not-found":
-            raise _no_logins("saslauthd is not installed on this node",
-                             "install sasl2-bin on Debian, or cyrus-sasl on other distributions")
+            raise _no_logins_error(
+                "saslauthd is not installed on this node",
+                "install sasl2-bin on Debian, or cyrus-sasl on other distributions")
         if unit.active == "active" and unit.sub == "running":
-            # It is not restarted, because other services may use its current socket.
-            raise _no_logins(
+            # saslauthd is running, but on another socket. Do not restart it, because other
+            # services may be using that socket.
+            raise _no_logins_error(
                 f"saslauthd is not listening on {path}",
                 f"set the same directory in {' or '.join(SETTINGS)} (-m) and in imapd.conf "
                 "(sasl_saslauthd_path), then: systemctl restart saslauthd")
@@ -58,19 +60,19 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
         job = machine.systemd.restart(UNIT, timeout=timeout)
         while machine.systemd.job_state(job, timeout=timeout):
             if machine.clock.monotonic() >= deadline:
-                raise _no_logins("saslauthd has not started in time",
-                                 "see 'systemctl status saslauthd'")
+                raise _no_logins_error("saslauthd has not started in time",
+                                       "see 'systemctl status saslauthd'")
             machine.clock.sleep(PAUSE)
         if not listens(machine, path):
-            raise _no_logins(
+            raise _no_logins_error(
                 "saslauthd failed to start",
                 f"see 'journalctl -u saslauthd'; Debian 12 needs START=yes in {SETTINGS[0]}; "
                 "then: systemctl restart saslauthd")
     except errors.Degraded:
         raise
     except errors.MailhaError as error:
-        raise _no_logins(error.reason, "systemctl restart saslauthd") from None
+        raise _no_logins_error(error.reason, "systemctl restart saslauthd") from None
 
 
-def _no_logins(reason: str, remedy: str) -> errors.Degraded:
+def _no_logins_error(reason: str, remedy: str) -> errors.Degraded:
     return errors.Degraded(f"no user can log in: {reason}", remedy=remedy)

@@ -2,10 +2,10 @@
 """The ocf:mailha:cyrus-storage agent, which lets Cyrus start only on suitable storage.
 
 It belongs in the group between Filesystem and the mail service. A path that meets its storage rule
-is called "fit". The start action checks every path and writes to every disk, and only then creates
-a marker in /run. The monitor action checks that these paths are still fit, as seen both by this
-node and by the running Cyrus. All parameters can be changed while Cyrus is running, because every
-action reads them again.
+(see storage_rules.py) is called "fit". The start action checks every path and writes to every disk.
+Only then does it create the marker, a file in /run which shows that the resource is running. The
+monitor action checks that these paths are still fit, as seen both by this node and by the running
+Cyrus. All parameters can be changed while Cyrus is running, because every action reads them again.
 """
 
 from __future__ import annotations
@@ -85,15 +85,15 @@ because nothing else would reveal that the data is missing."""),
 
 DIRECTORY = "/run/mailha/cyrus-storage"
 
-_OWN, _ANY = "mounted", "anywhere"
+_SEPARATE_MOUNT, _ANY_MOUNT = "mounted", "anywhere"
 
-SHARE_OF_PROBE = 0.5
+PROBE_TIME_FRACTION = 0.5
 """The fraction of the remaining timeout allowed for the write probe of one disk. A probe takes
 3 ms, but a healthy disk can be slow for a long time during a backup. The rest of the time is needed
 to report a dead disk.
 """
 
-SHARE_OF_READING = 0.2
+READ_TIME_FRACTION = 0.2
 """The fraction of the remaining timeout for each file or directory that may be on a slow disk."""
 
 RELOAD = "reload-agent"
@@ -101,7 +101,7 @@ RELOAD = "reload-agent"
 PROBE_LEVEL = 10
 """The lowest check level at which the monitor writes to the disks."""
 
-REFUSED = "the next start will be refused"
+NEXT_START_REFUSED = "the next start will be refused"
 
 
 class Marker(StateFile):
@@ -121,7 +121,7 @@ class Marker(StateFile):
         """Create or update the marker. Raises errors.Failed."""
         lines = []
         for target in targets:
-            where = _OWN if target.rule.own_mount else _ANY
+            where = _SEPARATE_MOUNT if target.rule.own_mount else _ANY_MOUNT
             # The path comes last, because only the path can contain blanks.
             lines.append(f"{target.rule.name} {where} {','.join(target.names)} {target.path}")
         self.write(pack(lines))
@@ -141,7 +141,7 @@ class Marker(StateFile):
             parts = line.split(" ", 3)
             if len(parts) == 4 and parts[3].startswith("/"):
                 rule = storage_rules.BY_NAME.get(parts[0], BLOCK)
-                if parts[1] == _ANY:
+                if parts[1] == _ANY_MOUNT:
                     rule = storage_rules.anywhere(rule)
                 targets.append(StoragePath(parts[3], rule, tuple(parts[2].split(","))))
         return targets
@@ -176,7 +176,8 @@ def start(call: Call, machine: Machine) -> None:
     messages += requirements.warnings(imapd)
     for verdict in verdicts:
         messages += verdict.warnings
-    process = master.find(machine, requirements.configuration, call.time_left() * SHARE_OF_READING)
+    process = master.find(machine, requirements.configuration,
+                          call.time_left() * READ_TIME_FRACTION)
     if process is not None:
         messages.insert(0, f"Cyrus (process {process.pid}) was started before {call.resource}: put "
                            f"{call.resource} before Cyrus in the group")
@@ -190,7 +191,7 @@ def start(call: Call, machine: Machine) -> None:
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the reasons why a start would be refused on this node. Nothing is written.
 
-    A configuration that only root can read is not a finding for other users.
+    If another user runs this, a configuration that only root can read is not reported.
     """
     requirements = Requirements(call.parameters)
     try:
@@ -214,22 +215,22 @@ def _require_fit(call: Call, machine: Machine, requirements: Requirements
     """
     for _ in range(2):
         # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
-        # check twice, because a refusal bans the node until a cleanup or failure-timeout.
-        survey = Survey(machine, timeout=call.time_left() * SHARE_OF_READING)
+        # check again before refusing: a refusal bans the node until a cleanup or failure-timeout.
+        survey = Survey(machine, timeout=call.time_left() * READ_TIME_FRACTION)
         imapd = config_reader.read_imapd(
-            machine, requirements.configuration, call.time_left() * SHARE_OF_READING,
+            machine, requirements.configuration, call.time_left() * READ_TIME_FRACTION,
             requirements.partitions, survey.own_table)
         targets = requirements.targets(imapd)
         requirements.refuse_unknown_paths(targets)
         verdicts = _check_paths(survey, requirements, targets)
         if all(verdict.fit for verdict in verdicts):
             break
-    storage_check.check_existence(machine, verdicts, call.time_left() * SHARE_OF_READING)
+    storage_check.check_existence(machine, verdicts, call.time_left() * READ_TIME_FRACTION)
     _raise_errors(verdicts)
     reason, remedy = storage_check.unfit(verdicts)
     if reason:
         raise errors.NotAllowedHere(reason, remedy=remedy)
-    files.require_list_of_mailboxes(machine, imapd, call.time_left() * SHARE_OF_READING)
+    files.require_list_of_mailboxes(machine, imapd, call.time_left() * READ_TIME_FRACTION)
     return imapd, verdicts
 
 
@@ -269,10 +270,11 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     """Check that start has created its marker since boot, and that every path is still fit.
 
     Without the marker, nothing else is checked. With it, the start checks are repeated with the
-    current configuration. Only a path that start has checked can fail the monitor, because an
-    administrator may add a partition before its disk is mounted. If the configuration is
-    unreadable, the paths in the marker are used. If Cyrus's master has a private mount namespace,
-    the paths are also checked there. The depth 10 monitor also writes to the disks.
+    current configuration, or with the paths in the marker if the configuration is unreadable.
+
+    Only a path that start has checked can fail the monitor, because an administrator may add a
+    partition before its disk is mounted. If Cyrus's master has a private mount namespace, the paths
+    are also checked there. The depth 10 monitor also writes to the disks.
 
     Raises errors.NotRunning if the marker is missing.
     Raises errors.Failed for a path that has become unfit since the start.
@@ -283,19 +285,21 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
         raise errors.NotRunning("it has not been started since this node booted, or was stopped")
     requirements = Requirements(call.parameters)
     for _ in range(2):
-        # Before Linux 5.8, mounts can be missing if the mount table changes while it is read.
-        survey = Survey(machine, timeout=call.time_left() * SHARE_OF_READING)
+        # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
+        # check again if a path seems unfit.
+        survey = Survey(machine, timeout=call.time_left() * READ_TIME_FRACTION)
         verdicts = _check_paths(survey, requirements,
-                                _targets_now(call, survey, requirements, marker))
+                                _current_targets(call, survey, requirements, marker))
         if all(verdict.fit for verdict in verdicts):
             break
     if call.action == RELOAD:
         try:
             requirements.refuse_unknown_paths(verdict.target for verdict in verdicts)
         except errors.NotAllowedHere as error:
-            call.log.warning(f"{REFUSED}: {error}")
-    _remember_added(call, marker, verdicts)
-    # The running Cyrus does not depend on requirements that were added after the start.
+            call.log.warning(f"{NEXT_START_REFUSED}: {error}")
+    _add_new_paths_to_marker(call, marker, verdicts)
+    # The running Cyrus does not depend on requirements that were added after the start, so those
+    # must not fail the monitor.
     checked_at_start = [verdict for verdict in verdicts if marker.has(verdict.target)]
     reason, remedy = storage_check.unfit(
         verdict for verdict in checked_at_start if not verdict.mild)
@@ -307,31 +311,31 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
         for warning in _probe_disks(call, machine, checked_at_start, errors.Failed):
             call.log.warning(warning)
         hang_timer.reset()
-        full = data.full_disk(call, machine, _mail_mount_points(checked_at_start),
-                              call.time_left() * SHARE_OF_READING)
-        if full is not None:
-            _report(call, full.reason, full.remedy)
+        full_disk_finding = data.full_disk(call, machine, _mail_mount_points(checked_at_start),
+                                           call.time_left() * READ_TIME_FRACTION)
+        if full_disk_finding is not None:
+            _report_degraded(call, full_disk_finding.reason, full_disk_finding.remedy)
     reason, remedy = storage_check.unfit(verdicts)
-    damaged = next((verdict.damage for verdict in verdicts if verdict.damage), "")
+    filesystem_errors = next((verdict.damage for verdict in verdicts if verdict.damage), "")
     if reason:
-        _report(call, f"{REFUSED}: {reason}", remedy)
-    elif damaged:
-        _report(call, damaged, REPAIR)
+        _report_degraded(call, f"{NEXT_START_REFUSED}: {reason}", remedy)
+    elif filesystem_errors:
+        _report_degraded(call, filesystem_errors, REPAIR)
 
 
-def _targets_now(call: Call, survey: Survey, requirements: Requirements, marker: Marker
-                 ) -> list[StoragePath]:
+def _current_targets(call: Call, survey: Survey, requirements: Requirements, marker: Marker
+                     ) -> list[StoragePath]:
     """Return the paths in the current configuration or, if that is unreadable, in the marker."""
     try:
         return requirements.targets(config_reader.read_imapd(
-            survey.machine, requirements.configuration, call.time_left() * SHARE_OF_READING,
+            survey.machine, requirements.configuration, call.time_left() * READ_TIME_FRACTION,
             requirements.partitions, survey.own_table))
     except errors.MailhaError as error:
         call.log.warning(f"{error}; using the paths that were checked at the start")
         return marker.targets()
 
 
-def _remember_added(call: Call, marker: Marker, verdicts: Sequence[Verdict]) -> None:
+def _add_new_paths_to_marker(call: Call, marker: Marker, verdicts: Sequence[Verdict]) -> None:
     """Add to the marker any paths that are new in the configuration and are fit."""
     if any(verdict.fit and not marker.has(verdict.target)
            for verdict in verdicts) and marker.is_set():
@@ -346,7 +350,8 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
                            verdicts: Sequence[Verdict]) -> None:
     """Check the paths in the mount namespace of the running Cyrus. Raises errors.Failed."""
     machine = survey.machine
-    process = master.find(machine, requirements.configuration, call.time_left() * SHARE_OF_READING)
+    process = master.find(machine, requirements.configuration,
+                          call.time_left() * READ_TIME_FRACTION)
     if process is None or not master.sees_other_mounts(machine, process):
         return
     # Links cannot be followed in another namespace, so the paths are used as resolved in ours. Only
@@ -386,7 +391,7 @@ def _mail_mount_points(verdicts: Sequence[Verdict]) -> list[str]:
                               if verdict.target.rule.name in LASTING and verdict.target.of_cyrus))
 
 
-def _report(call: Call, reason: str, remedy: str) -> None:
+def _report_degraded(call: Call, reason: str, remedy: str) -> None:
     """Raise errors.Degraded in a recurring monitor. In other actions, only log a warning."""
     finding = errors.Degraded(reason, remedy=remedy)
     if call.is_recurring:
@@ -395,13 +400,14 @@ def _report(call: Call, reason: str, remedy: str) -> None:
 
 
 def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
-                 failure: type[errors.MailhaError]) -> list[str]:
+                 error_class: type[errors.MailhaError]) -> list[str]:
     """Write to each disk once. Return warnings for full disks, which are not a failure.
 
     Only paths that must be on a block device are probed.
 
-    Raises `failure` if a write fails, paths.DiskTimedOut on timeout, or errors.Failed if this machine
-    is out of memory or other resources.
+    Raises `error_class` if a write fails.
+    Raises paths.DiskTimedOut on timeout.
+    Raises errors.Failed if this machine is out of memory or other resources.
     """
     disks: dict[tuple[str, str], Verdict] = {}
     for verdict in verdicts:
@@ -411,9 +417,9 @@ def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
     for verdict in disks.values():
         try:
             warnings.append(data.probe_write(machine, verdict.real, mount_point=verdict.mount_point,
-                                             timeout=call.time_left() * SHARE_OF_PROBE))
+                                             timeout=call.time_left() * PROBE_TIME_FRACTION))
         except data.DiskFailed as error:
-            raise failure(error.reason, remedy=error.remedy) from None
+            raise error_class(error.reason, remedy=error.remedy) from None
     return list(filter(None, warnings))
 
 

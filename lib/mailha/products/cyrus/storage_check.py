@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Check whether a path meets its storage rule. The agent and 'mailha storage' both use this.
 
-The checks run in this order, and the first failure is the reason:
+The checks run in this order, and the first one that fails is reported:
 
 1. The kernel's mount table gives the mount of the path. Symbolic links are followed only on local
    file systems.
@@ -10,8 +10,8 @@ The checks run in this order, and the first failure is the reason:
 4. Its devices are followed down to the disks. They must match the configured device, if any.
 5. Mounts below the path must pass the same checks if they can hold persistent data.
 
-A path is accessed only after its mount has been accepted, so a dead NFS server is refused as
-quickly as a working one.
+A path is accessed only after its mount has been accepted. A path on NFS is therefore refused
+without delay, even if the NFS server is dead.
 """
 
 from __future__ import annotations
@@ -28,21 +28,21 @@ from mailha.node.mounts import Mount
 from mailha.products.cyrus import imapd
 from mailha.products.cyrus.storage_rules import LASTING, Requirements, StoragePath, StorageRule
 
-SYSTEM = ("/", "/var", "/var/lib", "/var/spool")
+SYSTEM_MOUNT_POINTS = ("/", "/var", "/var/lib", "/var/spool")
 """A file system mounted at one of these paths counts as a system disk, with all its subvolumes. If
 the mail disk is not mounted, its mount point is just a directory on a system disk.
 """
 
-TIMEOUT = 5.0
+LINK_TIMEOUT = 5.0
 """Timeout for following symbolic links on a slow disk, in seconds."""
 
 WRITABLE = "it must be writable"
 """The rule that a read-only mount breaks."""
 
-_TAGS = {"UUID": "/dev/disk/by-uuid", "LABEL": "/dev/disk/by-label",
-         "PARTUUID": "/dev/disk/by-partuuid", "PARTLABEL": "/dev/disk/by-partlabel"}
+_TAG_DIRECTORIES = {"UUID": "/dev/disk/by-uuid", "LABEL": "/dev/disk/by-label",
+                    "PARTUUID": "/dev/disk/by-partuuid", "PARTLABEL": "/dev/disk/by-partlabel"}
 
-_BAD_NFS = {
+_UNSAFE_NFS_OPTIONS = {
     "soft": "a write fails when the server is slow, and mail is lost",
     "softerr": "a write fails when the server is slow, and mail is lost",
     "nolock": "the other node does not see its locks",
@@ -63,8 +63,9 @@ class Verdict:
     mount_point, type, source: the mount that the path is on.
     chain: the names of the devices under the mount, down to the disks.
     fit: True if the rule is met. If not, reason and remedy describe the problem and what to do.
-    mild: True if a running mail server can keep working, because the only problem is a mount of the
-        wrong type below the path, or a device other than the configured one.
+    mild: True if the path is unfit, but a running mail server can keep working. This is the case if
+        the only problem is a mount of the wrong type below the path, or a device other than the
+        configured one.
     damage: the errors that the file system has recorded, "" for none.
     warnings: settings that are allowed but not recommended.
     exists: True if the path exists; None until :func:`check_existence` has found out.
@@ -97,13 +98,13 @@ class Survey:
     """The data that the checks of several paths share: mount tables, links and devices.
 
     own_table: this process's mounts.
-    table: the mounts that are checked.
+    table: the mounts that are checked. It differs from own_table only after seen_by().
     timeout: the timeout for following the links on one disk, in seconds.
 
     Raises mounts.MountTableDamaged.
     """
 
-    def __init__(self, machine: Machine, timeout: float = TIMEOUT) -> None:
+    def __init__(self, machine: Machine, timeout: float = LINK_TIMEOUT) -> None:
         self.machine = machine
         self.own_table = self.table = mounts.mounts(machine)
         self._timeout = timeout
@@ -123,7 +124,7 @@ class Survey:
 
     def is_system_disk(self, mount: Mount) -> bool:
         """Return True if a mount is on a system disk."""
-        return mount.device in {self.table.find(path).device for path in SYSTEM}
+        return mount.device in {self.table.find(path).device for path in SYSTEM_MOUNT_POINTS}
 
     def follow(self, requested: Iterable[str]) -> None:
         """Resolve the symbolic links of several paths, with one child process for each disk.
@@ -167,7 +168,8 @@ def check_paths(survey: Survey, requirements: Requirements, targets: Sequence[St
     nested = _nested_paths(targets)
     verdicts = []
     for target in targets:
-        # In a partition any name can be a mailbox. configdirectory has a fixed set of names.
+        # In a partition, any name can be a mailbox, so all mounts below it matter. In
+        # configdirectory, only a fixed set of names holds persistent data.
         used = imapd.is_state if target.names == (imapd.DIRECTORY,) else _any_name
         try:
             verdicts.append(check_path(survey, target, device=requirements.device(target),
@@ -208,8 +210,8 @@ def check_path(survey: Survey, target: StoragePath, *, device: str = "", apart: 
     apart: paths below this one that have their own rule, so their mounts are ignored here.
     used: a function that returns True if a name directly below the path can hold persistent data.
 
-    Raises errors.Failed (such as MountTableDamaged or DiskTimedOut) only if the check cannot be made,
-    or if the path is not absolute or contains "..".
+    Raises errors.Failed (such as MountTableDamaged or DiskTimedOut) only if the check cannot be
+    made, or if the path is not absolute or contains "..".
     """
     return _PathCheck(survey, target, device, apart, used).verdict
 
@@ -249,7 +251,7 @@ def check_existence(machine: Machine, verdicts: Iterable[Verdict], timeout: floa
             answer = answers[number:number + 1]
             verdict.exists = None if answer == _UNKNOWN else answer == _EXISTS
             if verdict.exists is False and verdict.target.rule.name in LASTING:
-                _judge_missing(verdict)
+                _handle_missing_path(verdict)
 
 
 def _required_path(verdict: Verdict) -> str:
@@ -259,8 +261,8 @@ def _required_path(verdict: Verdict) -> str:
     return verdict.real
 
 
-def _judge_missing(verdict: Verdict) -> None:
-    """Warn about a missing path, or refuse it if no mount shows that the disk is the right one."""
+def _handle_missing_path(verdict: Verdict) -> None:
+    """Warn about a missing path if it is on a separate mount. Otherwise refuse it."""
     if verdict.target.rule.own_mount:
         verdict.warnings.append(
             f"'{verdict.path}' does not exist on {verdict.source}, mounted at "
@@ -351,7 +353,7 @@ class _PathCheck:
         return self._refuse(mount, f"it is {kind.words}", remedy, inside=inside)
 
     def _is_separate(self, mount: Mount, inside: bool = False) -> bool:
-        """Check that the mount is not a system disk, as it is when the mail disk is unmounted."""
+        """Check that the mount is not a system disk, which would mean an unmounted mail disk."""
         if not self._rule.own_mount or not self._survey.is_system_disk(mount):
             return True
         return self._refuse(
@@ -395,7 +397,8 @@ class _PathCheck:
         if not device or device == mount.source and not device.startswith("/"):
             return True
         tag, _, value = device.partition("=")
-        link = f"{_TAGS[tag]}/{_escaped(value)}" if tag in _TAGS and value else device
+        link = f"{_TAG_DIRECTORIES[tag]}/{_escaped(value)}" if tag in _TAG_DIRECTORIES and value \
+            else device
         number = ""
         if link.startswith("/"):
             number = disks.number_of(self._survey.machine, link)
@@ -411,15 +414,17 @@ class _PathCheck:
     def _check_submounts(self, path: str, real: str, apart: Sequence[str],
                          used: Callable[[str], bool]) -> None:
         """Check the mounts below the path that may hold mail."""
-        others = [mounts.normalize_path(other) for other in apart]
-        others += [real + other[len(path):] for other in others if other.startswith(path + "/")]
+        excluded_paths = [mounts.normalize_path(other) for other in apart]
+        excluded_paths += [real + other[len(path):]
+                           for other in excluded_paths if other.startswith(path + "/")]
         submounts = []
         for mount in self._survey.table.below(real):
             point = mount.mount_point
             names = point[len(real):].strip("/").split("/")
-            if not any(mounts.is_at_or_below(point, other) for other in others) \
+            if not any(mounts.is_at_or_below(point, other) for other in excluded_paths) \
                     and used(names[0]) and _can_hold_mail(mount, names):
-                # "mount -o ro" sets this option. A disk error sets it only on the file system.
+                # A mount that is read-only on purpose ("mount -o ro") only gets a warning. After a
+                # disk error, "ro" appears in the options of the file system, not of the mount.
                 if "ro" in mount.options.split(","):
                     self.verdict.warnings.append(
                         f"'{point}' is mounted read-only: no mail can be stored there")
@@ -442,7 +447,7 @@ class _PathCheck:
                             "it, but Cyrus advises against it")
             options = mount.super_options.split(",")
             warnings.extend(f"'{mount.mount_point}' is mounted with '{option}': {why}"
-                            for option, why in _BAD_NFS.items() if option in options)
+                            for option, why in _UNSAFE_NFS_OPTIONS.items() if option in options)
         table = self._survey.table
         warnings.extend(
             f"the path '{self.verdict.real}' passes through {parent.fstype} '{parent.source}' at "

@@ -46,9 +46,10 @@ EPHEMERAL = StorageRule("ephemeral",
 WITH_STATE = StorageRule("with-state",
                          "it may be in memory, or on NFS if configdirectory is",
                          (*EPHEMERAL.kinds, mounts.NFS), own_mount=False)
-"""The rule for locks and similar files at their default location. They may be on NFS if that is
-allowed for configdirectory. If an option sets their path, they must not be on a network file
-system.
+"""The rule for locks and similar files at their default location in configdirectory.
+
+Under the "split" policy, configdirectory may be on NFS, so these files may be too. If an option
+sets their path, EPHEMERAL applies instead, which forbids network file systems.
 """
 
 BY_NAME = {rule.name: rule for rule in (WITH_STATE, EPHEMERAL, ANY_LASTING, BLOCK)}
@@ -104,8 +105,8 @@ PRODUCTS = {
     "cyrus": StorageProfile(_CYRUS_3),
     # BlueMind 3.x ships Cyrus 2.4, which refuses the newer values.
     "bluemind3": StorageProfile(_CYRUS_2_4, _BLUEMIND, archive_anywhere=True),
-    # Its table of services requires two more directories on block devices. The archive is "NFS or
-    # a local mount on /var/spool/bm-hsm" (Archivage).
+    # BlueMind 4's table of services requires two more directories on block devices. Its page
+    # "Archivage" allows "NFS or a local mount on /var/spool/bm-hsm" for the archive.
     "bluemind4": StorageProfile(_CYRUS_3, _BLUEMIND,
                                 ("/var/spool/bm-elasticsearch", "/var/lib/postgresql"),
                                 archive_anywhere=True),
@@ -117,7 +118,7 @@ PRODUCTS = {
 
 PARAMETER = "paths"
 PROFILE = "profile"
-"""Shown in place of an option name for a path that does not come from imapd.conf."""
+"""StoragePath.names has one of these two for a path that does not come from imapd.conf."""
 
 
 class StoragePath(NamedTuple):

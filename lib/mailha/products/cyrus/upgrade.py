@@ -5,9 +5,10 @@ Since 3.6 each mailbox needs a unique id in the list. At the first start, `ctl_c
 missing id from the mailbox, and drops any mailbox that it cannot open. LMTP then replies "User
 unknown", and mail bounces at once (seen from 3.2.6 to 3.6.1).
 
-Such mailboxes are detected before the upgrade, while the old release can still start. The names of
-all mailboxes are also saved with the data. After the start, the mailbox repair checks that they all
-still exist. The names of any missing mailboxes stay in the file, so that every node reports them.
+Such mailboxes are detected before the upgrade, while the old release can still start. As a second
+safeguard, the names of all mailboxes are saved in a file in configdirectory. After the start, the
+mailbox repair (index_repair.py) checks that they all still exist. The names of any missing
+mailboxes stay in that file, so that they are still reported after a failover.
 """
 
 from __future__ import annotations
@@ -28,17 +29,17 @@ from mailha.node.packages import Version
 from mailha.products.cyrus import files, index
 from mailha.products.cyrus.imapd import DATA, METADATA, Imapd
 
-RELEASE = (3, 6)
+FIRST_RELEASE_WITH_IDS = (3, 6)
 """The first release that needs the ids."""
 
 PREPARING_RELEASES = (Version("3.2.10"), Version("3.4.4"))
 """The oldest releases that prepare the list for 3.6. Cyrus's upgrade guide requires one of them to
 run before an upgrade from an older release."""
 
-DEBIAN = "3.2.6-2+deb11u"
+DEBIAN_11_VERSION_PREFIX = "3.2.6-2+deb11u"
 """Debian 11's 3.2.6 package prepares the list from its second update onwards."""
 
-NAME = ".mailha-before-upgrade"
+EXPECTED_NAMES_FILE = ".mailha-before-upgrade"
 """The file in configdirectory that names the mailboxes that must exist after the upgrade."""
 
 DROPPED = "the upgrade has dropped it from the list, so its mail bounces"
@@ -60,13 +61,13 @@ _MISSING = "is missing"
 _ENTRY = re.compile(r"(?:(\d+) (\S+) |%\((?!.*\bT ).*\bP (\S+))")
 """Matches the type and the partition of a mailbox in a pre-3.6 list."""
 
-_NOT_HERE = 1 | 2 | 16 | 256
+_TYPES_WITHOUT_MESSAGES = 1 | 2 | 16 | 256
 """The mailbox types without local messages: remote, reserved, deleted and intermediate."""
 
 
 def upgrades_list(before: Version, installed: Version) -> bool:
     """Return True if running `installed` on data last used by `before` upgrades the list."""
-    return before.release < RELEASE <= installed.release
+    return before.release < FIRST_RELEASE_WITH_IDS <= installed.release
 
 
 def caution(before: Version | None, installed: Version) -> str:
@@ -75,21 +76,21 @@ def caution(before: Version | None, installed: Version) -> str:
     before: the release that ran last, None if it is unknown.
     """
     if before is None:
-        if installed.release < RELEASE:
+        if installed.release < FIRST_RELEASE_WITH_IDS:
             return ""
         condition = "if a release older than 3.6 ran last"
     elif not upgrades_list(before, installed) or _prepares_list(before):
         return ""
     else:
         condition = f"and {before} is older"
-    return (f"Cyrus 3.2.10, 3.4.4 or Debian's {DEBIAN}2 must have run on the data before "
-            f"{installed}, {condition}: otherwise mailboxes can vanish from the list, and their "
-            "mail bounces")
+    return (f"Cyrus 3.2.10, 3.4.4 or Debian's {DEBIAN_11_VERSION_PREFIX}2 must have run on the "
+            f"data before {installed}, {condition}: otherwise mailboxes can vanish from the list, "
+            "and their mail bounces")
 
 
 def _prepares_list(release: Version) -> bool:
     """Return True if a release before 3.6 prepares the list for the upgrade."""
-    update = re.search(rf"{re.escape(DEBIAN)}(\d+)", release.text)
+    update = re.search(rf"{re.escape(DEBIAN_11_VERSION_PREFIX)}(\d+)", release.text)
     if update:
         return int(update[1]) >= 2
     return any(minimum.release == release.release and not release.older(minimum)
@@ -113,7 +114,7 @@ def parse(output: str) -> Iterator[MailboxRecord]:
     for line in output.splitlines():
         name, _, value = line.partition("\t")
         entry = _ENTRY.match(value)
-        if entry and not name.startswith("$") and not int(entry[1] or 0) & _NOT_HERE:
+        if entry and not name.startswith("$") and not int(entry[1] or 0) & _TYPES_WITHOUT_MESSAGES:
             yield MailboxRecord(name, entry[2] or entry[3],
                                 identified=re.search(r"\bI \S", value) is not None)
 
@@ -122,8 +123,8 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
                   ) -> None:
     """Save the names of all mailboxes, and refuse an upgrade that would drop one.
 
-    A mailbox whose location is uncertain passes the check. A deleted mailbox is ignored, because it
-    receives no mail and is only waiting for cyr_expire.
+    A mailbox passes the check if its directory cannot be located with certainty. A deleted mailbox
+    is ignored, because it receives no mail and is only waiting for cyr_expire.
 
     command: the cyr_dbtool command for this instance.
     user: Cyrus's user.
@@ -140,16 +141,16 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
             return b"skiplist" if b"skiplist" in file.read(32) else b"twoskip"
 
     def check_mailboxes() -> bytes:
-        return pickle.dumps(_lost(machine.root, imapd, mailboxes, user))
+        return pickle.dumps(_predict_dropped(machine.root, imapd, mailboxes, user))
 
-    deleted = imapd.value("deletedprefix", "DELETED") + "."
+    deleted_prefix = imapd.value("deletedprefix", "DELETED") + "."
     try:
         backend = paths.access_in_child(machine, path, database_type, timeout / 4).decode()
         output = machine.children.run(
             [*command, path, backend, "show"], environment={**ENVIRONMENT, "CYRUS_USER": user},
             timeout=timeout / 2).stdout.decode("utf-8", "replace")
         mailboxes = [mailbox for mailbox in parse(output)
-                     if not mailbox.name.rpartition("!")[2].startswith(deleted)]
+                     if not mailbox.name.rpartition("!")[2].startswith(deleted_prefix)]
         # Save the names first, so that they can be compared later even if the rest times out.
         expect(machine, imapd, [mailbox.name for mailbox in mailboxes])
         lost: dict[str, str] = pickle.loads(
@@ -157,7 +158,9 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
     except ChildFailed as error:
         raise errors.Failed(f"cannot read {path}: {error.reason}") from None
     if lost:
-        with contextlib.suppress(errors.Failed):        # the refusal must not become a warning
+        # The upgrade will not happen, so remove the names. Ignore a failure to do so, because the
+        # caller only logs errors.Failed and would go on with the start.
+        with contextlib.suppress(errors.Failed):
             expect(machine, imapd, [])
         names = list(lost)
         more = f" and {len(lost) - MAX_NAMES} more" if len(lost) > MAX_NAMES else ""
@@ -173,7 +176,7 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
 
 def expect(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
     """Save which mailboxes must be in the list; [] removes the file. Raises errors.Failed."""
-    path = f"{imapd.directory}/{NAME}"
+    path = f"{imapd.directory}/{EXPECTED_NAMES_FILE}"
 
     def write() -> bytes:
         if names:
@@ -194,7 +197,7 @@ def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
 
     Raises errors.Failed.
     """
-    path = f"{imapd.directory}/{NAME}"
+    path = f"{imapd.directory}/{EXPECTED_NAMES_FILE}"
 
     def read() -> bytes:
         try:
@@ -209,19 +212,22 @@ def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
 
 # Mailboxes that Cyrus cannot open
 
-def _lost(root: str, imapd: Imapd, mailboxes: Sequence[MailboxRecord], user: str) -> dict[str, str]:
+def _predict_dropped(root: str, imapd: Imapd, mailboxes: Sequence[MailboxRecord],
+                     user: str) -> dict[str, str]:
     """Return the mailboxes that the upgrade would drop, each with the reason.
 
-    Call this in a child process, because it switches to Cyrus's user. A directory counts as missing
-    only if the directory of a similar mailbox was found. Otherwise the spool may use a layout that
-    this module does not recognise.
+    Call this in a child process, because it switches to Cyrus's user.
+
+    The spool may use a layout that this module does not recognise. So a mailbox is checked only if
+    the directory of at least one similar mailbox was found: one in the same partition that also
+    has, or also lacks, a domain.
     """
-    places = {mailbox: _directories(root, imapd, mailbox) for mailbox in mailboxes}
+    directories_by_mailbox = {mailbox: _directories(root, imapd, mailbox) for mailbox in mailboxes}
     known_layouts = {(mailbox.partition, "!" in mailbox.name)
-                     for mailbox, directories in places.items() if directories}
+                     for mailbox, directories in directories_by_mailbox.items() if directories}
     files.switch_user(user)
     reasons = {mailbox.name: _mailbox_problem(directories)
-               for mailbox, directories in places.items()
+               for mailbox, directories in directories_by_mailbox.items()
                if not mailbox.identified
                and (mailbox.partition, "!" in mailbox.name) in known_layouts}
     return {name: reason for name, reason in reasons.items() if reason}

@@ -70,7 +70,7 @@ def password_realms(entries: Iterable[str]) -> list[str]:
 def only_in_host_realm(machine: Machine, path: str, realm: str, timeout: float) -> list[str]:
     """Return the users who have a password for this node's host name, but none for the realm.
 
-    saslpasswd2 uses the host name unless it is called with -u.
+    Such passwords are created by mistake: without -u, saslpasswd2 uses the host name as the realm.
     """
     host = os.uname().nodename
     if realm == host:

@@ -44,7 +44,7 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
     Raises errors.Failed.
     """
     validation = CyrusValidation(call, machine)
-    fault = _refusal(validation, is_active=records.is_active(machine, call.resource))
+    fault = _find_start_error(validation, is_active=records.is_active(machine, call.resource))
     if fault is not None:
         return [(f"a configuration that its next start will reject ({fault.reason})",
                  f"after a restart or a failover '{call.resource}' will not start, and no user "
@@ -54,7 +54,8 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
             for name, suggestion in validation.misspelt().items()]
 
 
-def _refusal(validation: CyrusValidation, *, is_active: bool) -> ConfigurationUnusable | None:
+def _find_start_error(validation: CyrusValidation, *,
+                      is_active: bool) -> ConfigurationUnusable | None:
     """Return the configuration error that would make the next start fail; None if none is known.
 
     On a standby node, only the text of the files is checked, because everything else may be on the
@@ -123,7 +124,7 @@ class CyrusValidation(Validation):
         return self.instance.service(self._call, self.configurations.places)
 
     def package(self, name: str) -> str:
-        """Return what to install to get the unit."""
+        """Return what to install to get the systemd unit, as the end of "install ..."."""
         return "Cyrus" if self.instance.alone else "mailha's package again"
 
     def without_units(self) -> str:
@@ -150,7 +151,11 @@ class CyrusValidation(Validation):
                 yield use.path, self.instance.configuration
 
     def software(self) -> Iterator[errors.MailhaError]:
-        """Find a missing unit. The programs may be on the disk, so they are checked later."""
+        """Report a missing systemd unit.
+
+        The programs are checked later, in configuration(), because they may be on the instance's
+        disk.
+        """
         if self.manager == SYSTEMD:
             yield from super().software()
 
@@ -177,7 +182,7 @@ class CyrusValidation(Validation):
                                         remedy="correct it")
         yield from self.entries(imapd)
         if instance.data:
-            yield from self._own_disks()
+            yield from self._paths_on_system_disk()
         else:
             instance.data = imapd.directory
             yield from self.data()
@@ -226,7 +231,7 @@ class CyrusValidation(Validation):
             else:
                 call.log.warning(str(finding))
 
-    def _own_disks(self) -> Iterator[errors.MailhaError]:
+    def _paths_on_system_disk(self) -> Iterator[errors.MailhaError]:
         """Find paths in imapd.conf that are outside the data directory and on a system disk."""
         if not self._call.parameters["require_mount"]:
             return
@@ -241,7 +246,7 @@ class CyrusValidation(Validation):
         imapd = self.configurations.imapd
         if imapd is None:
             return
-        own = conflicts.claims(imapd, self.configurations.places)
+        own_claims = conflicts.claims(imapd, self.configurations.places)
         for resource, service in records.services_of_others(self._machine, self._call.resource):
             if service.name != NAME or service.option != "-C" \
                     or not (records.is_running(self._machine, service)
@@ -252,13 +257,14 @@ class CyrusValidation(Validation):
                     f"'{resource}' is running on this node with the same {service.configuration}",
                     remedy="configure only one resource for each instance")
                 continue
-            finding = conflicts.conflict(own, self._claims_of(service), resource)
+            finding = conflicts.conflict(own_claims, self._claims_of(service), resource)
             if finding is not None:
                 yield finding
         if self.instance.root:
             name = self.instance.root.rpartition("/")[2]
-            # The other instance may be running on another node now, and move here in a failover.
-            for claim in conflicts.outside(own, self.instance.root):
+            # Another instance may use the same path while it runs on another node. The conflict
+            # would show only after a failover, so warn about paths that do not look unique.
+            for claim in conflicts.outside(own_claims, self.instance.root):
                 if name not in claim.path and self._call.resource not in claim.path:
                     self._call.log.warning(
                         f"{claim.place}: '{claim.path}' is not in {self.instance.root} and does "
@@ -266,7 +272,7 @@ class CyrusValidation(Validation):
                         "two cannot run on the same node")
 
     def _claims_of(self, service: Service) -> list[PathClaim]:
-        """Return the paths of another instance; its sockets are known from its record."""
+        """Return the paths of another instance, from its imapd.conf and its start record."""
         sockets = [PathClaim(path, f"a service of {service.configuration}")
                    for path in service.pipes]
         try:

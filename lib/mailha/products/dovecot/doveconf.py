@@ -19,12 +19,13 @@ from mailha.services.service import Listening
 
 _FATAL = re.compile(r"^doveconf: Fatal: (.*)$", re.MULTILINE)
 
-_LOGINS = {"imap-login": "imap", "pop3-login": "pop3", "submission-login": "submission",
-           "managesieve-login": "sieve", "lmtp": "lmtp"}
+_PROTOCOL_BY_SERVICE = {"imap-login": "imap", "pop3-login": "pop3",
+                        "submission-login": "submission",
+                        "managesieve-login": "sieve", "lmtp": "lmtp"}
 """For each service, the protocol that must be enabled for Dovecot to start it."""
 
-_PORTS = {"imap": 143, "imaps": 993, "pop3": 110, "pop3s": 995, "submission": 587,
-          "submissions": 465}
+_DEFAULT_PORTS = {"imap": 143, "imaps": 993, "pop3": 110, "pop3s": 995, "submission": 587,
+                  "submissions": 465}
 """The default ports, which Dovecot 2.4 does not print."""
 
 
@@ -119,11 +120,11 @@ class Settings:
         listens = []
         protocols = self.protocols()
         for service in self.all.below("service"):
-            protocol = _LOGINS.get(service.name, "")
+            protocol = _PROTOCOL_BY_SERVICE.get(service.name, "")
             if protocol not in protocols:
                 continue
             for listener in service.below("inet_listener"):
-                port = int(listener["port"] or _PORTS.get(listener.name, 0))
+                port = int(listener["port"] or _DEFAULT_PORTS.get(listener.name, 0))
                 tls = listener["ssl"] == "yes" or listener.name in ("imaps", "pop3s", "submissions")
                 if not port or tls and self.all["ssl"] == "no":
                     continue        # doveconf prints it, but Dovecot does not open it
@@ -166,7 +167,7 @@ class Settings:
                            server["key_password"])
                           for server in block.blocks if server.kind == "ssl_server")]:
                     pair = Certificate(file.lstrip("<"), key_file.lstrip("<"), password)
-                    # Without "<" the value may be the certificate itself.
+                    # In 2.3, a value without "<" may be the certificate itself. Keep only paths.
                     if pair.file.startswith("/") and pair.key.startswith("/"):
                         certificates.append(pair)
         return list(dict.fromkeys(certificates))
@@ -201,9 +202,11 @@ def _paths(service: Block, kind: str) -> list[str]:
 
 
 def _hosts(text: str) -> list[str]:
-    """Return the addresses in a list; ANY_ADDRESS for a host name, which only Dovecot resolves.
+    """Parse a list of listen addresses.
 
-    "::" counts only if it is the only address, because Dovecot skips it on a machine without IPv6.
+    A host name becomes ANY_ADDRESS, because only Dovecot knows what it has resolved the name to.
+    "::" is left out unless it is the only address, because Dovecot skips it on a machine without
+    IPv6.
     """
     hosts = [host if host in ("*", "localhost") else canonical(host) or ANY_ADDRESS
              for host in text.replace(",", " ").split()]

@@ -27,9 +27,12 @@ from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import SYSTEMD, Group, Service
 
-KNOWN_DIRECTORY = "/run/mailha/dovecot-users"
-"""Contains one file for each resource, listing a few users found at startup for the monitor."""
-KNOWN = 5
+SAVED_USERS_DIRECTORY = "/run/mailha/dovecot-users"
+"""Contains one file for each resource, with a few users whom the start action has found.
+
+The monitor looks these users up again.
+"""
+MAX_SAVED_USERS = 5
 
 USER_TIMEOUT = 10.0
 """Timeout for one query of the user database, which may be on a remote server, in seconds."""
@@ -80,7 +83,7 @@ class Dovecot(MailServer):
         """Make sure that each socket's directory exists, because Dovecot exits otherwise.
 
         Most sockets are in Postfix's queue directory, which Postfix does not create until it is
-        first started.
+        first started. So 'postfix check' is run to create it.
         """
         machine = self.machine
         directories = {os.path.dirname(path) for path in self._validation.settings.unix_listeners()}
@@ -105,7 +108,7 @@ class Dovecot(MailServer):
         """
         super().check_ready(service, timeout)
         try:
-            self._users = self._find_users(_socket_of(service))
+            self._users = self._find_users(_userdb_socket(service))
         except errors.NotAllowedHere:
             self._stop_now(service)
             raise
@@ -121,7 +124,8 @@ class Dovecot(MailServer):
         Raises userdb.UserdbUnavailable, or errors.NotAllowedHere if LMTP rejects all listed users.
         """
         machine, timeout = self.machine, min(USER_TIMEOUT, max(1.0, self.call.time_left() / 4))
-        # If the user file is missing, the first reply is still "not found", so it is discarded.
+        # If the user file is missing, Dovecot answers the first lookup with "not found" instead of
+        # an error. So begin with a lookup whose result is not used.
         userdb.find(machine, socket, userdb.UNKNOWN_USER, timeout)
         try:
             names = userdb.names(machine, socket, timeout)
@@ -168,22 +172,22 @@ class Dovecot(MailServer):
             raise
         records.write(self.machine, group._replace(
             mount_points=[*dict.fromkeys([*group.mount_points, *mount_points])]))
-        self.machine.files.make_directory(KNOWN_DIRECTORY)
+        self.machine.files.make_directory(SAVED_USERS_DIRECTORY)
         self.machine.files.write_atomic(
-            resource_path(KNOWN_DIRECTORY, self.call.resource),
-            "".join(f"{name}\n" for name in [*self._users][:KNOWN]).encode())
+            resource_path(SAVED_USERS_DIRECTORY, self.call.resource),
+            "".join(f"{name}\n" for name in [*self._users][:MAX_SAVED_USERS]).encode())
 
     # monitor
 
     def check_responses(self, group: Group, states: list[Health]) -> None:
         """Read the banners, and look up users.
 
-        Dovecot still sends banners when its user database is unavailable. The cause is then a
-        separate server or an edited file, so restarting Dovecot would not help, and would end all
-        sessions.
+        Dovecot still sends banners when its user database is unavailable. That is only reported as
+        "degraded": the cause is a separate server or an edited file, so restarting Dovecot would
+        not help, and would end all sessions.
         """
         super().check_responses(group, states)
-        socket = _socket_of(group.services[0])
+        socket = _userdb_socket(group.services[0])
         if not socket:
             return          # no start was recorded
         timeout = max(1.0, self.call.time_left() / 4)
@@ -204,16 +208,16 @@ class Dovecot(MailServer):
         """Return the users that the start action saved."""
         try:
             return self.machine.files.read(
-                resource_path(KNOWN_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
+                resource_path(SAVED_USERS_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
         except OSError:
             return []
 
     def clean_up(self, group: Group) -> None:
         """Remove the file with the saved users."""
-        self.machine.files.remove(resource_path(KNOWN_DIRECTORY, self.call.resource))
+        self.machine.files.remove(resource_path(SAVED_USERS_DIRECTORY, self.call.resource))
 
 
-def _socket_of(service: Service) -> str:
+def _userdb_socket(service: Service) -> str:
     """Return the socket of the user database; "" if it is unknown."""
     return next((endpoint.host
                  for endpoint in service.extra_banners if endpoint.protocol == "connect"), "")
@@ -222,8 +226,9 @@ def _socket_of(service: Service) -> str:
 def disk_of(configuration: Cib, resource: str) -> str:
     """Return the mount point of the mail disk; "" if the cluster mounts none.
 
-    The mail disk is the first Filesystem resource that starts before Dovecot on its node. The exact
-    mail directory may be known only to the user database, which cannot be queried before the start.
+    The mail disk is taken to be the first Filesystem resource that starts before Dovecot on its
+    node. The mail directory cannot be used to find the disk, because it may be known only to the
+    user database, which cannot be queried before the start.
     """
     colocated = on_same_node(configuration, resource)
     return next((disk.value("directory").rstrip("/") for disk in filesystems(configuration)

@@ -17,11 +17,11 @@ from mailha.node.paths import access_in_child
 from mailha.products.dovecot import userdb
 from mailha.products.dovecot.doveconf import Settings
 
-_PATHS = ("mail_path", "mail_inbox_path", "mail_index_path", "mail_index_private_path",
-          "mail_control_path", "mail_alt_path", "mail_ext_attachment_path")
+_PATH_SETTINGS = ("mail_path", "mail_inbox_path", "mail_index_path", "mail_index_private_path",
+                  "mail_control_path", "mail_alt_path", "mail_ext_attachment_path")
 """The mail path settings in Dovecot 2.4."""
 
-_LOCATIONS = ("mail_location", "location")
+_LOCATION_SETTINGS = ("mail_location", "location")
 """The corresponding settings in 2.3, with values such as "maildir:~/Maildir:INDEX=/srv/index/%u".
 "location" is a namespace setting.
 """
@@ -39,7 +39,7 @@ _NAMED_HOME = re.compile(r"(?:^|\s)home=(/\S*)")
 
 def of_settings(settings: Settings, home: str = "") -> list[str]:
     """Return the directories in the settings, including those below `home` if it is given."""
-    return _absolute(_configured(settings), home)
+    return _absolute_prefixes(_configured_paths(settings), home)
 
 
 def of_user(settings: Settings, user: Mapping[str, str]) -> list[str]:
@@ -47,12 +47,13 @@ def of_user(settings: Settings, user: Mapping[str, str]) -> list[str]:
 
     user: the user's fields from the user database.
     """
-    home = user.get("home") or _literal(settings.all["mail_home"])
+    home = user.get("home") or _literal_prefix(settings.all["mail_home"])
     # The database may override the location for some users.
-    user_paths = [*_of_location(user.get("mail", "")), *(user.get(key, "") for key in _PATHS)]
-    # Without a setting, Dovecot 2.3 detects the location automatically.
-    return (_absolute([*user_paths, *_configured(settings)], home)
-            or _absolute(["~/Maildir", "~/mail"], home))
+    user_paths = [*_paths_in_location(user.get("mail", "")),
+                  *(user.get(key, "") for key in _PATH_SETTINGS)]
+    # If no setting names a location, Dovecot 2.3 looks for ~/Maildir and ~/mail.
+    return (_absolute_prefixes([*user_paths, *_configured_paths(settings)], home)
+            or _absolute_prefixes(["~/Maildir", "~/mail"], home))
 
 
 def mailboxes(settings: Settings, users: Iterable[Mapping[str, str]]) -> list[str]:
@@ -93,19 +94,19 @@ def resolve_paths(machine: Machine, paths: Iterable[str], timeout: float) -> lis
     return [ResolvedPath(path, line[1:], line[0] == "+") for path, line in zip(unique, lines)]
 
 
-def _configured(settings: Settings) -> list[str]:
+def _configured_paths(settings: Settings) -> list[str]:
     """Return the mail paths in the settings, with their variables."""
-    paths = [path for key in _PATHS for path in settings.all.every(key)]
-    for key in _LOCATIONS:
+    paths = [path for key in _PATH_SETTINGS for path in settings.all.every(key)]
+    for key in _LOCATION_SETTINGS:
         for value in settings.all.every(key):
-            paths += _of_location(value)
+            paths += _paths_in_location(value)
     return [*paths, *settings.all.every("mail_attachment_dir")]
 
 
 def homes(settings: Settings) -> list[str]:
     """Return the parents of the home directories that the userdb settings define.
 
-    The settings do not reveal them if home directories are stored per user, or in SQL or LDAP.
+    Home directories that are stored per user, or in SQL or LDAP, are not found this way.
     """
     paths = []
     for block in settings.all.below("userdb"):
@@ -115,10 +116,10 @@ def homes(settings: Settings) -> list[str]:
             # "home:default" applies if the database has no value.
             paths += [value for key, value in fields.settings.items()
                       if key.partition(":")[0] == "home"]
-    return _absolute(paths, "")
+    return _absolute_prefixes(paths, "")
 
 
-def _of_location(value: str) -> Iterator[str]:
+def _paths_in_location(value: str) -> Iterator[str]:
     """Yield the paths in a location such as "maildir:~/Maildir:INDEX=/srv/index"."""
     for part in value.split(":")[1:]:
         name, equals, path = part.partition("=")
@@ -128,13 +129,14 @@ def _of_location(value: str) -> Iterator[str]:
             yield path
 
 
-def _absolute(paths: Iterable[str], home: str) -> list[str]:
+def _absolute_prefixes(paths: Iterable[str], home: str) -> list[str]:
     """Return the literal part of each absolute path, with home expanded, without duplicates."""
-    literal = [_literal(_HOME.sub(lambda match: home, path) if home else path) for path in paths]
+    literal = [_literal_prefix(_HOME.sub(lambda match: home, path) if home else path)
+               for path in paths]
     return [path for path in dict.fromkeys(literal) if path.startswith("/") and path != "/"]
 
 
-def _literal(path: str) -> str:
+def _literal_prefix(path: str) -> str:
     """Return the components of a path before the first one with a variable."""
     if "%" not in path:
         return path.rstrip("/")

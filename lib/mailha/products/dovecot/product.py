@@ -22,7 +22,7 @@ from mailha.products.product import Accounts, ManagedResource, Product
 TIMEOUT = 10.0
 """Timeout for doveconf, in seconds."""
 
-LOCAL = ("localhost", "127.0.0.1", "::1")
+LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 
 class DovecotProduct(Product):
@@ -55,8 +55,9 @@ class DovecotProduct(Product):
         for path in settings.sql_files():
             text = machine.files.read(path).decode("utf-8", "replace")
             if re.search(r"^\s*driver\s*=\s*mysql", text, re.MULTILINE):
-                hosts += re.findall(r"\bhost=(\S+)", text) or [LOCAL[0]]
-        return [MARIADB] if any(host in LOCAL or host.startswith("/") for host in hosts) else []
+                hosts += re.findall(r"\bhost=(\S+)", text) or [LOCAL_HOSTS[0]]
+        return [MARIADB] if any(host in LOCAL_HOSTS or host.startswith("/")
+                                for host in hosts) else []
 
 
 def _settings(machine: Machine, timeout: float) -> Settings:

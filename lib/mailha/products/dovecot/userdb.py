@@ -15,8 +15,9 @@ SOCKET = "auth-userdb"
 """The name of the socket in Dovecot's base_dir."""
 
 SERVICE = "service=lmtp"
-"""Queries name the service because settings can differ by protocol, as auth_username_format does
-in Debian 13.
+"""The service that each query names, so that Dovecot applies the same settings as for LMTP.
+
+Settings can differ by protocol, as auth_username_format does in Debian 13.
 """
 
 UNKNOWN_USER = "no-such-user"
@@ -25,7 +26,10 @@ SYSTEM_USER_FIELD = "system_groups_user"
 """A field that only system users have."""
 
 MAX_LINES = 20
-"""Maximum number of lines to read from a user list. Most users have the same settings."""
+"""Maximum number of lines to read from a user list.
+
+A sample is enough, because most users have the same settings.
+"""
 
 
 class UserdbUnavailable(errors.Failed):

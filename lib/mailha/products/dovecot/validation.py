@@ -27,14 +27,14 @@ from mailha.services.validation import Validation
 SYSTEM_DISKS = ("/", "/var")
 """The mount points of a node's system disks."""
 
-OPENSSL = 5.0
+OPENSSL_TIMEOUT = 5.0
 """Timeout for openssl, in seconds. It normally takes 0.01 s."""
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the problems that would make a start fail on this node, the most serious first.
 
-    Only root can read the settings.
+    Nothing is checked for a user other than root, because only root can read the settings.
     """
     if os.geteuid():
         return
@@ -106,7 +106,7 @@ class DovecotValidation(Validation):
                 (pair.key, ["pkey", "-pubout", "-passin", "stdin"]):
             try:
                 keys.append(self._machine.children.run(
-                    ["openssl", *command, "-in", path], timeout=OPENSSL,
+                    ["openssl", *command, "-in", path], timeout=OPENSSL_TIMEOUT,
                     stdin=f"{pair.password}\n".encode()).stdout)
             except ChildFailed as error:
                 if error.exit_code is None:
@@ -129,9 +129,9 @@ def mounted(call: Call, machine: Machine, directories: Iterable[str],
             mailboxes: Iterable[str] = ()) -> list[str]:
     """Return the mount points of the disks that hold these mail directories.
 
-    A directory that does not exist is ignored, because system accounts are users without mail. But
-    if none of the directories exists, the mail disk may be unmounted, so their nearest existing
-    parents are checked.
+    A directory that does not exist is normally ignored, because system accounts count as users but
+    have no mail. But if none of the directories exists, the mail disk may be unmounted. In that
+    case, the nearest existing parent of each directory is checked.
 
     mailboxes: directories that the first delivery will create. Their nearest existing parents are
         always checked.
