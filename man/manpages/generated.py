@@ -10,7 +10,7 @@ from manpages import roff
 from mailha.agent import loading
 from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
-from mailha.fencing.metadata import form
+from mailha.fencing.metadata import option_syntax
 
 Declared = Union[Agent, FenceAgent]
 
@@ -73,7 +73,7 @@ def _option(option: FenceOption) -> List[str]:
                            else option.short + ".")
     if remarks:
         body += roff.paragraphs(_sentence(remarks))
-    return roff.item(f"{roff.bold(option.name)} ({roff.escape(form(option))})", body)
+    return roff.item(f"{roff.bold(option.name)} ({roff.escape(option_syntax(option))})", body)
 
 
 def actions(agent: Agent) -> List[str]:

@@ -33,8 +33,8 @@ from mailha.fencing import deadline, fence_ipmi, run, transition
 from mailha.fencing.declaration import FenceAgent
 from mailha.fencing.failures import PowerCommandRefused
 deadline.ACTION_TIMEOUT = deadline.READ_TIMEOUT = {seconds}
-deadline.RESERVE = 0.1
-transition.SPACING = 0.05
+deadline.RESERVED_TIME = 0.1
+transition.OFF_READING_INTERVAL = 0.05
 {more}
 class Session:
     def is_on(self): return False

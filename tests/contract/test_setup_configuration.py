@@ -70,7 +70,7 @@ def loaded(machine, server, mirror):
 
 
 def read_back(cib, listed):
-    return model.of_configuration(cib_model.parse(ElementTree.tostring(
+    return model.site_from_configuration(cib_model.parse(ElementTree.tostring(
         ElementTree.fromstring(cib).find("configuration"))), listed)
 
 
@@ -180,7 +180,7 @@ def converted(machine, server):
     cib = running(machine, load(machine, "crm", f"data/earlier-{server}",
                                 over=clusterplan.empty_cib(machine)).cib)
     site = read_back(cib, Contents(server, server))
-    return site, patched(machine, cib, render.conversion(site, old=OF_OLD))
+    return site, patched(machine, cib, render.conversion_patch(site, old=OF_OLD))
 
 
 EARLIER = pytest.mark.parametrize("server", ["cyrus", "dovecot"])

@@ -101,7 +101,7 @@ def test_unreachable_peer_does_not_block_other_peers(nodes: Nodes, monkeypatch: 
 
 def test_monitor_recovers_as_soon_as_the_peer_is_back(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica, "RETRY", 3600.0)       # as after many attempts
+    monkeypatch.setattr(replica, "FIRST_RETRY_DELAY", 3600.0)       # as after many attempts
     for name in ("RETRY_WAIT", "CONNECT_WAIT"):
         monkeypatch.setattr(reporting, name, 30.0)      # this machine may be busy
     nodes.reachable = False
@@ -196,7 +196,8 @@ def test_nothing_is_sent_to_release_0_1_0(nodes: Nodes, monkeypatch: pytest.Monk
 
 def set_reply(monkeypatch: pytest.MonkeyPatch, reply: object) -> None:
     """Make the peer send the same reply to every request."""
-    line = protocol.ANSWER + base64.b64encode(zlib.compress(json.dumps(reply).encode())).decode()
+    line = protocol.REPLY_PREFIX + base64.b64encode(
+        zlib.compress(json.dumps(reply).encode())).decode()
     monkeypatch.setattr(link, "command", lambda peer, shared="": [
         "/bin/sh", "-c", f"echo '{line}' >&2", "ssh"])
 

@@ -124,7 +124,7 @@ def test_monitor_detects_threads_without_database(node: Machine, dead: int) -> N
 
 def test_settings_that_lose_mail_are_found(node: Machine) -> None:
     settings = """
-        settings = durability.running(machine, "/run/mysqld/mysqld.sock", 30.0)
+        settings = durability.query_running_settings(machine, "/run/mysqld/mysqld.sock", 30.0)
         dangers = durability.find_dangers(machine, settings, [])
         report([danger.setting for danger in dangers])
         """

@@ -82,7 +82,8 @@ def replicate(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYT
         return receiving.apply(target.machine, request)
     with tempfile.TemporaryDirectory(dir=target.root) as staging:
         names = b"".join(b"." + os.fsencode(path) + b"\0" for path in request.entries)
-        subprocess.run(["rsync", *link.OPTIONS, *link.LISTED, f"{source.root}/", staging],
+        subprocess.run(["rsync", *link.OPTIONS, *link.FILE_LIST_OPTIONS, f"{source.root}/",
+                        staging],
                        input=names, check=True)
         return receiving.apply(target.machine, request, staging)
 

@@ -97,7 +97,7 @@ def test_flapping_monitor_sends_one_alert_an_hour(report):
     assert [report(event, after=20.0) for event in (MONITORED, degraded) * 50] == [[]] * 100
     assert len(report(degraded, recipient="other@example.com")) == 1
     assert len(report({**degraded, "rsc": "cyrus_guard"})) == 1
-    assert len(report(degraded, after=events.QUIET)) == 1
+    assert len(report(degraded, after=events.REPEAT_INTERVAL)) == 1
 
 
 def test_failed_alert_is_sent_the_next_time(report):

@@ -143,14 +143,14 @@ def test_stop_is_refused_if_a_disk_starts_after_the_server(on_bob):
 
 
 @pytest.mark.parametrize("pause, words", [
-    (operation.RENEW, ""), (operation.LEASE, "did not stay stopped")])
+    (operation.BAN_RENEWAL_INTERVAL, ""), (operation.BAN_DURATION, "did not stay stopped")])
 def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, words):
     machine = FakeMachine()
     for program in ("systemctl", operation.CIBADMIN):
         machine.children.answer([program])
 
     def slow_stop(machine, timeout):
-        if machine.clock.monotonic() - begin > 2 * operation.LEASE:
+        if machine.clock.monotonic() - begin > 2 * operation.BAN_DURATION:
             return status(active="")
         machine.clock.sleep(pause)
         return status()
@@ -165,7 +165,8 @@ def test_ban_is_renewed_and_its_expiry_fails_the_backup(monkeypatch, pause, word
     else:
         running._stop_services()
         last = [ran.argv for ran in machine.children.ran if "--modify" in ran.argv][-1]
-        assert last[-1] > backup.ban_end(machine.clock.wall() + operation.LEASE - operation.RENEW)
+        assert last[-1] > backup.ban_end(machine.clock.wall()
+                                         + operation.BAN_DURATION - operation.BAN_RENEWAL_INTERVAL)
 
 
 def test_backup_fails_if_the_disk_moves_during_the_program(tmp_path, monkeypatch):

@@ -24,7 +24,7 @@ from mailha.services.service import Listening, Service
 @given(st.binary(max_size=400))
 def test_bm_ini_parser_accepts_any_bytes(content: bytes) -> None:
     for key, value in configuration.parse(content).addresses():
-        assert key in configuration.ADDRESSES and value
+        assert key in configuration.ADDRESS_KEYS and value
 
 
 @given(host=st.text("abcdef0123456789.-:", min_size=1, max_size=30),

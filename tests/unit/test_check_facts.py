@@ -36,9 +36,9 @@ def dns(monkeypatch):
 def rejecting_lists(client="", sites="", action="enforce"):
     node = FakeMachine()
     node.files.put(settings.MAIN_CF, b"")
-    node.children.answer(block_lists.SETTINGS,
+    node.children.answer(block_lists.READ_SETTINGS,
                          stdout=MAIN_CF.format(client, sites, action).encode())
-    return block_lists.rejecting_all(node)
+    return block_lists.find_lists_rejecting_all(node)
 
 
 def test_block_list_that_lists_every_sender_is_reported(dns):
@@ -74,7 +74,7 @@ def test_customer_key_is_not_reported(dns):
 
 
 def test_node_without_postfix_queries_no_list():
-    assert block_lists.rejecting_all(FakeMachine()) == []
+    assert block_lists.find_lists_rejecting_all(FakeMachine()) == []
 
 
 @pytest.mark.parametrize("file, line", [

@@ -143,7 +143,7 @@ def witnessed(node):  # noqa: F811
 
 
 def vote(machine, name):
-    machine.children.answer(watchdog.VOTES, stdout=votes(name).encode())
+    machine.children.answer(watchdog.VOTES_COMMAND, stdout=votes(name).encode())
 
 
 def test_a_node_reports_softdog_and_the_timeouts_on_its_disk(witnessed):

@@ -139,7 +139,7 @@ def test_wrong_resource_error_lists_the_valid_names(name: str, words: "list[str]
     assert result.err.count("\n") == 1
     if not name.startswith("-"):
         assert all(word in result.err for word in words), result.err
-    assert not machine.files.names(release.DIRECTORY)
+    assert not machine.files.names(release.APPROVAL_DIRECTORY)
 
 
 def test_cluster_without_a_mail_server_is_reported() -> None:
@@ -156,11 +156,11 @@ def test_invalid_resource_parameter_is_reported() -> None:
 def test_approval_is_stored_under_the_instance_name() -> None:
     anonymous = node(f'<clone id="c">{kopano("mail")}</clone>')
     assert call(anonymous, "accept-version", "mail:1").code == 0
-    assert anonymous.files.names(release.DIRECTORY) == ["mail"]
+    assert anonymous.files.names(release.APPROVAL_DIRECTORY) == ["mail"]
     unique = node(f'<clone id="c"><meta_attributes id="m"><nvpair id="n" name="globally-unique" '
                   f'value="true"/></meta_attributes>{kopano("mail")}</clone>')
     result = call(unique, "accept-version", "mail:1")
-    assert result.code == 0 and unique.files.names(release.DIRECTORY) == ["mail:1"]
+    assert result.code == 0 and unique.files.names(release.APPROVAL_DIRECTORY) == ["mail:1"]
     assert "crm_resource --cleanup -r mail\n" in result.out
 
 
@@ -233,11 +233,11 @@ def test_approval_of_a_deleted_resource_can_be_withdrawn() -> None:
 
 def test_damaged_approval_fails_show_and_can_be_withdrawn() -> None:
     machine = node(kopano("mail"))
-    machine.files.put(f"{release.DIRECTORY}/mail", b"garbage")
+    machine.files.put(f"{release.APPROVAL_DIRECTORY}/mail", b"garbage")
     result = call(machine, "accept-version", "--show", "mail")
     assert result.code == 1 and "does not contain exactly one accepted version" in result.err
     assert call(machine, "accept-version", "--withdraw", "mail").code == 0
-    assert machine.files.names(release.DIRECTORY) == []
+    assert machine.files.names(release.APPROVAL_DIRECTORY) == []
 
 
 @pytest.mark.parametrize("option", ["--show", "--withdraw"])

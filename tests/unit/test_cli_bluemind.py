@@ -109,7 +109,7 @@ def test_older_version_is_accepted_only_for_restored_data(data: Path) -> None:
     machine = node(bluemind(data_dir=str(data), require_mount="false"), version="4.8.9-1")
     result = call(machine, "accept-version", "mail")
     assert result.code == 1 and "accept-version --restored mail" in result.err
-    assert not machine.files.names(release.DIRECTORY)
+    assert not machine.files.names(release.APPROVAL_DIRECTORY)
     result = call(machine, "accept-version", "--restored", "mail")
     assert result.code == 0 and "4.8.9-1 may open" in result.out and "4.9.2-1" in result.out
     assert machine.call(release.restored, "mail") is True

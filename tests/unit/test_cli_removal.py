@@ -21,7 +21,7 @@ def test_no_output_if_mailha_is_not_in_use() -> None:
     assert (result.code, result.out, result.err) == (0, "", "")
 
 
-@pytest.mark.parametrize("directory", removal.RECORDS)
+@pytest.mark.parametrize("directory", removal.STATE_DIRECTORIES)
 def test_running_resource_blocks_removal(directory: str) -> None:
     machine = node()
     machine.files.put(f"{directory}/mail", b"")

@@ -36,7 +36,7 @@ def test_invalid_cib_is_refused_with_a_reason(data: bytes, word: str) -> None:
 
 def test_oversized_configuration_is_refused() -> None:
     machine = FakeMachine()
-    Pacemaker(machine, SMALL + b" " * cib.LARGEST)
+    Pacemaker(machine, SMALL + b" " * cib.MAX_SIZE)
     with pytest.raises(cib.CibUnreadable, match="bytes or larger"):
         machine.call(cib.read, 1.0)
 
@@ -94,4 +94,4 @@ def test_every_configuration_gets_a_verdict(trees: object) -> None:
     verdict = machine.call(stonith.check_fencing, parsed, "alice", "b", 9.0)
     assert {"alice", "bob"} <= set(verdict.nodes)
     assert bool(verdict.reason) == bool(verdict.remedy)
-    machine.call(disks.conflict, parsed, "b")
+    machine.call(disks.find_duplicate_mount, parsed, "b")

@@ -97,7 +97,7 @@ def test_failed_fencing_blocks_writes_for_two_minutes(cluster, peers):
     """A running peer would have fenced this node by then."""
     cluster.bob = LOST
     assert drbd_handler.fence(cluster.machine, "mail", peers) == drbd_handler.GONE
-    assert drbd_handler.FENCING <= cluster.machine.clock.slept < drbd_handler.FENCING + 5
+    assert 0 <= cluster.machine.clock.slept - drbd_handler.FENCING_TIMEOUT < 5
     assert "alice" in cluster.constraints
 
 

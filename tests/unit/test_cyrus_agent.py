@@ -65,7 +65,7 @@ def test_unit_sets_no_slice_so_its_cgroup_is_predictable() -> None:
 
 def test_version_is_recorded_with_the_data(node: Node) -> None:
     node.started()
-    record = Path(node.one.root, release.NAME).read_text()
+    record = Path(node.one.root, release.RECORD_FILE_NAME).read_text()
     assert f"software cyrus\nversion {VERSION}\nnode alice\n" in record
 
 
@@ -276,7 +276,7 @@ def test_old_cyrus_reports_its_version_through_master(node: Node) -> None:
     node.machine.children.answer([f"{BIN}/cyr_info"], code=64)
     node.machine.children.answer([MASTER, "-V"], stdout=b"cyrus-imapd 3.0.18\n")
     assert node.start().code == 0
-    assert "version 3.0.18\n" in Path(node.one.root, release.NAME).read_text()
+    assert "version 3.0.18\n" in Path(node.one.root, release.RECORD_FILE_NAME).read_text()
 
 
 def test_instance_may_have_an_address_of_each_ip_version(node: Node) -> None:
@@ -601,7 +601,7 @@ def test_processes_of_the_buddy_do_not_count_for_maxchild(node: Node) -> None:
 
 def test_service_without_maxchild_is_never_full() -> None:
     text = b'SERVICES {\n  imap cmd="imapd" listen="192.0.2.11:143"\n}\n'
-    places = cyrusconf.places(cyrusconf.parse(text, "x")[0], {})
+    places = cyrusconf.parse_listeners(cyrusconf.parse(text, "x")[0], {})
     assert monitor.full_services(places, ["imapd"] * 5000) == []
 
 
@@ -659,7 +659,7 @@ def test_data_directory_on_separate_disk_is_found(node: Node) -> None:
     node.machine.unmount(node.one.root)
     node.machine.mount(node.one.root + "/data", "ext4", "/dev/server1")
     assert node.start().code == 0
-    assert Path(node.one.root, "data", release.NAME).exists()
+    assert Path(node.one.root, "data", release.RECORD_FILE_NAME).exists()
 
 
 def test_instance_may_be_named_by_its_two_files(node: Node) -> None:
@@ -669,7 +669,7 @@ def test_instance_may_be_named_by_its_two_files(node: Node) -> None:
     node.machine.mount(node.one.root + "/data/sieve", "ext4", "/dev/server1")
     answer = node.start(instance_root="", imapd_conf=node.one.imapd, cyrus_conf=node.one.conf)
     assert answer.code == 0, answer
-    assert Path(node.one.root, "data/conf", release.NAME).exists()
+    assert Path(node.one.root, "data/conf", release.RECORD_FILE_NAME).exists()
 
 
 def test_partition_on_the_root_file_system_is_refused(node: Node, tmp_path: Path) -> None:

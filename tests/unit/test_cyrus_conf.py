@@ -57,7 +57,7 @@ def refusal(text: "str | bytes") -> str:
 def findings(text: str, *, address: str = ADDRESS, configuration: str = IMAPD) -> List[str]:
     """Return the findings that would refuse a start with this cyrus.conf."""
     entries, _ = parse(text)
-    places = cyrusconf.places(entries, PORTS)
+    places = cyrusconf.parse_listeners(entries, PORTS)
     return [str(finding) for finding in conflicts.findings(
         entries, places, path=PATH, configuration=configuration, address=address)]
 
@@ -86,7 +86,7 @@ def test_entries_are_read_with_section_line_and_arguments() -> None:
 
 
 def test_protocol_and_endpoint_of_each_service() -> None:
-    places = cyrusconf.places(parse(SERVER)[0], PORTS)
+    places = cyrusconf.parse_listeners(parse(SERVER)[0], PORTS)
     assert [(place.speaks, place.host, place.port, place.path) for place in places] == [
         ("imap", ADDRESS, 143, ""), ("tls", ADDRESS, 993, ""), ("pop3", ADDRESS, 110, ""),
         ("lmtp", ADDRESS, 24, ""), ("sieve", ADDRESS, 4190, ""),
@@ -186,7 +186,7 @@ def test_service_behind_haproxy_has_no_banner_check() -> None:
         imap cmd="imapd -H" listen="192.0.2.11:143"
         lmtp cmd="lmtpd -U 30" listen="192.0.2.11:24"
     }""")
-    assert [place.speaks for place in cyrusconf.places(entries, {})] == ["cyrus", "lmtp"]
+    assert [place.speaks for place in cyrusconf.parse_listeners(entries, {})] == ["cyrus", "lmtp"]
 
 
 def test_byte_order_mark_before_a_comment_is_accepted() -> None:
@@ -262,7 +262,7 @@ def test_quoted_values_are_preserved(arguments: Dict[str, str], name: str, blank
 def test_any_bytes_are_read_or_refused_in_one_line(content: bytes) -> None:
     try:
         entries, warnings = parse(content)
-        places = cyrusconf.places(entries, PORTS)
+        places = cyrusconf.parse_listeners(entries, PORTS)
         problems: Sequence[object] = list(conflicts.findings(
             entries, places, path=PATH, configuration=IMAPD, address=ADDRESS))
     except ConfigurationUnusable as error:
@@ -303,45 +303,47 @@ def claimed(number: int, more: str = "", *, unix: str = "") -> List[conflicts.Pa
             f"sievedir: {root}/data/sieve\n{more}").encode()
     configuration = imapd.read(lambda path: text, f"{root}/etc/imapd.conf")
     entries, _ = parse(f'SERVICES {{\n l cmd="lmtpd" listen="{unix or root}/lmtp"\n}}\n')
-    return conflicts.claims(configuration, cyrusconf.places(entries, PORTS))
+    return conflicts.claims(configuration, cyrusconf.parse_listeners(entries, PORTS))
 
 
 def test_two_instances_in_their_own_trees_share_nothing() -> None:
-    assert conflicts.conflict(claimed(1), claimed(2), "server2") is None
-    assert conflicts.outside(claimed(1), "/srv/server1") == []
+    assert conflicts.find_shared_path(claimed(1), claimed(2), "server2") is None
+    assert conflicts.claims_outside(claimed(1), "/srv/server1") == []
 
 
 @pytest.mark.parametrize("more, words", [
     ("proc_path: /run/cyrus/proc\n", "proc_path"), ("lmtpsocket: /run/cyrus/lmtp\n", "lmtpsocket"),
     ("partition-x: /srv/mail\n", "partition-x"), ("mboxlist_db_path: /srv/m.db\n", "mboxlist")])
 def test_shared_path_is_reported_with_both_lines(more: str, words: str) -> None:
-    conflict = conflicts.conflict(claimed(1, more), claimed(2, more), "server2")
+    conflict = conflicts.find_shared_path(claimed(1, more), claimed(2, more), "server2")
     assert conflict is not None and conflict.code == 5
     assert f"/srv/server1/etc/imapd.conf line 4: {words}" in str(conflict)
     assert "'server2' (/srv/server2/etc/imapd.conf line 4" in str(conflict)
 
 
 def test_path_inside_the_other_instances_path_conflicts() -> None:
-    conflict = conflicts.conflict(claimed(1), claimed(2, "partition-x: /srv/server1/data/conf/x\n"),
-                                  "b")
+    conflict = conflicts.find_shared_path(claimed(1), claimed(2, "partition-x: "
+                                                                 "/srv/server1/data/conf/x\n"),
+                                          "b")
     assert conflict is not None and "/srv/server1/data/conf/x" in str(conflict)
 
 
 def test_shared_socket_is_reported() -> None:
-    conflict = conflicts.conflict(claimed(1, unix="/run"), claimed(2, unix="/run"), "server2")
+    conflict = conflicts.find_shared_path(claimed(1, unix="/run"), claimed(2, unix="/run"),
+                                          "server2")
     assert conflict is not None and f"{PATH} line 2: l" in str(conflict)
 
 
 def test_temp_path_may_be_shared() -> None:
     more = "temp_path: /var/tmp\n"
-    assert conflicts.conflict(claimed(1, more), claimed(2, more), "server2") is None
+    assert conflicts.find_shared_path(claimed(1, more), claimed(2, more), "server2") is None
 
 
 def test_paths_with_a_common_prefix_do_not_conflict() -> None:
     mine, theirs = [conflicts.PathClaim("/srv/a", "x")], [conflicts.PathClaim("/srv/ab", "y")]
-    assert conflicts.conflict(mine, theirs, "server2") is None
+    assert conflicts.find_shared_path(mine, theirs, "server2") is None
 
 
 def test_path_outside_of_the_tree_is_found() -> None:
-    claims = conflicts.outside(claimed(1, "proc_path: /run/server1/proc\n"), "/srv/server1")
+    claims = conflicts.claims_outside(claimed(1, "proc_path: /run/server1/proc\n"), "/srv/server1")
     assert [claim.path for claim in claims] == ["/run/server1/proc"]

@@ -29,7 +29,7 @@ def findings(imapd_conf: str, cyrus_conf: str, root: str, address: str) -> List[
     """Return the findings and warnings of a start with these files."""
     entries, warnings = cyrusconf.parse(cyrus_conf.encode(), f"{root}/etc/cyrus.conf")
     problems = [str(finding) for finding in conflicts.findings(
-        entries, cyrusconf.places(entries, PORTS), path=f"{root}/etc/cyrus.conf",
+        entries, cyrusconf.parse_listeners(entries, PORTS), path=f"{root}/etc/cyrus.conf",
         configuration=f"{root}/etc/imapd.conf", address=address)]
     configuration = imapd.read(lambda path: imapd_conf.encode(), f"{root}/etc/imapd.conf")
     return [*problems, *warnings, *configuration.warnings]
@@ -39,7 +39,7 @@ def claimed(imapd_conf: str, cyrus_conf: str) -> List[PathClaim]:
     """Return the paths that an instance with these files claims."""
     entries, _ = cyrusconf.parse(cyrus_conf.encode(), "cyrus.conf")
     configuration = imapd.read(lambda path: imapd_conf.encode(), "imapd.conf")
-    return conflicts.claims(configuration, cyrusconf.places(entries, PORTS))
+    return conflicts.claims(configuration, cyrusconf.parse_listeners(entries, PORTS))
 
 
 def test_example_files_pass_the_start_checks() -> None:
@@ -49,20 +49,20 @@ def test_example_files_pass_the_start_checks() -> None:
 
 def test_imap_pop3_lmtp_and_sieve_have_banner_checks() -> None:
     entries, _ = cyrusconf.parse(text("nodes/cyrus.conf").encode(), "cyrus.conf")
-    assert [place.speaks for place in cyrusconf.places(entries, PORTS)] == [
+    assert [place.speaks for place in cyrusconf.parse_listeners(entries, PORTS)] == [
         "imap", "tls", "pop3", "lmtp", "sieve", "lmtp"]
 
 
 def test_only_transient_paths_are_outside_the_tree() -> None:
     claims = claimed(text("nodes/imapd.conf"), text("nodes/cyrus.conf"))
-    assert [claim.path for claim in conflicts.outside(claims, ROOT)] == [
+    assert [claim.path for claim in conflicts.claims_outside(claims, ROOT)] == [
         "/run/cyrus-server1/proc", "/run/cyrus-server1/lock"]
 
 
 def test_second_instance_shares_nothing_with_the_first() -> None:
     files = [[text(f"nodes/{name}").replace("server1", server) for name in
               ("imapd.conf", "cyrus.conf")] for server in ("server1", "server2")]
-    assert conflicts.conflict(claimed(*files[0]), claimed(*files[1]), "server2") is None
+    assert conflicts.find_shared_path(claimed(*files[0]), claimed(*files[1]), "server2") is None
 
 
 @pytest.mark.parametrize("server", buddies.SERVERS, ids=lambda server: server.name)

@@ -36,7 +36,7 @@ def node(tmp_path, capfd, monkeypatch):
         place.mkdir(parents=True)
         (place / upgrade.HEADER).write_bytes(HEADER)
         write(place / index.NAME, 1, 1)
-    (tmp_path / "cyrus-server1" / release.NAME).write_bytes(release.Record(
+    (tmp_path / "cyrus-server1" / release.RECORD_FILE_NAME).write_bytes(release.Record(
         "cyrus", Version("3.2.6-Debian-3.2.6-2+deb11u2"), "bob", 1_700_000_000.0).content())
     node.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=OLD.encode())
     release.accept(node.machine, "server1", Version("3.6.1-Debian-3.6.1-4+deb12u5"))

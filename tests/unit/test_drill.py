@@ -195,8 +195,8 @@ def account(server, name="anna", password="secret", **more):
 
 
 def missing(server, accepted):
-    return probe_messages.missing(FakeMachine(), DrillMailbox(account(server)), accepted,
-                                  RefusalPrinter(FakeMachine().clock, print), 10)
+    return probe_messages.count_lost(FakeMachine(), DrillMailbox(account(server)), accepted,
+                                     RefusalPrinter(FakeMachine().clock, print), 10)
 
 
 def test_lost_messages_and_an_outage_are_detected(server, monkeypatch):
@@ -240,20 +240,21 @@ def test_first_address_that_reaches_the_mailbox_is_used(server, postfix):
     machine.children.answer(["postconf"], stdout=b"hash:/etc/domains\nold.example, town.example\n")
     candidates = machine.call(probe_messages.addresses, "anna")
     arrived = DrillMailbox(account(server))
-    chosen = machine.call(probe_messages.choose, arrived, candidates,
+    chosen = machine.call(probe_messages.choose_sender, arrived, candidates,
                           lambda senders: printed.extend(sender.refusal for sender in senders), 900)
     assert chosen.path.account.letters_to == "anna@town.example"
     assert printed[:2] == ["550 5.1.1 unknown", "451 4.7.1 Greylisted, come back later"]
     assert b"From: <anna@town.example>" in server[1].messages.pop()
     # A message that arrived and was then deleted does not count as lost.
     reasons = RefusalPrinter(machine.clock, print)
-    assert machine.call(probe_messages.missing, arrived, [chosen.accepted[0][0]], reasons, 10) == 0
+    assert machine.call(probe_messages.count_lost, arrived, [chosen.accepted[0][0]], reasons,
+                        10) == 0
 
 
 def test_refusal_is_reported_if_no_address_works(server, postfix):
     postfix["anna@town.example"] = ["554 5.7.1 Relay access denied"]
     with pytest.raises(errors.Failed, match="anna@town.example: 554 5.7.1 Relay access denied"):
-        FakeMachine().call(probe_messages.choose, DrillMailbox(account(server)),
+        FakeMachine().call(probe_messages.choose_sender, DrillMailbox(account(server)),
                            ["anna@town.example"],
                            print, 900)
 
@@ -264,7 +265,7 @@ def test_queued_message_counts_as_missing_with_its_reason(server):
 {"sender": "x@y.example", "recipients": [{"address": "a", "delay_reason": "another"}]}
 {"sender": "MAILER-DAEMON", "recipients": [{"address": "a", "delay_reason": "Permission denied"}]}
 """)
-    assert machine.call(probe_messages.missing, DrillMailbox(account(server)), ["smtp-1"],
+    assert machine.call(probe_messages.count_lost, DrillMailbox(account(server)), ["smtp-1"],
                         RefusalPrinter(machine.clock, printed.append), 40) == 1
     assert printed == ["Accepted messages are not in the mailbox yet: Permission denied"]
 

@@ -59,5 +59,5 @@ def test_failed_reset_is_reported_and_the_bmc_level_is_restored(monkeypatch):
     local, remote, last = [ran.argv[-1] for ran in machine.children.ran if ran.argv[0] == "sh"]
     assert "ExecStopPost=-/usr/sbin/stonith_admin --register-level bob --index 1" in local
     assert remote.index("SIGCONT") < remote.index("SIGSTOP") \
-        and machine.clock.slept < watchdog.RESET
+        and machine.clock.slept < watchdog.RESET_TIMEOUT
     assert last == f"systemctl stop {watchdog.UNIT}"

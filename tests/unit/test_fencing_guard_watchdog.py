@@ -30,7 +30,7 @@ class Bob:
         machine.files.read = lambda path, *more: b"%.2f 0" % self.clock.monotonic() \
             if path == "/proc/uptime" else read(path, *more)
         machine.files.put(absence.RECORD, b"")
-        answer(absence.MEMBERS, function=lambda ran: ChildResult(0, self._members("\n")))
+        answer(absence.MEMBERS_COMMAND, function=lambda ran: ChildResult(0, self._members("\n")))
         answer([devices.FENCER, "--output-as=xml", "--history", "bob", "--verbose"],
                function=lambda ran: ChildResult(0, f"<x>{self.fencings}</x>".encode()))
         answer([*pacemaker.NODE_STATES[:-1], "//node_state[@id='2']/lrm"],
@@ -88,7 +88,7 @@ def guard(monkeypatch, capfd):
     node.configure(options=properties(**OPTIONS))
     node.machine.files.put("/etc/corosync/corosync.conf", COROSYNC.encode())
     node.machine.files.put("/etc/default/sbd", SBD.to_text().encode())
-    node.machine.children.answer(watchdog.VOTES, stdout=PRESENT.encode())
+    node.machine.children.answer(watchdog.VOTES_COMMAND, stdout=PRESENT.encode())
     node.bob = Bob(node.machine)
     return node
 
@@ -114,7 +114,7 @@ STALL = "-20 leaves, -18 joins_again, 0 fenced"
     ("-99 heuristic_fails, -20 leaves, 0 fenced", 20)])
 def test_start_waits_only_if_peer_may_outlive_its_watchdog(guard, timeline, seconds):
     guard.bob.simulate(timeline)
-    answer = guard.start(timeout=watchdog.GUARD_START)
+    answer = guard.start(timeout=watchdog.GUARD_START_TIMEOUT)
     assert answer.code == 0 and seconds <= answer.seconds <= seconds + 0.5
 
 
@@ -153,7 +153,7 @@ def test_start_with_sbd_does_not_trust_an_earlier_answer(guard):
     ({"stonith-watchdog-timeout": "0", "fence-reaction": "stop"}, AWAY, "")])
 def test_monitor_only_warns_about_witness_and_settings(guard, changes, votes, reason):
     guard.configure(options=properties(**{**OPTIONS, **changes}))
-    guard.machine.children.answer(watchdog.VOTES, stdout=votes.encode())
+    guard.machine.children.answer(watchdog.VOTES_COMMAND, stdout=votes.encode())
     assert guard.start().code == 0
     answer = guard.monitor()
     assert answer.code == (190 if reason else 0) and answer.reason.startswith(reason)
@@ -168,7 +168,7 @@ def test_level_watchdog_without_sbd_is_named(guard):
 @pytest.mark.parametrize("timeline, answer, seconds", [
     ("-20 leaves, 0 fenced", drbd_handler.POWERED_OFF, 0),
     (f"{STALL}, 7 leaves", drbd_handler.POWERED_OFF, 27),
-    (STALL, drbd_handler.GONE, drbd_handler.FENCING)])
+    (STALL, drbd_handler.GONE, drbd_handler.FENCING_TIMEOUT)])
 def test_drbd_handler_waits_until_the_peer_is_absent(monkeypatch, timeline, answer, seconds):
     monkeypatch.setattr(test_cluster_drbd_handler, "CIB", test_cluster_drbd_handler.CIB.replace(
         "</crm_config>", properties(**OPTIONS) + "</crm_config>"))
@@ -183,7 +183,7 @@ def test_drbd_handler_waits_until_the_peer_is_absent(monkeypatch, timeline, answ
 @pytest.mark.parametrize("name, text", [
     ("nodes/sbd", SBD.to_text().partition("\n")[2]),
     ("nodes/quorum.conf", watchdog.quorum_section("203.0.113.9", "/srv/dovecot")),
-    ("witness.crm", f"op start interval=0s timeout={watchdog.GUARD_START}s"),
+    ("witness.crm", f"op start interval=0s timeout={watchdog.GUARD_START_TIMEOUT}s"),
     *(("witness.crm", f" {name}={value}") for name, value in watchdog.PROPERTIES.items())])
 def test_example_has_the_settings_of_setup(name, text):
     assert text in (EXAMPLE / name).read_text()

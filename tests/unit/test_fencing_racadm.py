@@ -88,7 +88,7 @@ def test_options_of_ssh_are_known_ones_or_refused(text):
         options = ssh.parse_options(text)
     except ValueError:
         return
-    assert {option[2:].partition("=")[0].lower() for option in options} <= set(ssh.OPTIONS)
+    assert {option[2:].partition("=")[0].lower() for option in options} <= set(ssh.ALLOWED_OPTIONS)
 
 
 REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
@@ -142,5 +142,5 @@ def test_patterns_are_fast_on_repeated_prefixes():
     """Half of this input once took 6 s, during which no Python signal handler could run."""
     flood = "limit already " * 10000
     started = time.monotonic()
-    assert not ssh.SESSIONS.search(flood) and not fence_racadm._ALREADY.search(flood)
+    assert not ssh.NO_FREE_SESSION.search(flood) and not fence_racadm._ALREADY.search(flood)
     assert time.monotonic() - started < 5

@@ -29,7 +29,7 @@ def test_off_is_verified_by_two_readings_in_one_session() -> None:
     assert (result.code, result.stdout, result.stderr) == (0, "Success: Powered OFF\n", "")
     assert node.names() == ["login", "off", "read", "read", "close"]
     first, second = node.times("read")
-    assert second - first >= transition.SPACING
+    assert second - first >= transition.OFF_READING_INTERVAL
     assert not node.is_on
 
 
@@ -87,7 +87,7 @@ def test_new_session_restarts_the_two_readings() -> None:
     assert node.names() == ["login", "off", "read", "read failed", "close", "login",
                             "read", "read", "close"]
     first, second = node.times("read")[-2:]
-    assert second - first >= transition.SPACING
+    assert second - first >= transition.OFF_READING_INTERVAL
 
 
 @pytest.mark.parametrize("kind", [NoResponse, SessionLost, BadResponse, SessionsExhausted])

@@ -194,12 +194,12 @@ def test_data_without_a_record_warns_and_starts(node: Node) -> None:
 @pytest.mark.parametrize("damage", [b"", b"format 2\nend\n"])
 def test_damaged_record_waits_for_approval(node: Node, damage: bytes) -> None:
     """The last version is unknown; a later mailha may have written the record for newer data."""
-    (node.data / release.NAME).write_bytes(damage)
+    (node.data / release.RECORD_FILE_NAME).write_bytes(damage)
     answer = node.start()
     assert answer.code == 5 and node.launched() == []
     assert answer.reason.startswith(
         f"the start needs 'mailha accept-version {RESOURCE}': the record of the")
-    assert (node.data / release.NAME).read_bytes() == damage
+    assert (node.data / release.RECORD_FILE_NAME).read_bytes() == damage
     accept(node, VERSION)
     answer = node.start()
     assert answer.code == 0 and "the administrator has allowed" in answer.log
@@ -211,7 +211,7 @@ def test_symlinked_record_is_not_followed(node: Node) -> None:
     """The directory belongs to Kopano's user, who could point it at /etc/shadow."""
     target = node.data.parent / "target"
     target.write_text("mine")
-    (node.data / release.NAME).symlink_to(target)
+    (node.data / release.RECORD_FILE_NAME).symlink_to(target)
     answer = node.start()
     assert answer.code == 5 and "symbolic link" in answer.reason
     accept(node, VERSION)
@@ -234,7 +234,7 @@ def test_version_is_recorded_before_the_server_starts(node: Node) -> None:
 
 def test_record_names_the_node(node: Node) -> None:
     node.started()
-    assert "node alice\n" in (node.data / release.NAME).read_text()
+    assert "node alice\n" in (node.data / release.RECORD_FILE_NAME).read_text()
 
 
 def test_frontends_neither_read_nor_write_the_record(make_node: Callable[..., Node]) -> None:

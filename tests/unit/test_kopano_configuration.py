@@ -311,7 +311,7 @@ def test_directory_instead_of_a_file_is_refused() -> None:
 
 
 def test_oversized_file_is_refused() -> None:
-    assert "larger than" in refusal("gateway", "#" * (cfg.LARGEST + 1))
+    assert "larger than" in refusal("gateway", "#" * (cfg.MAX_FILE_SIZE + 1))
 
 
 def test_server_needs_its_file_or_it_would_create_another_database() -> None:

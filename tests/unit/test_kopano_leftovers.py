@@ -206,7 +206,7 @@ NOW = time.mktime((2026, 11, 21, 12, 0, 0, 0, 0, -1))
 
 
 def chosen(*lines: str) -> str:
-    return logs.choose(list(lines), NOW)[1]
+    return logs.most_informative_line(list(lines), NOW)[1]
 
 
 def test_last_serious_line_counts() -> None:
@@ -245,7 +245,7 @@ def test_newer_data_message_wins_over_the_advice_to_force() -> None:
         "2026-11-21T12:00:02.0: [crit   ] something else",
         "An error occurred: invalid version. Please check logfile file:x for details.")
     assert words.startswith("WARNING: Database version (9,0,0,0,119) is newer")
-    assert logs.newer_data(words) and not logs.newer_data("something else")
+    assert logs.reports_newer_data(words) and not logs.reports_newer_data("something else")
 
 
 def test_standard_error_has_no_time() -> None:
@@ -255,7 +255,7 @@ def test_standard_error_has_no_time() -> None:
 
 @given(st.lists(st.text()), st.floats(0, 2e9))
 def test_any_log_becomes_one_short_printable_line(lines: list[str], since: float) -> None:
-    rank, text = logs.choose(lines, since)
+    rank, text = logs.most_informative_line(lines, since)
     assert bool(rank) == bool(text) and text.isprintable() and len(text) <= 300
 
 

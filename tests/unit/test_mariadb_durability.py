@@ -30,7 +30,7 @@ def node(settings, **files):
 
 
 def dangers(machine, shared=()):
-    settings = durability.configured(machine)
+    settings = durability.read_configured_settings(machine)
     return [danger.setting for danger in durability.find_dangers(machine, settings, shared)]
 
 

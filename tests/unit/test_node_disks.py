@@ -288,21 +288,21 @@ def test_devices_are_known_by_every_name_that_udev_gives_them(tree: StorageTree)
                          ("/dev/disk/by-uuid/1f3a", "8:17"), ("/dev/mapper/vg-mail", "253:0"),
                          ("/dev/vg/mail", "253:0"), ("/dev/absolute", "8:17"), ("/dev/sdc", ""),
                          ("/dev", ""), ("sdb", ""), ("", "")):
-        assert disks.number_of(tree.machine, name) == number, name
+        assert disks.device_number(tree.machine, name) == number, name
 
 
 def test_link_out_of_dev_is_not_followed(tree: StorageTree) -> None:
     """It may lead to a dead server."""
     tree.node("/dev/strange", "/net/filer/disk")
     tree.node("/net/filer/disk", "/dev/vda1")
-    assert disks.number_of(tree.machine, "/dev/strange") == ""
-    assert disks.number_of(tree.machine, "/net/filer/disk") == ""
+    assert disks.device_number(tree.machine, "/dev/strange") == ""
+    assert disks.device_number(tree.machine, "/net/filer/disk") == ""
 
 
 def test_link_cycle_terminates(tree: StorageTree) -> None:
     tree.node("/dev/one", "two")
     tree.node("/dev/two", "one")
-    assert disks.number_of(tree.machine, "/dev/one") == ""
+    assert disks.device_number(tree.machine, "/dev/one") == ""
 
 
 def test_the_disks_of_this_machine_are_found() -> None:

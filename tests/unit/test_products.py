@@ -12,7 +12,7 @@ from fake_machine import FakeMachine, FakeUnit
 import mailha
 from mailha.common import errors
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
-from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, independent
+from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
 from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.products.dovecot.product import PRODUCT as DOVECOT
 from mailha.products.kopano.product import PRODUCT as KOPANO
@@ -78,7 +78,8 @@ def test_missing_product_reports_nothing_and_does_not_fail(product: Product) -> 
 
 
 def test_bundled_product_is_not_independent() -> None:
-    assert independent([BLUEMIND, CYRUS]) == [BLUEMIND] and independent([CYRUS]) == [CYRUS]
+    assert without_included([BLUEMIND, CYRUS]) == [BLUEMIND] \
+        and without_included([CYRUS]) == [CYRUS]
 
 
 # What setup detects on the existing mail server

@@ -23,7 +23,7 @@ def cib(resources):
 
 
 def test_one_long_task_shows_progress(monkeypatch):
-    monkeypatch.setattr(proof, "TICK", 0.01)
+    monkeypatch.setattr(proof, "PROGRESS_INTERVAL", 0.01)
     shown, repeated = [], threading.Event()
 
     def progress(text):

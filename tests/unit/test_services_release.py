@@ -207,8 +207,8 @@ def test_approval_names_exactly_one_version_and_is_used_up() -> None:
     version = services_release.accepted_version(machine, "kopano")
     assert version is not None and version.text == "9.0.0-1"
     assert services_release.accepted_version(machine, "other") is None
-    assert services_release.consume(machine, "kopano") is True
-    assert services_release.consume(machine, "kopano") is False
+    assert services_release.remove_approval(machine, "kopano") is True
+    assert services_release.remove_approval(machine, "kopano") is False
     assert services_release.accepted_version(machine, "kopano") is None
 
 

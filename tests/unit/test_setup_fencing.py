@@ -261,7 +261,7 @@ def test_cloud_agent_needs_a_region_and_no_address(site):
     assert chosen["bob"][0].parameters == {"region": "eu-west-1", "skipShutdown": "1"}
     assert "fence-secret_key is ignored: a secret" in site.output
     assert "fence-regoin is ignored: fence_aws has no such" in site.output
-    assert b"s3cret" not in site.machine.files.read(questions.REMEMBERED)
+    assert b"s3cret" not in site.machine.files.read(questions.REMEMBERED_FILE)
 
 
 def test_an_optional_user_name_is_asked_for(site, monkeypatch):

@@ -117,7 +117,7 @@ def test_an_answers_file_may_have_the_old_names():
 
 def test_remembered_answers_may_have_the_old_names():
     machine = FakeMachine()
-    machine.files.put(questions.REMEMBERED, b"tell: admin@example.com\n")
+    machine.files.put(questions.REMEMBERED_FILE, b"tell: admin@example.com\n")
     assert questions.Questions(machine, None).known("alert-to") == "admin@example.com"
 
 

@@ -45,7 +45,7 @@ def test_missing_packages_have_the_names_of_the_distribution(tool, packages):
     with refused(f"on bob: {tool} install {packages}$"):
         preflight.require_tools([bob])
     with refused(f"on bob: {tool} install drbd"):
-        drbd.require([bob])
+        drbd.require_drbd([bob])
 
 
 @pytest.mark.parametrize("facts, given, words", [
@@ -77,8 +77,9 @@ def test_service_bound_to_a_node_address_is_refused(socket, files, words):
     pair = Pair(sample_sites.site(), addressed("bob", "203.0.113.12", {"bound_files": files}),
                 addressed("alice", "203.0.113.11"))
     with refused(words):
-        preflight.require_unbound(pair,
-                                  Inventory([InventoryUnit("slapd.service", listens=[socket])]))
+        preflight.require_no_fixed_address(pair,
+                                           Inventory([InventoryUnit("slapd.service",
+                                                                    listens=[socket])]))
 
 
 @pytest.mark.parametrize("text, is_bound", [

@@ -109,9 +109,10 @@ def test_refusals(answers, outputs, refusal):
 
 def test_file_without_watchdog_answers_queries_no_node():
     alice = node("alice")
-    assert not watchdog_questions.differs({"address": "192.0.2.1"}, sample_sites.site(), alice)
+    assert not watchdog_questions.asks_for_change({"address": "192.0.2.1"}, sample_sites.site(),
+                                                  alice)
     assert not alice.ran
-    assert not watchdog_questions.differs({"watchdog": "none"}, sample_sites.site(), alice)
+    assert not watchdog_questions.asks_for_change({"watchdog": "none"}, sample_sites.site(), alice)
 
 
 @pytest.mark.parametrize("record, error", [
@@ -174,7 +175,7 @@ def test_watchdog_is_the_last_fencing_level(kind, disk, last):
     assert devices.levels(running, alice) == [["fence_alice", "fence_alice_2"],
                                               [last.format("alice")]]
     assert property_values(running, "fence-reaction") == {"panic"}
-    read = model.of_configuration(running, Contents())
+    read = model.site_from_configuration(running, Contents())
     assert (read.watchdog, read.sbd_disk, read.fencing) == (kind, disk, site.fencing)
 
     # A running pair gets the same configuration.

@@ -35,12 +35,12 @@ def test_site_survives_a_json_round_trip(site):
 def test_site_is_read_back_from_its_configuration(site, old):
     root = render.new_pair(site, old=old).root
     root.append(etree.fromstring(f"<nodes>{NODES}</nodes>"))
-    read_back = model.of_configuration(cib.parse(etree.tostring(root)), site.contents)
+    read_back = model.site_from_configuration(cib.parse(etree.tostring(root)), site.contents)
     assert read_back == replace(site, active="", nodes=["alice", "bob"])
 
 
 def test_manual_cluster_is_recognised_by_its_resources():
-    site = model.of_configuration(cib.parse(configuration(resources=MAIL)), Contents())
+    site = model.site_from_configuration(cib.parse(configuration(resources=MAIL)), Contents())
     assert (site.title, site.ip, site.volumes[0].place) == ("Cyrus", "192.0.2.50", "/var/lib/cyrus")
 
 
@@ -49,7 +49,7 @@ def test_manual_cluster_is_recognised_by_its_resources():
     ({"resources": MAIL, "nodes": NODES + '<node id="3" uname="carol"/>'}, "not a pair")])
 def test_cluster_that_is_not_a_mail_pair_is_refused(cluster, words):
     with pytest.raises(errors.Failed, match=words):
-        model.of_configuration(cib.parse(configuration(**cluster)), Contents())
+        model.site_from_configuration(cib.parse(configuration(**cluster)), Contents())
 
 
 def test_list_of_a_later_release_is_read_if_its_format_matches():

@@ -42,10 +42,10 @@ class Machine:
 def test_both_kernels_need_the_same_release_of_drbd(codes, error):
     hosts = [Machine(name, code) for name, code in zip(DISKS, codes)]
     if not error:
-        drbd.require(hosts)
+        drbd.require_drbd(hosts)
         return
     with pytest.raises(errors.Failed, match=re.escape(error)):
-        drbd.require(hosts)
+        drbd.require_drbd(hosts)
 
 
 @pytest.mark.parametrize("bob, rate", [

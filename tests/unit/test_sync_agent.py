@@ -41,7 +41,7 @@ class Node:
         monkeypatch.setattr(control, "sender_pid", lambda machine, resource: self.pid())
         monkeypatch.setattr(control, "query_monitor", self._query_monitor)
         monkeypatch.setattr(agent, "next_generation", self._next)
-        monkeypatch.setattr(hooks, "run_due", lambda *_, **__: {})
+        monkeypatch.setattr(hooks, "run_pending", lambda *_, **__: {})
         monkeypatch.setattr(control, "query", self._query)
         self.unresponsive_until = 0.0
 
@@ -303,7 +303,7 @@ def test_start_limits_the_time_for_pending_hooks(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     # A hanging `postfix check` may take a minute, which is the whole timeout of the start.
     timeouts = []
-    monkeypatch.setattr(hooks, "run_due",
+    monkeypatch.setattr(hooks, "run_pending",
                         lambda *_, timeout, **__: timeouts.append(timeout) or {})
     assert node.do("start") is None
     assert 0 < timeouts[0] < 30

@@ -77,7 +77,7 @@ def test_unknown_request_error_names_both_releases(tmp_path, monkeypatch, words,
         later.setattr(mailha, "__version__", "9.0.0")
         later.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(json.dumps(given).encode())))
         later.setattr(sys, "stderr", output)
-        receiving.serve(node.machine, " ".join([*protocol.CALL, words]))
+        receiving.serve(node.machine, " ".join([*protocol.COMMAND_PREFIX, words]))
     with pytest.raises(errors.Failed) as raised:
         protocol.unpack("bob", output.getvalue().strip(), protocol.COMPARED)
     assert raised.value.reason.endswith(f"(bob has mailha 9.0.0 and {HERE})")

@@ -14,7 +14,7 @@ from sync_node import RESOURCE, SyncNode, replicate
 from mailha.common import errors
 from mailha.sync import comparing, kept, receiving
 from mailha.sync.generation import SyncState
-from mailha.sync.hooks import Hooks, run_due
+from mailha.sync.hooks import Hooks, run_pending
 from mailha.sync.kept import KeptCopies, KeptCopy
 from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
@@ -167,7 +167,7 @@ def test_suspicious_deletions_wait_for_approval(pair: Pair) -> None:
     for number in range(30):
         pair.alice.path(f"/etc/app/{number}").unlink()
     problems = pair.send("/etc/app")
-    assert "30 of" in problems["/etc/app/0"] and comparing.FORCE in problems["/etc/app/0"]
+    assert "30 of" in problems["/etc/app/0"] and comparing.FORCE_COMMAND in problems["/etc/app/0"]
     assert pair.bob.path("/etc/app/0").exists()
     assert pair.send(selection=selection, force=True) == {}
     assert not pair.bob.path("/etc/app/0").exists() and not pair.bob.path("/etc/small/one").exists()
@@ -338,7 +338,7 @@ def test_leftovers_of_a_killed_transfer_are_removed(pair: Pair) -> None:
     directory = pair.bob.places.state_directory
     pair.bob.write(f"{directory}/incoming-4999999/etc/a", "1")
     pair.bob.write(f"{directory}/incoming-{os.getpid()}/etc/a", "1")
-    receiving.remove_abandoned(pair.bob.machine, pair.bob.places)
+    receiving.remove_abandoned_staging(pair.bob.machine, pair.bob.places)
     assert os.listdir(pair.bob.path(directory)) == [f"incoming-{os.getpid()}"]
 
 
@@ -368,13 +368,13 @@ def test_file_built_by_a_hook_is_not_a_conflict(
     pair.alice.write("/etc/aliases", "root: anna\n")
     pair.alice.write("/etc/aliases.db", "built on alice")
     assert pair.send(selection=selection) == {}
-    run_due(pair.bob.machine, RESOURCE, selection, [], sysctl=False)
+    run_pending(pair.bob.machine, RESOURCE, selection, [], sysctl=False)
     assert ran == []                # the table was replicated
     # The table of this aliases file is not replicated, and newaliases rebuilds all tables.
     pair.bob.path("/etc/mail").mkdir()
     pair.alice.write("/etc/mail/aliases", "postmaster: root\n")
     assert pair.send(selection=selection) == {}
-    run_due(pair.bob.machine, RESOURCE, selection, [], sysctl=False)
+    run_pending(pair.bob.machine, RESOURCE, selection, [], sysctl=False)
     assert ran == ["newaliases"] and pair.bob.read("/etc/aliases.db") == "built here"
     assert replicate(pair.alice, pair.bob, selection=selection)["conflicts"] == 0
     assert pair.bob.read("/etc/aliases.db") == "built on alice"
@@ -389,5 +389,5 @@ def test_postmap_builds_only_tables_that_are_not_replicated(
     pair.alice.write("/etc/postfix/virtual", "info@example.com anna\n")
     pair.alice.write("/etc/postfix/README", "not a map\n")
     assert pair.send(selection=selection) == {}
-    assert run_due(pair.bob.machine, RESOURCE, selection, [], sysctl=False) == {}
+    assert run_pending(pair.bob.machine, RESOURCE, selection, [], sysctl=False) == {}
     assert commands == ["postmap lmdb:/etc/postfix/virtual"]

@@ -205,5 +205,5 @@ def test_new_user_reaches_the_standby(alice: SyncNode, bob: SyncNode) -> None:
     source.drain()
     assert changes == [accounts.FILE] and not source.trouble
     assert send(alice, bob) == {}
-    assert hooks.run_due(bob.machine, RESOURCE, source.selection, [], sysctl=False) == {}
+    assert hooks.run_pending(bob.machine, RESOURCE, source.selection, [], sysctl=False) == {}
     assert line in bob.read("/etc/passwd")

@@ -22,7 +22,7 @@ from mailha.node.commands import ChildResult
 from mailha.operations import unit, update
 from mailha.site import access
 from mailha.site.node import SiteNode
-from mailha.status.topics import GRACE, Topics
+from mailha.status.topics import GRACE_PERIOD, Topics
 from mailha.steps import upgrades
 from mailha.steps.upgrades import InstalledVersion, UpgradeOffer
 
@@ -218,7 +218,7 @@ def test_switchover_waits_until_drbd_allows_the_standby(pair, monkeypatch):
 
 
 def test_failure_reports_the_state_and_the_next_command(pair):
-    assert update.explain(pair.machine, errors.Failed("it broke")) == (
+    assert update.describe_failure(pair.machine, errors.Failed("it broke")) == (
         "it broke. The update has stopped: Cyrus is running on alice, and bob is in service. "
         "Fix the cause, and run 'mailha update' again.")
 
@@ -234,7 +234,7 @@ def test_handed_over_task_is_not_a_failure(pair):
 
 
 @pytest.mark.parametrize("topics, grace", [
-    (Topics({}), 0), (Topics({}, is_updating=True), GRACE), (Topics({}, True, True), 0)])
+    (Topics({}), 0), (Topics({}, is_updating=True), GRACE_PERIOD), (Topics({}, True, True), 0)])
 def test_different_versions_send_no_alert_during_an_update(topics, grace):
     [problem] = topics.problems([Finding("version-differs", WARNING, "it differs", "", "")])
     assert problem.grace == grace

@@ -9,7 +9,7 @@ from why_records import BEGIN, cib, logs, operation, series
 from mailha.why import incident_text
 from mailha.why.causes import Cause, InputAnalysis
 from mailha.why.changes import changes
-from mailha.why.incidents import WINDOW, IncidentFinder
+from mailha.why.incidents import INITIAL_INPUT_COUNT, IncidentFinder
 
 RESTART = frozenset({("stop", "mail", "alice"), ("start", "mail", "alice")})
 
@@ -38,7 +38,7 @@ def flapping():
 def test_last_incident_needs_only_the_last_inputs(flapping):
     scheduler = Restarts()
     incidents = IncidentFinder(scheduler, [], logs(), lambda done, total: None).latest(flapping)
-    assert incidents[-1].began == BEGIN + 12000 and len(scheduler.explained) == WINDOW
+    assert incidents[-1].began == BEGIN + 12000 and len(scheduler.explained) == INITIAL_INPUT_COUNT
 
 
 def test_since_explains_only_that_time_and_reports_progress(flapping):

@@ -13,9 +13,9 @@ from why_records import BEGIN, cib, operation, series
 from mailha.common import errors
 from mailha.why import copies
 from mailha.why.fencings import fencings
-from mailha.why.inputs import clocks, in_order
+from mailha.why.inputs import find_clock_offsets, read_in_order
 from mailha.why.logs import Logs
-from mailha.why.record import LOG, MAX_SIZE, NOW, NodeRecord
+from mailha.why.record import CURRENT_CIB, LOG, MAX_SIZE, NodeRecord
 
 STARTED, PROBED = operation("start", 0), operation("monitor", 1, 7, expected=7)
 
@@ -29,7 +29,7 @@ def test_versions_after_a_blackout_are_ordered_separately():
     inputs = series(cib(10, 20, STARTED, PROBED), cib(50, 60, STARTED, PROBED), cib(200, 10),
                     cib(210, 30, "", again))
     assert timeline(inputs) == [(10, False), (50, False), (200, True), (210, False)]
-    assert clocks(inputs) == {}
+    assert find_clock_offsets(inputs) == {}
 
 
 def test_restart_is_seen_without_its_first_input():
@@ -71,7 +71,7 @@ def test_undated_input_does_not_default_to_1970():
 
 def test_input_that_unpacks_beyond_the_limit_is_not_read():
     data = bz2.compress(cib(1, 1) + b" " * MAX_SIZE, 1)
-    assert in_order([NodeRecord("alice", {"pe-input-1.bz2": data})]) \
+    assert read_in_order([NodeRecord("alice", {"pe-input-1.bz2": data})]) \
         == ([], {"alice/pe-input-1.bz2": "it has 8 MiB or more"})
 
 
@@ -98,15 +98,15 @@ def test_report_is_read_with_the_fencings_in_its_logs(report, tmp_path, form):
         with tarfile.open(path, f"w:{form}") as archive:
             archive.add(report, "report")
     [record] = copies.read([str(path)])
-    assert (record.node, set(record.files)) == ("alice", {"pe-input-1.bz2", NOW, LOG})
+    assert (record.node, set(record.files)) == ("alice", {"pe-input-1.bz2", CURRENT_CIB, LOG})
     [fencing] = fencings([record], {}, Logs([record], {}, BEGIN))
     assert (fencing.target, fencing.when, fencing.by_hand) == ("bob", 1798079400, True)
 
 
 def test_single_input_is_read_packed_or_not(report):
     (report / "alice/unpacked").write_bytes(cib(2, 2))
-    inputs, _ = in_order(copies.read([str(report / "alice/pengine/pe-input-1.bz2"),
-                                      str(report / "alice/unpacked")]))
+    inputs, _ = read_in_order(copies.read([str(report / "alice/pengine/pe-input-1.bz2"),
+                                           str(report / "alice/unpacked")]))
     assert [entry.name for entry in inputs] == ["alice/pe-input-1.bz2", "alice/unpacked.xml"]
 
 

@@ -9,7 +9,8 @@ import pytest
 from why_records import BEGIN, CLONE, MAIL, PROMOTABLE, cib, operation, series
 
 from mailha.why import incident_text
-from mailha.why.outages import UNRECORDED, ResourceEvent, degraded_since, down, find_outages
+from mailha.why.outages import (UNRECORDED, ResourceEvent, degraded_since, down_resources,
+                                find_outages)
 
 STARTED = operation("start", 0)
 
@@ -64,7 +65,7 @@ def test_clone_is_down_when_its_last_instance_stops(bob, expected):
 def test_resource_that_never_ran_did_not_go_down():
     failed = cib(10, 2, operation("start", 9, 5) + operation("stop", 9))
     assert not spans([failed])
-    assert down(series(failed)[0]) == {"mail"}
+    assert down_resources(series(failed)[0]) == {"mail"}
 
 
 def test_outage_with_unrecorded_end_stops_at_the_blackout():

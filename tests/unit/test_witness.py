@@ -65,7 +65,7 @@ def test_only_a_request_with_the_cluster_name_is_signed(machine):
                 key, hashes.SHA256()).public_bytes(serialization.Encoding.DER)
 
     long_name = "mail-" + 59 * "x"
-    assert witness.subject(request(long_name)) == long_name
+    assert witness.requested_common_name(request(long_name)) == long_name
     for body in (request("Qnetd Server"), request("mail", "other"), request(long_name), b"x"):
         with pytest.raises(errors.Failed, match="not a certificate request for the cluster"):
             witness.serve(machine, "mail", "sign", base64.b64encode(body).decode())

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 
-from mailha.why.inputs import SchedulerInput, in_order
+from mailha.why.inputs import SchedulerInput, read_in_order
 from mailha.why.logs import Logs
 from mailha.why.record import LOG, NodeRecord
 
@@ -45,7 +45,7 @@ def cib(at, updates, alice="", bob="", *, dc="alice", states=("online", "online"
 def series(*inputs) -> list[SchedulerInput]:
     """Return inputs in the order that ``mailha why`` gives them."""
     files = {f"pe-input-{number}.bz2": data for number, data in enumerate(inputs)}
-    ordered, torn = in_order([NodeRecord("copy", files)])
+    ordered, torn = read_in_order([NodeRecord("copy", files)])
     assert not torn
     return ordered
 

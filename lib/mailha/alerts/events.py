@@ -27,7 +27,7 @@ from mailha.cluster import pacemaker
 from mailha.common.errors import DEGRADED, MailhaError, one_line
 from mailha.node.machine import Machine
 
-VARIABLE = "CRM_alert_"
+VARIABLE_PREFIX = "CRM_alert_"
 """The prefix of the variables that describe the event."""
 
 SENDMAIL = "/usr/sbin/sendmail"
@@ -47,7 +47,7 @@ QUERY_TIMEOUT = 2.0
 SENT_DIRECTORY = "/run/crm/mailha-alert"
 """Holds a file for each message sent since boot. Pacemaker creates /run/crm for user hacluster."""
 
-QUIET = 3600.0
+REPEAT_INTERVAL = 3600.0
 """Minimum seconds between identical messages, so that a flapping monitor cannot flood a mailbox."""
 
 START_REPEAT_INTERVAL = 600.0
@@ -215,8 +215,8 @@ def wait_and_describe_failover(machine: Machine, history: SentMessages, service:
 
 def main() -> int:
     """Send the message about the event in the environment; return the exit code."""
-    event = {name[len(VARIABLE):]: one_line(value) for name, value in os.environ.items()
-             if name.startswith(VARIABLE)}
+    event = {name[len(VARIABLE_PREFIX):]: one_line(value) for name, value in os.environ.items()
+             if name.startswith(VARIABLE_PREFIX)}
     event["service"] = os.environ.get("service", "")
     summary, recipient = describe(event, os.uname().nodename), event.get("recipient", "")
     if not summary or not recipient:
@@ -224,7 +224,7 @@ def main() -> int:
     machine = Machine()
     history = SentMessages(machine, recipient)
     key, min_interval = (STARTED_KEY, START_REPEAT_INTERVAL) if has_started(event) \
-        else (summary, QUIET)
+        else (summary, REPEAT_INTERVAL)
     if event["kind"] != TEST and not history.is_new(key, min_interval):
         return 0
     reason = ""

@@ -116,7 +116,7 @@ def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
                       for name, reason in facts.mirrors.items() if reason),
                      key=lambda item: item[1].endswith(drbd.STAND_ALONE))
     for name, reason in dict(reasons).items():
-        if reason.startswith(drbd.DIFFER):
+        if reason.startswith(drbd.COPIES_DIFFER):
             yield Finding("mirror-differs", WARNING, f"DRBD's '{name}': {reason}",
                           "One disk contains damaged data, which may be served after a failover.",
                           "see 'man mailha-drbd', The copies differ")

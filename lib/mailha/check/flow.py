@@ -20,7 +20,7 @@ MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
 FIRST_PROBE_LIMIT = 300.0
 """A missing probe is reported only after the mail server has run for this many seconds."""
 
-ENABLE = f"systemctl enable --now {TIMER}"
+ENABLE_TIMER_COMMAND = f"systemctl enable --now {TIMER}"
 
 
 def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
@@ -30,7 +30,7 @@ def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
     if service is None or facts is None or facts.probe is None:
         return None
     age = facts.time - facts.probe.time
-    is_current = abs(age) <= result.VALID \
+    is_current = abs(age) <= result.MAX_AGE \
         and facts.probe.time >= (service.since(situation.status) or 0)
     return (facts.probe, max(age, 0.0)) if is_current else None
 
@@ -61,4 +61,4 @@ def not_probed(node: str) -> Finding:
     """Return the note that the timer is not enabled on a node."""
     return Finding(NOT_PROBED, NOTE, f"the timer that checks mail flow is not enabled on {node}",
                    "A dead filter or a missing table would stop mail without being noticed.",
-                   ENABLE, node)
+                   ENABLE_TIMER_COMMAND, node)

@@ -28,7 +28,7 @@ from mailha.common import errors, text_files
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
 from mailha.node import documents, drbd, mounts, space, systemd
-from mailha.node.disks import error_count, name_of
+from mailha.node.disks import device_name, error_count
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.node.space import Space
@@ -232,7 +232,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: _add_passwords(machine, cib, products, facts),
         lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
-        lambda: facts.block_lists.extend(block_lists.rejecting_all(machine)),
+        lambda: facts.block_lists.extend(block_lists.find_lists_rejecting_all(machine)),
         lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
         lambda: _add_logins(machine, cib, products, facts),
         lambda: _add_watch_settings(machine, facts),
@@ -324,7 +324,7 @@ def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
                 disk.mounted.append(f"{holder.mount.mount_point}{suffix}")
         disk.at_boot = next((line for device, line in table if device == disk.device
                              or disks.device_number(machine, device) == number), "")
-        kernel_name = name_of(machine, number)
+        kernel_name = device_name(machine, number)
         disk.errors = error_count(machine, kernel_name)
 
 
@@ -392,7 +392,7 @@ def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the files that still contain a previous floating address."""
     mail = service.find(cib)
     if mail and mail.address and len(cib.members()) == 2:
-        facts.old_addresses = addresses.leftovers(
+        facts.old_addresses = addresses.find_outdated_addresses(
             machine, [canonical(address) for address in floating_addresses(cib)],
             is_active=canonical(mail.address) in facts.addresses)
 

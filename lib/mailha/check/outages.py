@@ -22,13 +22,13 @@ from mailha.common.errors import join_names
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site import backup
 
-HARD = ("2", "3", "4", "5")
+HARD_EXIT_CODES = ("2", "3", "4", "5")
 """The exit codes after which Pacemaker no longer starts a resource on that node."""
 
 FATAL_EXIT_CODE = "6"
 """The exit code after which Pacemaker no longer starts a resource on any node."""
 
-RESUME = "crm_attribute --name stop-all-resources --delete"
+RESUME_COMMAND = "crm_attribute --name stop-all-resources --delete"
 
 
 def explain(situation: Situation, resource: Resource) -> Finding:
@@ -91,7 +91,7 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
         return (f"it needs '{disabled[0].identifier}', which the administrator has stopped",
                 maintenance.delete_command(situation.cib, disabled[0], "target-role"))
     if is_on(situation.cib, "stop-all-resources"):
-        return "stop-all-resources is on", RESUME
+        return "stop-all-resources is on", RESUME_COMMAND
     if not status.quorate:
         return "there is no quorum", "start the missing nodes"
     if status.online and not usable:
@@ -102,7 +102,7 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
         bans = {failure.node: failure.reason for failure in status.failures
                 if failure.resource == name and failure.code not in DEGRADED
                 and (failure.code == FATAL_EXIT_CODE or failure.node in usable and (
-                    failure.action == "start" or failure.code in HARD
+                    failure.action == "start" or failure.code in HARD_EXIT_CODES
                     or (name, failure.node) in status.at_threshold))}
         if bans:
             subject = "it" if name == needed[0].identifier else f"'{name}'"

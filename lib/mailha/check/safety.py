@@ -243,10 +243,10 @@ def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     """Return the report for a node that has no cluster yet, or is currently outside it."""
     facts = local_facts(machine)
     all_facts = {facts.node: facts, **{peer.node: peer for peer in supplied}}
-    findings = [*watchdog.without_pacemaker(machine, facts.node), no_cluster(machine, facts.node),
+    findings = [*watchdog.find_disarmed_here(machine, facts.node), no_cluster(machine, facts.node),
                 *nodes.differences(all_facts)]
     if facts.sbd:
-        findings += watchdog.unused(
+        findings += watchdog.find_unused_sbd(
             watchdog.stored_cib(machine), facts.node, facts.sbd,
             quorum.parse_partial(read_text(machine, stonith.COROSYNC)).two_node)
     return SafetyReport(facts.node, findings, list(all_facts)[1:], facts.unknown)

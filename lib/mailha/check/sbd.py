@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from mailha.cluster import watchdog
 from mailha.cluster.watchdog import SbdSettings
 from mailha.common import text_files
-from mailha.node.disks import text
+from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 
 UNIT = "sbd.service"
@@ -57,7 +57,7 @@ def collect(machine: Machine) -> SbdFacts:
         name = os.path.basename(settings.device)
         # /dev/watchdog is an alias of the first watchdog.
         identity = f"/sys/class/watchdog/{name}{'0' * (name == 'watchdog')}/identity"
-        facts.is_softdog = text(machine, identity) == SOFTDOG
+        facts.is_softdog = read_sys_file(machine, identity) == SOFTDOG
         facts.is_virtual = machine.children.run(["systemd-detect-virt", "--vm", "--quiet"],
                                                 timeout=TIMEOUT, accept=(0, 1)).code == 0
         if facts.disks:

@@ -76,7 +76,7 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
                           "starts there", NO_TAKEOVER,
                           f"after fixing the cause: crm_resource --cleanup -r {name}")
     for failure in situation.status.failures:
-        if failure.code in outages.HARD and failure.resource in services \
+        if failure.code in outages.HARD_EXIT_CODES and failure.resource in services \
                 and (failure.resource, failure.node) not in situation.status.at_threshold \
                 and failure.node not in situation.status.places.get(failure.resource, ()):
             yield Finding("failed-too-often", WARNING,
@@ -86,7 +86,7 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
     if is_on(situation.cib, "stop-all-resources"):
         yield Finding("stop-all-resources", WARNING,
                       "stop-all-resources is on, so Pacemaker runs no resources",
-                      "A service that fails now stays down.", outages.RESUME)
+                      "A service that fails now stays down.", outages.RESUME_COMMAND)
 
 
 def _bring_back(situation: Situation, node: str) -> str:
@@ -143,8 +143,9 @@ def _resources(situation: Situation) -> Iterator[Finding]:
             yield _degraded(resource, degraded[-1])
 
 
-def recovery(situation: Situation, service: MailService, now: float, max_failure_age: float
-             ) -> Iterator[Finding]:
+def find_restart_after_failure(situation: Situation, service: MailService, now: float,
+                               max_failure_age: float
+                               ) -> Iterator[Finding]:
     """Yield a finding if the mail server or the MTA is restarting after a failure.
 
     max_failure_age: the age, in seconds, up to which a failure counts as the cause of a restart.

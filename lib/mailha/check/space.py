@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Iterator, Mapping, Sequence
 
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.node.space import Space, size
+from mailha.node.space import Space, format_size
 from mailha.services.data import MIN_FREE
 
 MAIL_DISK, LOCAL_DISK = "disk-space", "own-disk-space"
@@ -29,7 +29,7 @@ def describe(space: Space) -> str:
     """Return how full a file system is."""
     if space.lacks_inodes and space.percent >= NOTE_PERCENT:
         return f"{space.path} has used {space.percent} % of its inodes, {space.free_inodes} left"
-    return f"{space.path} is {space.percent} % full, {size(space.free)} left"
+    return f"{space.path} is {space.percent} % full, {format_size(space.free)} left"
 
 
 def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:

@@ -74,7 +74,7 @@ def node_findings(situation: Situation) -> Iterator[Finding]:
         if facts.sbd is None:
             continue
         if not relies_on_sbd(situation.cib, node):
-            yield from unused(situation.cib, node, facts.sbd, situation.votes.two_node)
+            yield from find_unused_sbd(situation.cib, node, facts.sbd, situation.votes.two_node)
         elif not facts.sbd.is_running:
             yield from [_not_running(node)] * (node in situation.status.online)
         else:
@@ -209,7 +209,8 @@ def _seconds(duration: str, default: float) -> float:
 
 # sbd on a node
 
-def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Iterator[Finding]:
+def find_unused_sbd(cib: Cib | None, node: str, facts: SbdFacts,
+                    two_node: bool) -> Iterator[Finding]:
     """Yield a finding if sbd is enabled but the cluster does not use it.
 
     Installing Debian's package is enough to cause this. Report nothing if sbd has a disk, or is
@@ -284,7 +285,7 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
                           "timeout, and mounts the same disk.", _START_CLUSTER_REMEDY, node)
 
 
-def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
+def find_disarmed_here(machine: Machine, node: str) -> list[Finding]:
     """Return a finding if this node has the mail disk mounted, with no Pacemaker and no watchdog.
 
     This is _disarmed() as seen from the stopped node, which has only the CIB stored on its disk.
@@ -307,6 +308,6 @@ def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
 def stored_cib(machine: Machine) -> Cib | None:
     """Return the configuration that Pacemaker has stored on this node's disk, or None."""
     try:
-        return cibs.parse(machine.files.read(boot.STORED_CIB, 8 * cibs.LARGEST))
+        return cibs.parse(machine.files.read(boot.STORED_CIB, 8 * cibs.MAX_SIZE))
     except (OSError, errors.MailhaError):
         return None

@@ -146,7 +146,7 @@ def _withdraw(machine: Machine, terminal: Terminal, resource: str) -> None:
     """Withdraw the approvals for a resource, even if it no longer exists in the cluster."""
     names = approval.approved_names(machine, resource)
     for name in names:
-        if release.consume(machine, name):
+        if release.remove_approval(machine, name):
             terminal.say(f"Withdrawn: no version is accepted for '{name}' on this node any more.")
     if not names:
         terminal.say(f"No version was accepted for '{resource}' on this node.")

@@ -14,7 +14,7 @@ def add_task_options(parser: argparse.ArgumentParser) -> None:
     """Add --dry-run, --yes and the hidden --in-unit, which mailha.operations.task reads."""
     parser.add_argument("--dry-run", action="store_true", help="show the plan, and change nothing")
     parser.add_argument("--yes", action="store_true", help="start without asking for confirmation")
-    parser.add_argument(unit.IN_UNIT, action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument(unit.IN_UNIT_OPTION, action="store_true", help=argparse.SUPPRESS)
 
 
 def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:

@@ -14,9 +14,9 @@ from mailha.node.machine import Machine
 DESCRIPTION = f"""\
 After a boot, wait until the other node has had time to report the fencing of this node. If a node
 rejoins sooner, Pacemaker stops on that node. The delay is the sum of Corosync's token and consensus
-timeouts plus {boot.REPORT:.0f} s (17 s with the defaults), counted from the start of systemd. With
-sbd, stonith-watchdog-timeout or the sbd disk's msgwait timeout is added. If the delay has already
-passed, the command returns immediately. {boot.UNIT} runs this command."""
+timeouts plus {boot.FENCING_REPORT_TIME:.0f} s (17 s with the defaults), counted from the start of
+systemd. With sbd, stonith-watchdog-timeout or the sbd disk's msgwait timeout is added. If the delay
+has already passed, the command returns immediately. {boot.UNIT} runs this command."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:

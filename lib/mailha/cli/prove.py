@@ -63,7 +63,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--bmc-power", choices=(faults.BMC_OWN, faults.BMC_SHARED),
                         help="own: a BMC keeps its power when its node loses power; shared: it "
                              "does not (default: simulate both)")
-    parser.add_argument("--limit", metavar="SECONDS", type=float, default=proof.LIMIT,
+    parser.add_argument("--limit", metavar="SECONDS", type=float, default=proof.DEFAULT_TIME_LIMIT,
                         help="stop simulating after this time (default: %(default)g)")
     parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
                         help="omit a finding that you accept; NAME is shown in brackets, and "

@@ -113,7 +113,7 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
         planned.disks = replace.choose_disks(pair, options.disk or planned.disks, confirm)
     else:
         replace.require_shared_disks(view, pair)
-    is_off = replace.is_off(machine, view, node)
+    is_off = replace.is_old_machine_off(machine, view, node)
     if not is_off:
         confirm(f"the old {node} was never fenced. If it is still running, both nodes may write to "
                 "the mail disk. Continue only if you have checked that it is permanently off", node)
@@ -141,7 +141,7 @@ def _resume_or_begin_replacement(machine: Machine, view: View, node: str) -> tup
     An unfinished replacement is resumed only if the machine at the node's address still has the
     same SSH host keys. Otherwise the machine was reinstalled, and the work starts over.
     """
-    address = replace.links(view, node)[0]
+    address = replace.corosync_addresses(view, node)[0]
     keys = access.scan(machine, address)
     if not keys:
         raise errors.Failed(f"cannot connect to the SSH server at {address}",

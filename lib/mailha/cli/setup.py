@@ -52,7 +52,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="show every command that runs on either machine")
     # Internal options, for setup's systemd units and for its calls to the other node. run() shows
     # what each one does.
-    for name in ("--answer", "--join-task", "--move", "--put-back", unit.SUCCEED):
+    for name in ("--answer", "--join-task", "--move", "--put-back", unit.SUCCESSOR_OPTION):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -85,7 +85,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.say("The other machine may log in here until its setup is done. Check that the "
                      "fingerprint it displayed is one of these:")
         terminal.line(fingerprints)
-    elif unit.running(machine) == undo_pair.ARGUMENTS and not options.dry_run:
+    elif unit.running_task_arguments(machine) == undo_pair.ARGUMENTS and not options.dry_run:
         undo_pair.follow(machine, terminal)
     else:
         try:

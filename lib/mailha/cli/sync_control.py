@@ -62,15 +62,15 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
                              "without it, only show the newest generation that this node has seen")
     accept.set_defaults(act=_accept_generation)
     for parser in (push, pause, resume):
-        sync_resource.argument(parser)
-    sync_resource.option(accept)
+        sync_resource.add_argument(parser)
+    sync_resource.add_option(accept)
 
 
 def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Push, and fail if a file could not be copied."""
     if not options.timeout > 0:
         raise errors.Failed("the timeout must be more than 0 seconds", remedy="increase --timeout")
-    places = sync_resource.selected(machine, options)
+    places = sync_resource.selected_resource(machine, options)
     answer = control.query(machine, places.resource,
                            {"do": "push", "force": options.force, "timeout": options.timeout},
                            options.timeout + ANSWER_TIMEOUT)
@@ -92,7 +92,7 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 
 def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.selected(machine, options)
+    places = sync_resource.selected_resource(machine, options)
     try:
         control.query(machine, places.resource, {"do": "pause", "reason": options.reason},
                       ANSWER_TIMEOUT)
@@ -106,7 +106,7 @@ def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
 
 
 def _resume(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.selected(machine, options)
+    places = sync_resource.selected_resource(machine, options)
     try:
         control.query(machine, places.resource, {"do": "resume"}, ANSWER_TIMEOUT)
         terminal.say(f"{places.resource} is sending from this node again.")
@@ -116,7 +116,7 @@ def _resume(machine: Machine, terminal: Terminal, options: argparse.Namespace) -
 
 
 def _accept_generation(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.selected(machine, options)
+    places = sync_resource.selected_resource(machine, options)
     try:
         state = SyncState(machine, places)
         newest = state.generation

@@ -43,7 +43,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     parser.add_argument("path", metavar="PATH", nargs="?", default="",
                         help="a file or directory (default: all replicated files)")
     parser.add_argument("--peer", metavar="NODE", help="compare with this peer only")
-    sync_resource.option(parser)
+    sync_resource.add_option(parser)
     group = parser.add_argument_group(
         "before the first start", "Show which files a new resource with these parameters would "
         "send, and why it would not send the others. Nothing is changed.")
@@ -63,7 +63,7 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         options.usage.error("--include and --exclude need --profile; use '--profile none' for "
                             "no product")
     sync_settings = _preview_settings(machine, terminal, options) if is_preview else settings.read(
-        machine, sync_resource.selected(machine, options).resource)
+        machine, sync_resource.selected_resource(machine, options).resource)
     path = os.path.abspath(options.path) if options.path else EVERYTHING
     comparison = SyncDiff(machine, sync_settings, path)
     nodes = [name for name in comparison.peer_names() if options.peer in (None, name)]

@@ -17,7 +17,7 @@ from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import kept, restoring
-from mailha.sync.kept import OPEN, format_time
+from mailha.sync.kept import NEEDS_REVIEW, format_time
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -49,11 +49,11 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
                          help="write the copy to FILE, and change nothing else")
     restore.set_defaults(act=_restore)
     for parser in (kept_parser, restore):
-        sync_resource.option(parser)
+        sync_resource.add_option(parser)
 
 
 def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.selected(machine, options)
+    places = sync_resource.selected_resource(machine, options)
     path = _require_absolute(options.path) if options.path else ""
     if options.seen or options.all_seen:
         if options.on or (options.seen and not path):
@@ -62,7 +62,7 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         terminal.say(f"{count} copies are marked as reviewed. They now expire like other copies.")
         return
     copies = [copy for copy in restoring.list_copies(machine, places, path, options.on)
-              if copy.why in OPEN or not options.open]
+              if copy.why in NEEDS_REVIEW or not options.open]
     if not copies:
         terminal.say(f"No copy{' of ' + printable(path) if path else ''} is kept.")
         return
@@ -72,11 +72,11 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         for copy in copies)], ["", *(printable(copy.place) if path else "" for copy in copies)])
     if not path:
         terminal.say(f"{len(copies)} copies, {sum(copy.size for copy in copies)} bytes in total. "
-                     + kept.RULE)
+                     + kept.RETENTION_TEXT)
 
 
 def _restore(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.selected(machine, options)
+    places = sync_resource.selected_resource(machine, options)
     path = _require_absolute(options.path)
     if options.to is None:
         restoring.refuse_on_standby(machine, places)

@@ -13,17 +13,17 @@ from mailha.sync.status import resource_names
 HELP = "name of the resource; needed only if this node has several"
 
 
-def argument(parser: argparse.ArgumentParser) -> None:
+def add_argument(parser: argparse.ArgumentParser) -> None:
     """Add the resource as a positional argument."""
     parser.add_argument("resource", metavar="RESOURCE", nargs="?", default="", help=HELP)
 
 
-def option(parser: argparse.ArgumentParser) -> None:
+def add_option(parser: argparse.ArgumentParser) -> None:
     """Add the resource as an option, for a verb that already has a positional argument."""
     parser.add_argument("-r", "--resource", metavar="RESOURCE", default="", help=HELP)
 
 
-def selected(machine: Machine, options: argparse.Namespace) -> SyncPlaces:
+def selected_resource(machine: Machine, options: argparse.Namespace) -> SyncPlaces:
     """Return the locations of the selected resource's own files. Raises errors.Failed."""
     names = resource_names(machine)
     if options.resource:

@@ -21,7 +21,7 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import peers
 from mailha.sync.comparing import FOREIGN, WITHHELD
-from mailha.sync.kept import CONFLICT, DESCRIPTIONS, OPEN, format_time
+from mailha.sync.kept import CONFLICT, DESCRIPTIONS, NEEDS_REVIEW, format_time
 from mailha.sync.settings import SyncPlaces
 from mailha.sync.status import resource_names, resource_status
 
@@ -44,14 +44,14 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the verb."""
     parser = verbs.add_parser("status", help="show the state of each peer, and the withheld files",
                               description=DESCRIPTION)
-    sync_resource.argument(parser)
+    sync_resource.add_argument(parser)
     parser.add_argument("--all", action="store_true", help="list every path")
     parser.add_argument("--json", action="store_true", help="print a JSON document")
     parser.set_defaults(act=_act)
 
 
 def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    names = [sync_resource.selected(machine, options).resource] if options.resource \
+    names = [sync_resource.selected_resource(machine, options).resource] if options.resource \
         else resource_names(machine)
     resources = [resource_status(machine, SyncPlaces(name)) for name in names]
     paired = [peer.node for peer in peers.peers(machine)]
@@ -154,7 +154,7 @@ def describe(difference: Mapping[str, str]) -> str:
         return difference.get("reason", difference["why"])
     if state == FOREIGN:
         return f"{difference['why']}, and never replicated: remove it on the peer, or 'exclude' it"
-    return difference["why"] + (f", {DESCRIPTIONS[state]}" if state in OPEN else "")
+    return difference["why"] + (f", {DESCRIPTIONS[state]}" if state in NEEDS_REVIEW else "")
 
 
 def _print_paths(terminal: Terminal, heading: str, items: list[tuple[str, str]],

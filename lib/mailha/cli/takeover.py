@@ -22,8 +22,8 @@ name; --yes does not skip that. The command refuses if the other node responds i
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    parser.add_argument(takeover.ACCEPT, action="store_true", help="use this node's DRBD copy "
-                        "although the other node may have newer mail")
+    parser.add_argument(takeover.ACCEPT_DATA_LOSS_OPTION, action="store_true", help="use this "
+                        "node's DRBD copy although the other node may have newer mail")
     arguments.add_task_options(parser)
 
 
@@ -48,7 +48,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if risk and not options.accept_data_loss:
         raise errors.Failed(f"{risk}, so mail may be missing",
                             remedy=f"start {other} if you can; if it is lost, run: mailha takeover "
-                                   f"{takeover.ACCEPT}")
+                                   f"{takeover.ACCEPT_DATA_LOSS_OPTION}")
 
     def confirm() -> None:
         """Have the administrator confirm that the other node is off, because fencing failed."""

@@ -37,7 +37,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     switchover.add_ignore_option(parser)
     arguments.add_task_options(parser)
-    parser.add_argument(unit.SUCCEED, action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument(unit.SUCCESSOR_OPTION, action="store_true", help=argparse.SUPPRESS)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -75,7 +75,8 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
             return update.steps(machine, update.plan(machine, view, other), options.ignore,
                                 lambda member: member.node.exists(upgrades.REBOOT_FLAG))
 
-        unit.run_steps(machine, steps, terminal.line, lambda error: update.explain(machine, error))
+        unit.run_steps(machine, steps, terminal.line,
+                       lambda error: update.describe_failure(machine, error))
 
 
 def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:

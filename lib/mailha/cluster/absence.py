@@ -27,7 +27,7 @@ At each change, mailha-vote (the heuristic of corosync-qdevice) appends a line w
 the output of MEMBERS_COMMAND.
 """
 
-MEMBERS = ("/usr/sbin/corosync-cmapctl", "runtime.members.")
+MEMBERS_COMMAND = ("/usr/sbin/corosync-cmapctl", "runtime.members.")
 
 _NO_SUCH_OBJECT = 105
 
@@ -153,7 +153,7 @@ class FencedPeers:
             record = text_files.decode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
             record = ""     # the absence then counts from our first sample
-        members = text_files.decode(pacemaker.run_tool(self._machine, MEMBERS, timeout))
+        members = text_files.decode(pacemaker.run_tool(self._machine, MEMBERS_COMMAND, timeout))
         self._samples.append((self._uptime(), members))
         recorded = [(float(uptime), line)
                     for uptime, line in re.findall(r"(?m)^(\d+\.\d+) (.*)$", record)]

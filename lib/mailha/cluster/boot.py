@@ -20,7 +20,7 @@ LINK = f"/etc/systemd/system/corosync.service.wants/{UNIT}"
 TOKEN, TOKEN_COEFFICIENT, CONSENSUS_FACTOR = 3000, 650, 1.2
 """The Corosync 3.1 defaults. The first two are in milliseconds."""
 
-REPORT = 10.0
+FENCING_REPORT_TIME = 10.0
 """Time allowed for the fence agent to exit and for Pacemaker to report the result, in seconds."""
 
 STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
@@ -53,14 +53,14 @@ def watchdog_time(machine: Machine) -> float:
         return 0.0
     try:
         if sbd.disks:
-            return watchdog.message_wait(machine, sbd.disks[0], REPORT)
-        return watchdog.fencing_time(cib.parse(machine.files.read(STORED_CIB, cib.LARGEST)), sbd)
+            return watchdog.message_wait(machine, sbd.disks[0], FENCING_REPORT_TIME)
+        return watchdog.fencing_time(cib.parse(machine.files.read(STORED_CIB, cib.MAX_SIZE)), sbd)
     except (OSError, errors.MailhaError):
-        return watchdog.MESSAGE_WAIT if sbd.disks else watchdog.FENCING
+        return watchdog.MESSAGE_WAIT if sbd.disks else watchdog.FENCING_TIMEOUT
 
 
 def remaining_delay(machine: Machine, corosync: str) -> float:
     """Return how many more seconds Corosync must wait. The delay begins when systemd starts."""
-    delay = detection_time(corosync) + REPORT + watchdog_time(machine)
+    delay = detection_time(corosync) + FENCING_REPORT_TIME + watchdog_time(machine)
     init = machine.processes.read(1)
     return max(0.0, delay - (machine.processes.age(init) if init else 0.0))

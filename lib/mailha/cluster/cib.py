@@ -23,7 +23,7 @@ from mailha.node.machine import Machine
 
 QUERY = ("/usr/sbin/cibadmin", "--query", "--local", "--scope", "configuration")
 
-LARGEST = 1 << 20
+MAX_SIZE = 1 << 20
 """Maximum number of bytes read from cibadmin. This is enough for 500 resources."""
 
 _FIRST_PAUSE = 0.25
@@ -70,9 +70,10 @@ def read(machine: Machine, timeout: float) -> Cib:
             attempt_timeout = min(remaining, max(_SHORTEST_ATTEMPT, timeout / 3))
             # Rounded down to tenths, because the value appears in the timeout message.
             data = pacemaker.run_tool(machine, QUERY, max(0.1, int(attempt_timeout * 10) / 10))
-            if len(data) >= LARGEST:
+            if len(data) >= MAX_SIZE:
                 raise CibUnreadable(
-                    f"the configuration is {LARGEST} bytes or larger, which exceeds mailha's limit",
+                    f"the configuration is {MAX_SIZE} bytes or larger, which exceeds mailha's "
+                    "limit",
                     remedy="remove unused entries from it")
             return parse(data)
         except errors.MailhaError as error:

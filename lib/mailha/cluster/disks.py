@@ -25,7 +25,7 @@ from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.common import errors
 from mailha.node import disks, mounts
-from mailha.node.disks import text
+from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 
@@ -50,7 +50,7 @@ class HeldMount(NamedTuple):
     mount: Mount
 
 
-def conflict(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
+def find_duplicate_mount(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     """Return a warning if a second Filesystem resource could mount a guarded disk on another node.
 
     guard: the id of the fencing-guard resource.
@@ -71,7 +71,7 @@ def conflict(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     return None
 
 
-def damage(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
+def find_filesystem_errors(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     """Return a warning if the file system on one of the guard's disks has recorded errors."""
     table = mounts.mounts(machine)
     for resource in _filesystems_after(cib, guard):
@@ -79,13 +79,13 @@ def damage(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
         mount = table.find(directory)
         if mount.mount_point != directory:
             continue
-        reason = disks.damage(machine, disks.name_of(machine, mount.device))
+        reason = disks.find_filesystem_errors(machine, disks.device_name(machine, mount.device))
         if reason:
-            return errors.Degraded(reason, remedy=disks.REPAIR)
+            return errors.Degraded(reason, remedy=disks.REPAIR_REMEDY)
     return None
 
 
-def release(machine: Machine, cib: Cib, guard: str, node: str, seconds: float) -> str:
+def unmount_stray_mounts(machine: Machine, cib: Cib, guard: str, node: str, seconds: float) -> str:
     """Unmount the guard's disks in every mount namespace on this node.
 
     Return "" on success. Otherwise, return a message that says which disk is still in use, and
@@ -151,7 +151,7 @@ def _device_of(machine: Machine, mount: Mount) -> str:
     path.
     """
     if mount.fstype == "btrfs":
-        return disks.number_of(machine, mount.source)
+        return disks.device_number(machine, mount.source)
     return mount.device if mounts.kind_of(mount.fstype) is mounts.DISK else ""
 
 
@@ -190,7 +190,7 @@ def _is_open_in_kernel(machine: Machine, number: str) -> bool:
 
     This happens if a process had a file open during a lazy unmount (umount -l).
     """
-    name = disks.name_of(machine, number)
+    name = disks.device_name(machine, number)
     return bool(name) and any(machine.files.exists(f"/sys/fs/{kind}/{name}")
                               for kind in ("ext4", "xfs", "f2fs"))
 
@@ -205,7 +205,8 @@ def _describe_held_disk(machine: Machine, held_mounts: list[HeldMount],
     message = f"{held.mount.source} is mounted at {held.mount.mount_point}"
     if held.process == "self":
         return message
-    return f"{message} for process {held.process} ({text(machine, f'/proc/{held.process}/comm')})"
+    program = read_sys_file(machine, f"/proc/{held.process}/comm")
+    return f"{message} for process {held.process} ({program})"
 
 
 # Which disks belong to a guard
@@ -245,6 +246,6 @@ def device_number(machine: Machine, device: str) -> str:
         device = matches[0] if len(matches) == 1 else ""
     elif device.startswith("/") and not device.startswith(disks.DEV):
         for name in machine.files.names("/sys/block"):
-            if text(machine, f"/sys/block/{name}/loop/backing_file") == device:
-                return text(machine, f"/sys/block/{name}/dev")
-    return disks.number_of(machine, device)
+            if read_sys_file(machine, f"/sys/block/{name}/loop/backing_file") == device:
+                return read_sys_file(machine, f"/sys/block/{name}/dev")
+    return disks.device_number(machine, device)

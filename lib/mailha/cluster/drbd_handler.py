@@ -35,7 +35,7 @@ GONE = 5
 POWERED_OFF = 7
 """Exit code: the peer is powered off. DRBD continues."""
 
-FENCING = 120.0
+FENCING_TIMEOUT = 120.0
 """Guarantee: writes wait at most this many seconds for a lost node to be fenced.
 
 Writes then resume without fencing. A peer that has lost power together with its BMC can never be
@@ -76,7 +76,7 @@ def fence(machine: Machine, resource: str, peers: set[str]) -> int:
     resource: the DRBD resource.
     peers: DRBD's names for the nodes that hold the other copies.
     """
-    timeout = PROMOTION_FENCING_TIMEOUT if _is_secondary(machine, resource) else FENCING
+    timeout = PROMOTION_FENCING_TIMEOUT if _is_secondary(machine, resource) else FENCING_TIMEOUT
     attempt = functools.partial(_try_fence, machine, resource, peers, FencedPeers(machine))
     return _retry(machine, resource, timeout, attempt) \
         or _retry(machine, resource, CONSTRAINT_TIMEOUT, lambda: attempt(require_proof=False)) \
@@ -135,7 +135,8 @@ def _try_fence(machine: Machine, resource: str, peers: set[str], fenced_peers: F
     for node in online_peers:
         _require_answer(machine, node, states)
     with mirrors.locked(machine, resource):
-        node_with_newest_data = mirrors.newest(cib.read(machine, QUERY_TIMEOUT), resource)
+        node_with_newest_data = mirrors.node_with_newest_data(cib.read(machine, QUERY_TIMEOUT),
+                                                              resource)
         if node_with_newest_data not in ("", this_node):
             _log(resource, f"is newer on {node_with_newest_data}")
             return FAILED
@@ -151,21 +152,21 @@ def _try_fence(machine: Machine, resource: str, peers: set[str], fenced_peers: F
             # and some of them are UpToDate, it takes FAILED to stop DRBD.
             return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
         if not node_with_newest_data:
-            mirrors.reserve(machine, configuration, resource, this_node, QUERY_TIMEOUT)
+            mirrors.add_constraint(machine, configuration, resource, this_node, QUERY_TIMEOUT)
     # Ask the peers again. Cluster messages arrive in order, so a node that replies now has also
     # received the constraint.
     for node in online_peers:
         _require_answer(machine, node, states)
     # If DRBD has reconnected in the meantime, it will never call "unfence-peer", so try to remove
     # the constraint here. Normally the copies are not in sync, and the constraint stays.
-    if mirrors.release(machine, resource, QUERY_TIMEOUT):
+    if mirrors.remove_constraint_if_in_sync(machine, resource, QUERY_TIMEOUT):
         _log(resource, f"may be promoted only on {this_node} until the copies are in sync again")
     return GONE if not require_proof else OUTDATED if running_peers else POWERED_OFF
 
 
 def _try_unfence(machine: Machine, resource: str) -> int:
     """Make one attempt to remove the constraint. Raises errors.Failed if it must be retried."""
-    why_behind = mirrors.release(machine, resource, QUERY_TIMEOUT)
+    why_behind = mirrors.remove_constraint_if_in_sync(machine, resource, QUERY_TIMEOUT)
     _log(resource, f"must not be promoted elsewhere yet: {why_behind}" if why_behind else
          "may be promoted on every node: the copies are in sync")
     return FAILED if why_behind else 0

@@ -61,9 +61,9 @@ def start(call: Call, machine: Machine) -> None:
     state_file = StateFile(machine, DIRECTORY, call.resource)
     if call.in_cluster:
         # 40 % of the time for each of two queries, and 20 % for the disks and the state file.
-        warning = stonith.verdict(machine, node=call.node, resource=call.resource,
-                                  manual_node=call.parameters["manual_node"],
-                                  timeout=min(QUERY_TIMEOUT, call.time_left() * 0.4))
+        warning = stonith.require_start_allowed(machine, node=call.node, resource=call.resource,
+                                                manual_node=call.parameters["manual_node"],
+                                                timeout=min(QUERY_TIMEOUT, call.time_left() * 0.4))
         if warning is not None:
             call.log.warning(str(warning))
         configuration = _read_configuration(call, machine)
@@ -126,7 +126,7 @@ def _check_fencing(call: Call, machine: Machine) -> None:
     configuration = cib.read(machine, call.time_left() / 4)
     # One query for each node, one for the resources, and one for the state of the nodes.
     query_timeout = call.time_left() / (len(configuration.members()) + 2)
-    mirrors.watch(machine, configuration, call.resource, call.node)
+    mirrors.update_constraint_and_attribute(machine, configuration, call.resource, call.node)
     manual_node = call.parameters["manual_node"]
     failed = pacemaker.status(machine, query_timeout).failed
     result = stonith.check_fencing(machine, configuration, call.node, call.resource, query_timeout,
@@ -136,8 +136,8 @@ def _check_fencing(call: Call, machine: Machine) -> None:
     except errors.NotAllowedHere as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     warning = (result.warning or _watchdog_warning(call, machine, configuration)
-               or disks.conflict(machine, configuration, call.resource)
-               or disks.damage(machine, configuration, call.resource))
+               or disks.find_duplicate_mount(machine, configuration, call.resource)
+               or disks.find_filesystem_errors(machine, configuration, call.resource))
     if warning is not None:
         raise warning
 
@@ -224,8 +224,8 @@ def _unmount_stray_mounts(call: Call, machine: Machine, configuration: cib.Cib |
     if configuration is None:
         return ""
     try:
-        return disks.release(machine, configuration, call.resource, call.node,
-                             min(UNMOUNT_TIMEOUT, call.time_left() / 2))
+        return disks.unmount_stray_mounts(machine, configuration, call.resource, call.node,
+                                          min(UNMOUNT_TIMEOUT, call.time_left() / 2))
     except errors.Failed as error:
         call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return ""

@@ -42,7 +42,7 @@ def constraint(resource: str) -> str:
     return f"drbd-newest-{resource}"
 
 
-def newest(configuration: Cib, resource: str) -> str:
+def node_with_newest_data(configuration: Cib, resource: str) -> str:
     """Return the only node that may be promoted; "" if there is no such constraint."""
     expression = configuration.by_id(f"{constraint(resource)}-node")
     return "" if expression is None else expression.get("value", "")
@@ -68,7 +68,8 @@ def locked(machine: Machine, resource: str) -> Iterator[None]:
         lock.release()
 
 
-def reserve(machine: Machine, configuration: Cib, resource: str, node: str, timeout: float) -> None:
+def add_constraint(machine: Machine, configuration: Cib, resource: str, node: str,
+                   timeout: float) -> None:
     """Allow the promotion of only one node. The caller holds the lock. Raises errors.Failed."""
     name = constraint(resource)
     version = cib.only_value(cib.property_values(configuration, "dc-version"))
@@ -80,7 +81,7 @@ def reserve(machine: Machine, configuration: Cib, resource: str, node: str, time
         f'attribute="#uname" operation="ne" value="{node}"/></rule></rsc_location>')
 
 
-def release(machine: Machine, resource: str, timeout: float) -> str:
+def remove_constraint_if_in_sync(machine: Machine, resource: str, timeout: float) -> str:
     """Remove the constraint if the copies are in sync. Return why they are not; "" if they are.
 
     Raises errors.Failed.
@@ -89,7 +90,7 @@ def release(machine: Machine, resource: str, timeout: float) -> str:
         # Check under the lock, because the connection may have been lost again by now.
         mirror = drbd.status(machine, timeout).get(resource)
         behind = mirror.why_behind if mirror else "DRBD is not running"
-        if not behind and newest(cib.read(machine, timeout), resource):
+        if not behind and node_with_newest_data(cib.read(machine, timeout), resource):
             _change_constraints(machine, "--delete", timeout,
                                 f'<rsc_location id="{constraint(resource)}"/>')
         return behind
@@ -103,7 +104,8 @@ def _change_constraints(machine: Machine, verb: str, timeout: float, element: st
 
 # For the guard
 
-def watch(machine: Machine, configuration: Cib, guard: str, node: str) -> None:
+def update_constraint_and_attribute(machine: Machine, configuration: Cib, guard: str,
+                                    node: str) -> None:
     """Update the constraint and the attribute for the disks that are promoted after a guard.
 
     The guard's monitor calls this to cover two cases that DRBD's handler misses. If the peer's disk
@@ -118,8 +120,8 @@ def watch(machine: Machine, configuration: Cib, guard: str, node: str) -> None:
                                          for mirror in mirrors.values())), "")
             _update_attribute(machine, guard, ["--update", problem] if problem else ["--delete"])
         for name, mirror in mirrors.items():
-            if not mirror.why_behind and newest(configuration, name):
-                release(machine, name, GUARD_TIMEOUT)
+            if not mirror.why_behind and node_with_newest_data(configuration, name):
+                remove_constraint_if_in_sync(machine, name, GUARD_TIMEOUT)
 
 
 def leave(machine: Machine, guard: str, node: str) -> None:
@@ -152,12 +154,12 @@ def _add_missing_constraints(machine: Machine, configuration: Cib,
                              node: str) -> None:
     """Create the constraint for each resource whose only good copy is on this node."""
     for name, mirror in mirrors.items():
-        if mirror.is_ahead and not newest(configuration, name):
+        if mirror.is_ahead and not node_with_newest_data(configuration, name):
             with contextlib.suppress(errors.Failed), locked(machine, name):
                 # Check again under the lock. If a resync has just ended, "unfence-peer" has already
                 # run, and would not remove a constraint that is added now.
                 if drbd.status(machine, GUARD_TIMEOUT).get(name, mirror).is_ahead:
-                    reserve(machine, configuration, name, node, GUARD_TIMEOUT)
+                    add_constraint(machine, configuration, name, node, GUARD_TIMEOUT)
 
 
 def _update_attribute(machine: Machine, name: str, options: Sequence[str]) -> None:

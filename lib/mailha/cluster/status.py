@@ -20,10 +20,10 @@ UNRESPONSIVE: its Corosync answers, but its Pacemaker does not.
 LEFT: it was shut down or fenced.
 """
 
-COUNTERS = ("fail-count-", "last-failure-")
+FAILURE_ATTRIBUTE_PREFIXES = ("fail-count-", "last-failure-")
 """The prefixes of the node attributes that record failures."""
 
-PAIRS = "transient_attributes/instance_attributes"
+TRANSIENT_ATTRIBUTES_XPATH = "transient_attributes/instance_attributes"
 """The XPath of a node's transient attributes."""
 
 _AS_ONLINE = {"in_ccm": "true", "crmd": "online", "join": "member", "expected": "member"}
@@ -72,7 +72,7 @@ def mark_online(state: Element) -> None:
 def attributes(state: Element) -> dict[str, str]:
     """Return the transient attributes of a node."""
     return {pair.get("name", ""): pair.get("value", "")
-            for pair in state.iterfind(f"{PAIRS}/nvpair")}
+            for pair in state.iterfind(f"{TRANSIENT_ATTRIBUTES_XPATH}/nvpair")}
 
 
 def fail_counts(state: Element) -> dict[str, tuple[int, int]]:
@@ -80,12 +80,13 @@ def fail_counts(state: Element) -> dict[str, tuple[int, int]]:
     counts: dict[str, tuple[int, int]] = {}
     values = attributes(state)
     for name, value in values.items():
-        if name.startswith(COUNTERS[0]):
-            operation = name[len(COUNTERS[0]):]
+        if name.startswith(FAILURE_ATTRIBUTE_PREFIXES[0]):
+            operation = name[len(FAILURE_ATTRIBUTE_PREFIXES[0]):]
             resource = operation.partition("#")[0]
             count, last = counts.get(resource, (0, 0))
             counts[resource] = (min(INFINITY, count + score(value)),
-                                max(last, int(values.get(COUNTERS[1] + operation, "0"))))
+                                max(last, int(values.get(FAILURE_ATTRIBUTE_PREFIXES[1]
+                                                         + operation, "0"))))
     return counts
 
 

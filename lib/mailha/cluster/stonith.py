@@ -63,8 +63,9 @@ class FencingVerdict(NamedTuple):
     may_pass: bool = False
 
 
-def verdict(machine: Machine, *, node: str, manual_node: str, resource: str, timeout: float
-            ) -> errors.Degraded | None:
+def require_start_allowed(machine: Machine, *, node: str, manual_node: str, resource: str,
+                          timeout: float
+                          ) -> errors.Degraded | None:
     """Check and record whether this node may start. Return a warning about fencing, or None.
 
     node: this node's name in the cluster (OCF_RESKEY_CRM_meta_on_node).

@@ -35,13 +35,13 @@ runs during those intervals, so it needs no extra time.
 QUORUM_LOSS_DELAY = 5
 """Time allowed for sbd to notice that its node has lost quorum, in seconds."""
 
-FENCING = SYNC_TIMEOUT + TIMEOUT + QUORUM_LOSS_DELAY
+FENCING_TIMEOUT = SYNC_TIMEOUT + TIMEOUT + QUORUM_LOSS_DELAY
 """Guarantee: with a witness, a lost node is considered off after this many seconds."""
 
 MESSAGE_WAIT = 2 * TIMEOUT
 """If sbd uses a disk, a lost node is considered off after this many seconds (msgwait)."""
 
-GUARD_START = 120
+GUARD_START_TIMEOUT = 120
 """The start timeout of a fencing-guard resource, in seconds.
 
 It is long because the start may have to wait for a fenced node that rejoined Corosync before its
@@ -51,7 +51,7 @@ watchdog reset it (see absence.py).
 LEVEL = "watchdog"
 """The name of the watchdog in a fencing topology. It is not a resource."""
 
-PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING}s", "no-quorum-policy": "suicide",
+PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING_TIMEOUT}s", "no-quorum-policy": "suicide",
               "fence-reaction": "panic"}
 """The cluster properties for a pair with a witness.
 
@@ -73,7 +73,7 @@ PROGRAM = "/usr/sbin/sbd"
 LINK = "/etc/systemd/system/corosync.service.requires/sbd.service"
 """This link exists if sbd is enabled."""
 
-VOTES = ("/usr/sbin/corosync-quorumtool", "-s")
+VOTES_COMMAND = ("/usr/sbin/corosync-quorumtool", "-s")
 
 _SECONDS_PER_UNIT = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0,
                      "min": 60.0,
@@ -188,7 +188,7 @@ def witness_votes(quorumtool: str) -> bool:
 def query_witness_vote(machine: Machine, timeout: float) -> bool:
     """Return True if the witness votes for this node. Raises errors.Failed if the query fails."""
     # Exit code 2 means "no quorum".
-    output = machine.children.run(VOTES, timeout=timeout, accept=(0, 2)).stdout
+    output = machine.children.run(VOTES_COMMAND, timeout=timeout, accept=(0, 2)).stdout
     return witness_votes(text_files.decode(output))
 
 

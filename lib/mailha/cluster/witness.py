@@ -32,13 +32,14 @@ def parse(output: str) -> QuorumVotes:
     votes = quorum.parse_votes(output)
     if not votes.members or not votes.needed:
         raise errors.Failed("Corosync does not report its votes",
-                            remedy=f"run '{' '.join(watchdog.VOTES)}' to see why")
+                            remedy=f"run '{' '.join(watchdog.VOTES_COMMAND)}' to see why")
     return votes
 
 
 def query_votes(machine: Machine, timeout: float) -> QuorumVotes:
     """Return the current votes. Raises errors.Failed."""
-    answer = machine.children.run(watchdog.VOTES, timeout=timeout, accept=(0, 1, NOT_QUORATE))
+    answer = machine.children.run(watchdog.VOTES_COMMAND, timeout=timeout,
+                                  accept=(0, 1, NOT_QUORATE))
     return parse(text_files.decode(answer.stdout))
 
 

@@ -17,7 +17,7 @@ from mailha.console.terminal import WIDTH, wrap
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, NodeUnreachable
 
-REMEMBERED = f"{DIRECTORY}/answers"
+REMEMBERED_FILE = f"{DIRECTORY}/answers"
 
 NO_TERMINAL_REMEDY = "run the command in a terminal, or with --answers FILE"
 
@@ -249,7 +249,7 @@ class Questions:
         """Write the remembered answers to their file."""
         text = "".join(f"{key}: {value}\n" for key, value in self._remembered.items())
         self._machine.files.make_directory(DIRECTORY, 0o700)
-        self._machine.files.write_atomic(REMEMBERED, text.encode(), 0o600)
+        self._machine.files.write_atomic(REMEMBERED_FILE, text.encode(), 0o600)
 
 
 def load(path: str) -> dict[str, str]:
@@ -303,7 +303,7 @@ def _validate(check: Check, answer: str) -> str:
 
 def _read_remembered(machine: Machine) -> str:
     try:
-        return machine.files.read(REMEMBERED).decode("utf-8")
+        return machine.files.read(REMEMBERED_FILE).decode("utf-8")
     except OSError:
         return ""
 

@@ -38,8 +38,8 @@ def addresses(machine: Machine, account: str) -> list[str]:
         else list(filter(is_address, messages.addresses(machine, account)))
 
 
-def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
-           report: Callable[[Sequence[DrillSender]], None], timeout: float) -> DrillSender:
+def choose_sender(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
+                  report: Callable[[Sequence[DrillSender]], None], timeout: float) -> DrillSender:
     """Return the sender for the first address whose message reaches the mailbox.
 
     report: called repeatedly with all senders.
@@ -71,8 +71,8 @@ def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
         for sender in senders))
 
 
-def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
-            reasons: RefusalPrinter, timeout: float) -> int:
+def count_lost(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
+               reasons: RefusalPrinter, timeout: float) -> int:
     """Return how many accepted messages are not in the mailbox, after waiting for queued ones.
 
     accepted: the last words of their subjects.
@@ -103,5 +103,5 @@ def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
 
 def delay_reason(machine: Machine) -> str:
     """Return why Postfix cannot deliver the messages of a drill."""
-    return postqueue.null_sender_delay(machine, QUERY_TIMEOUT) \
+    return postqueue.null_sender_delay_reason(machine, QUERY_TIMEOUT) \
         or "'postqueue -p' on the active node may show why"

@@ -97,7 +97,7 @@ class Drill:
         begin = self._fail_over(senders)
         final_messages, refused = self._final_check(senders[-1].path.account)
         accepted = [*(tag for sender in senders for tag, _ in sender.accepted), *final_messages]
-        lost = probe_messages.missing(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
+        lost = probe_messages.count_lost(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
         events = failover.events(self._machine, self.group, begin)
         for sender, protocol in zip(senders, ("IMAP", "SMTP")):
             resumed = sender.outage(begin)[1]
@@ -133,8 +133,8 @@ class Drill:
                       ) -> list[DrillSender]:
         """Return a list with the sender for the first address that works; [] if none works."""
         try:
-            return [probe_messages.choose(self._machine, mailbox, addresses,
-                                          self._reasons.report_senders, TIMEOUT)]
+            return [probe_messages.choose_sender(self._machine, mailbox, addresses,
+                                                 self._reasons.report_senders, TIMEOUT)]
         except errors.Failed as error:
             remedy = f"'postqueue -p' on {self.group.node} shows the queued messages; specify " \
                 "a different address for the account with --mail-to"

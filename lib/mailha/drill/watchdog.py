@@ -27,7 +27,7 @@ from mailha.site.node import local
 
 UNIT = "mailha-drill.service"
 
-RESET = 120
+RESET_TIMEOUT = 120
 """The node must be lost within this many seconds. Vendors use watchdog timeouts of up to 60 s."""
 
 QUERY_TIMEOUT = 5.0
@@ -82,10 +82,10 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
     try:
         with access.other_node(machine, node) as peer:
             if skipped_levels:
-                here.run("\n".join([_run_at_end(RESET + 60, restore), *remove]))
+                here.run("\n".join([_run_at_end(RESET_TIMEOUT + 60, restore), *remove]))
             peer.run(f"systemctl is-active --quiet {sbd.UNIT} || "
                      "{ echo sbd is not running >&2; exit 1; }\n"
-                     + _run_at_end(RESET, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
+                     + _run_at_end(RESET_TIMEOUT, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
                      + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}")
         _wait_for_loss(machine, node)
         yield
@@ -104,7 +104,7 @@ def _run_at_end(seconds: int, commands: list[str]) -> str:
 def _wait_for_loss(machine: Machine, node: str) -> None:
     # When sbd is resumed, it may reset the node itself. That would prove nothing about the
     # watchdog, so stop waiting shortly before then.
-    deadline = machine.clock.monotonic() + RESET - 2 * QUERY_TIMEOUT
+    deadline = machine.clock.monotonic() + RESET_TIMEOUT - 2 * QUERY_TIMEOUT
     while machine.clock.monotonic() < deadline:
         with contextlib.suppress(errors.Failed):
             if node not in pacemaker.status(machine, QUERY_TIMEOUT).online:

@@ -21,7 +21,7 @@ ACTION_TIMEOUT = 25.0
 READ_TIMEOUT = 15.0
 """Time limit of a read-only action in seconds. Pacemaker's default monitor timeout is 20 s."""
 
-RESERVE = 1.0
+RESERVED_TIME = 1.0
 """Seconds at the end of either limit that are reserved for the logout and for the result."""
 
 CONTACT_TIMEOUT = 8.0

@@ -51,7 +51,7 @@ OPTIONS = (
     FenceOption("ipport", "integer", "SSH port of the KVM host", flag="u", default="22",
                 check=Port().parse, metavar="port"),
     FenceOption("username", "string", "User who may power off virtual machines", flag="l",
-                obsoletes=("login",), default="root", check=ssh.user_name, metavar="name"),
+                obsoletes=("login",), default="root", check=ssh.parse_user_name, metavar="name"),
     FenceOption("plug", "string", "Name or UUID of the virtual machine (see 'virsh list --all')",
                 flag="n", obsoletes=("port",), check=values.parse_line, metavar="name"),
     FenceOption("identity_file", "string", "Private key to log in with", flag="k",
@@ -70,7 +70,7 @@ OPTIONS = (
     FenceOption("ssh", "boolean", "Use SSH (always enabled; 0 is rejected)", flag="x",
                 obsoletes=("secure",), default="1", check=ssh.reject_telnet),
     FenceOption("ssh_options", "string", "ssh options to enable algorithms that old hosts need",
-                check=ssh.check_options, metavar="options"),
+                check=ssh.parse_ssh_options, metavar="options"),
     FenceOption("ssh_path", "string", "Path of the OpenSSH client", default="/usr/bin/ssh",
                 check=Path().parse, metavar="path"),
     FenceOption("inet4_only", "boolean", "Use IPv4 only", flag="4"),
@@ -176,7 +176,7 @@ class Libvirt:
             raise NoResponse(f"{self._address} stopped responding during 'virsh {commands[-1]}'",
                              remedy="if this persists, restart libvirtd on that host") from None
         except OSError:
-            raise ssh.missing_client(self._settings["ssh_path"]) from None
+            raise ssh.missing_client_error(self._settings["ssh_path"]) from None
         stderr = ssh.terminal_text(result.stderr)
         if result.returncode == SSH_FAILED:
             raise ssh.login_error(stderr, self._settings)

@@ -86,7 +86,7 @@ OPTIONS = (
     FenceOption("ipport", "integer", "SSH port of the iDRAC", flag="u", default="22",
                 check=Port().parse, metavar="port"),
     FenceOption("username", "string", "Login name", flag="l", obsoletes=("login",),
-                check=ssh.user_name, metavar="name"),
+                check=ssh.parse_user_name, metavar="name"),
     FenceOption("plug", "string", "Address of the iDRAC if port_as_ip is set; the server in the "
                 "chassis (server-1) if drac_version='DRAC CMC'; otherwise ignored", flag="n",
                 obsoletes=("port",), empty=True),
@@ -108,7 +108,8 @@ OPTIONS = (
     FenceOption("ssh", "boolean", "Use SSH (always enabled; 0 is rejected)", flag="x",
                 obsoletes=("secure",), default="1", check=ssh.reject_telnet),
     FenceOption("ssh_options", "string", "ssh options to enable algorithms that old iDRACs need, "
-                "such as '-o KexAlgorithms=+diffie-hellman-group14-sha1'", check=ssh.check_options,
+                "such as '-o KexAlgorithms=+diffie-hellman-group14-sha1'",
+                check=ssh.parse_ssh_options,
                 metavar="options"),
     FenceOption("ssh_path", "string", "Path of the OpenSSH client", default="/usr/bin/ssh",
                 check=Path().parse, metavar="path"),
@@ -208,8 +209,8 @@ class Racadm:
 
     def _raise_known_error(self, output: str) -> None:
         """Raise an error if the output reports a session limit or a missing privilege."""
-        if ssh.SESSIONS.search(output):
-            raise ssh.no_session(output, self._settings)
+        if ssh.NO_FREE_SESSION.search(output):
+            raise ssh.no_free_session_error(output, self._settings)
         if _PRIVILEGE.search(output):
             raise PrivilegeTooLow(f"{self._address} does not allow {self._settings['username']} to "
                                   f"run this command: {self._quoted(output)}",

@@ -53,7 +53,7 @@ def _add_parameter(parameters: Element, option: FenceOption, name: str,
     required = "1" if option.required and name == option.name else "0"
     parameter = SubElement(parameters, "parameter",
                            {"name": name, "unique": "0", "required": required, **extra_attributes})
-    SubElement(parameter, "getopt", {"mixed": form(option)})
+    SubElement(parameter, "getopt", {"mixed": option_syntax(option)})
     content = SubElement(parameter, "content", {"type": option.kind})
     if option.default is not None:
         content.set("default", option.default)
@@ -62,7 +62,7 @@ def _add_parameter(parameters: Element, option: FenceOption, name: str,
     SubElement(parameter, "shortdesc", {"lang": "en"}).text = option.short
 
 
-def form(option: FenceOption) -> str:
+def option_syntax(option: FenceOption) -> str:
     """Return the command-line syntax of an option: -o, --action=[action]."""
     short = f"-{option.flag}, " if option.flag else ""
     value = f"=[{option.metavar or option.name}]" if option.takes_value else ""
@@ -95,7 +95,7 @@ def _format_option(option: FenceOption) -> str:
     if option.default:
         remarks.append(f"default {option.default}")
     remark = f" ({'; '.join(remarks)})" if remarks else ""
-    head = f"  {form(option)}".ljust(_DESCRIPTION_COLUMN - 1)
+    head = f"  {option_syntax(option)}".ljust(_DESCRIPTION_COLUMN - 1)
     body = textwrap.fill(option.short + remark, _HELP_WIDTH,
                          initial_indent=" " * _DESCRIPTION_COLUMN,
                          subsequent_indent=" " * _DESCRIPTION_COLUMN)

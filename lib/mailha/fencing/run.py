@@ -114,7 +114,7 @@ class FenceCall:
         signal.signal(number, signal.SIG_IGN)
         self._set_result(FencingFailed(f"{self._action or 'the agent'} was interrupted by signal "
                                        f"{number} before it finished"))
-        self._alarm.arm(2 * fencing_deadline.RESERVE)
+        self._alarm.arm(2 * fencing_deadline.RESERVED_TIME)
         # Use an exception that no retry loop can mistake for an ordinary failure of the BMC.
         raise KeyboardInterrupt
 
@@ -210,7 +210,7 @@ class FenceCall:
             with self._phases("delay"):
                 self._sleep(max(0.0, self._start + delay - self._clock()))
         deadline = settings.deadline = Deadline(
-            self._start + delay + time_limit - fencing_deadline.RESERVE - self._clock(),
+            self._start + delay + time_limit - fencing_deadline.RESERVED_TIME - self._clock(),
             self._clock,
             self._sleep)
         deadline.subject = f"{self._action} at {settings.address()}"
@@ -238,7 +238,7 @@ class FenceCall:
         with self._phases("race"):
             race.wait(power, Machine(), settings.nodename or settings["node"] or "", max_delay)
         self._alarm.arm(time_limit)
-        power.deadline.restart(time_limit - fencing_deadline.RESERVE)
+        power.deadline.restart(time_limit - fencing_deadline.RESERVED_TIME)
 
     def _run_power_action(self, power: Power, power_wait: float) -> int:
         """Run the action and return the exit code.
@@ -252,10 +252,11 @@ class FenceCall:
         elif self._action == "reboot":
             transition.off(power)
             self._set_result(DONE)
-            self._alarm.arm(power_wait + transition.POWER_ON_TIMEOUT + 2 * fencing_deadline.RESERVE)
+            self._alarm.arm(power_wait + transition.POWER_ON_TIMEOUT
+                            + 2 * fencing_deadline.RESERVED_TIME)
             # This text is reported if the next call raises an internal error.
             self._power_on_error = "the power-on command was not sent"
-            self._power_on_error = transition.on_again(power, power_wait)
+            self._power_on_error = transition.power_on_after_reboot(power, power_wait)
         else:
             with self._phases("read"):
                 is_on = power.is_on()

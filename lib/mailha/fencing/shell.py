@@ -300,7 +300,7 @@ def _start(command: list[str]) -> Any:
         child = pexpect.spawn(command[0], command[1:], timeout=None, env=ssh.ENVIRONMENT,
                               cwd="/", dimensions=(500, 250))
     except pexpect.ExceptionPexpect:
-        raise ssh.missing_client(command[0]) from None
+        raise ssh.missing_client_error(command[0]) from None
     except OSError as error:
         raise FencingFailed(
             f"cannot start {command[0]}: {error.strerror}",

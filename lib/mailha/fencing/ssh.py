@@ -33,10 +33,11 @@ from mailha.fencing.failures import (BadResponse, BmcUnreachable, FencingFailed,
 ACCEPT_NEW = "accept-new"
 """The alternative to "yes" for host_key_checking, as in ssh_config(5)."""
 
-OPTIONS = ("addressfamily", "bindaddress", "bindinterface", "ciphers", "hostkeyalgorithms",
-           "ipqos", "kexalgorithms", "macs", "pubkeyacceptedalgorithms", "pubkeyacceptedkeytypes",
-           "rekeylimit", "requiredrsasize", "serveralivecountmax", "serveraliveinterval",
-           "tcpkeepalive")
+ALLOWED_OPTIONS = ("addressfamily", "bindaddress", "bindinterface", "ciphers", "hostkeyalgorithms",
+                   "ipqos", "kexalgorithms", "macs", "pubkeyacceptedalgorithms",
+                   "pubkeyacceptedkeytypes",
+                   "rekeylimit", "requiredrsasize", "serveralivecountmax", "serveraliveinterval",
+                   "tcpkeepalive")
 """The options that ssh_options may set, in lower case: algorithms for old BMCs, and network
 settings. None of them runs a program, reads another file or weakens host key checking."""
 
@@ -66,13 +67,13 @@ def parse_options(text: str) -> list[str]:
             raise ValueError("StrictHostKeyChecking is set by host_key_checking")
         if name.lower() == "userknownhostsfile":
             raise ValueError("UserKnownHostsFile is set by known_hosts_file")
-        if name.lower() not in OPTIONS or not value.strip():
+        if name.lower() not in ALLOWED_OPTIONS or not value.strip():
             raise ValueError(f"the ssh option {name!r} is not allowed or has no value")
         arguments.append(f"-o{name}={value.strip()}")
     return arguments
 
 
-def user_name(text: str) -> str:
+def parse_user_name(text: str) -> str:
     """Parse a user name, which must not look like an ssh option. Raises Invalid."""
     user = values.parse_line(text)
     if user.startswith("-"):
@@ -97,7 +98,7 @@ def reject_telnet(text: str) -> bool:
     return True
 
 
-def check_options(text: str) -> list[str]:
+def parse_ssh_options(text: str) -> list[str]:
     """Like parse_options(), but raises Invalid."""
     text = values.parse_line(text)
     try:
@@ -155,7 +156,7 @@ def findings(settings: FenceSettings) -> Iterator[str | FencingFailed]:
     """Yield the problems with the SSH settings on this node. A string is only a warning."""
     program = settings["ssh_path"]
     if not (os.path.isfile(program) and os.access(program, os.X_OK)):
-        yield missing_client(program)
+        yield missing_client_error(program)
     if settings["identity_file"]:
         yield from _key_file_findings(settings["identity_file"])
     known_hosts = settings["known_hosts_file"]
@@ -168,7 +169,7 @@ def findings(settings: FenceSettings) -> Iterator[str | FencingFailed]:
                "is known and every login will fail")
 
 
-def missing_client(program: str) -> FencingFailed:
+def missing_client_error(program: str) -> FencingFailed:
     """Return the failure for a machine without ssh."""
     return FencingFailed(f"{program} is not installed on this node",
                          remedy="install the openssh-client (Debian) or openssh-clients (RHEL, "
@@ -211,10 +212,11 @@ def _quote_path(path: str) -> str:
 # Errors reported by ssh
 
 
-SESSIONS = re.compile(r"RAC0?218\b|\b(?:maximum|max\.?|too many|no (?:more|free)|limit)\b"
-                      r"[^\n]{0,200}\b(?:sessions?|connections?|logins?|users)\b|"
-                      r"\bsessions?\b[^\n]{0,200}"
-                      r"\b(?:limit|exceeded|exhausted|in use|not available)\b", re.IGNORECASE)
+NO_FREE_SESSION = re.compile(r"RAC0?218\b|\b(?:maximum|max\.?|too many|no (?:more|free)|limit)\b"
+                             r"[^\n]{0,200}\b(?:sessions?|connections?|logins?|users)\b|"
+                             r"\bsessions?\b[^\n]{0,200}"
+                             r"\b(?:limit|exceeded|exhausted|in use|not available)\b",
+                             re.IGNORECASE)
 """Matches a BMC's message that no session is free. RAC0218 is the error code that an iDRAC's other
 interfaces use for this."""
 
@@ -279,8 +281,8 @@ def _matching_errors(text: str, settings: FenceSettings) -> Iterator[FencingFail
                              remedy="generate a longer key on the BMC, or set ssh_options="
                                     "'-o RequiredRSASize=1024'")
 
-    if SESSIONS.search(text):
-        yield no_session(text, settings)
+    if NO_FREE_SESSION.search(text):
+        yield no_free_session_error(text, settings)
     if "UNPROTECTED PRIVATE KEY FILE" in text:
         yield LoginRefused(f"ssh ignores the key {key}, because other users can read it",
                            remedy=f"chmod 600 {shlex.quote(key)}")
@@ -328,8 +330,8 @@ def _no_common_encryption(address: str, kind: str, offer: str,
 def session_error(text: str, settings: FenceSettings) -> FencingFailed:
     """Return the error to report when ssh exits after the login."""
     address = settings.address()
-    if SESSIONS.search(text):
-        return no_session(text, settings)
+    if NO_FREE_SESSION.search(text):
+        return no_free_session_error(text, settings)
     if re.search(r"(?:shell|PTY allocation) request failed", text):
         return BadResponse(f"{address} accepted the login of {settings['username']}, but refused a "
                            "shell", transient=False,
@@ -355,9 +357,9 @@ def login_refused(settings: FenceSettings) -> LoginRefused:
                                "BMC and is not locked")
 
 
-def no_session(text: str, settings: FenceSettings) -> SessionsExhausted:
+def no_free_session_error(text: str, settings: FenceSettings) -> SessionsExhausted:
     """Return the error for output that matches NO_FREE_SESSION."""
-    line = next(filter(SESSIONS.search, text.splitlines()), "")
+    line = next(filter(NO_FREE_SESSION.search, text.splitlines()), "")
     return SessionsExhausted(f"{settings.address()} has no free session: "
                              f"{quoted(line, settings.secret('password'))}",
                              remedy="close other sessions (racadm getssninfo, closessn)")

@@ -21,7 +21,7 @@ from mailha.fencing.declaration import PowerSession
 from mailha.fencing.failures import (FenceTimedOut, FencingFailed, LoginRefused,
                                      PowerCommandRefused, PrivilegeTooLow)
 
-SPACING = 0.5
+OFF_READING_INTERVAL = 0.5
 """Guarantee: two "off" readings, this many seconds apart, prove that a node is off."""
 
 FIRST_PAUSE = 0.05
@@ -210,11 +210,11 @@ def _verify_off(power: Power, command: PowerCommand) -> None:
                 command.wait()
             elif first_off is None or first_off[0] != power.session:
                 first_off = (power.session, now)
-                deadline.pause(SPACING)
-            elif now - first_off[1] >= SPACING:
+                deadline.pause(OFF_READING_INTERVAL)
+            elif now - first_off[1] >= OFF_READING_INTERVAL:
                 return
             else:
-                deadline.pause(first_off[1] + SPACING - now)
+                deadline.pause(first_off[1] + OFF_READING_INTERVAL - now)
     except FenceTimedOut:
         if not (was_on or came_back_on):
             raise
@@ -246,7 +246,7 @@ def on(power: Power) -> None:
             remedy="check whether the BMC can power it on by other means") from None
 
 
-def on_again(power: Power, power_wait: float) -> str:
+def power_on_after_reboot(power: Power, power_wait: float) -> str:
     """Power the node on after the power-off of a reboot, and wait until it is read as on.
 
     power_wait: seconds before the command is sent.

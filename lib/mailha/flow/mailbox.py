@@ -168,4 +168,4 @@ class RoundTrip:
 
     def _outcome(self, state: str, text: str) -> Outcome:
         return Outcome(MESSAGE, self._recipient, state, f"a test message {text}",
-                       smtp.LOG if state in (CRITICAL, WARNING) else "")
+                       smtp.SEE_LOG_REMEDY if state in (CRITICAL, WARNING) else "")

@@ -156,7 +156,7 @@ class _Probe:
                                                 recipient).run(session)
                 except REFUSED as error:
                     login = Outcome(LOGIN, login.target, CRITICAL, "the test mailbox cannot be "
-                                    f"read ({reply_of(error)})", smtp.LOG)
+                                    f"read ({reply_of(error)})", smtp.SEE_LOG_REMEDY)
         return [smtp_outcome, login, message]
 
     def _log_in(self) -> tuple[Outcome, imaplib.IMAP4 | None]:
@@ -173,7 +173,7 @@ class _Probe:
             self._record_refusal(account)
         except REFUSED as error:
             return Outcome(LOGIN, user, CRITICAL, f"{user} cannot log in ({reply_of(error)})",
-                           smtp.LOG), None
+                           smtp.SEE_LOG_REMEDY), None
         return Outcome(LOGIN, user, WARNING, f"the login as {user} is refused: the name or "
                        "password is wrong, or the user database is down",
                        self._account_remedy("test-password")), None
@@ -195,7 +195,7 @@ class _Probe:
         except ConnectionRefusedError:
             if self._must_listen():
                 return Outcome(SMTP, endpoint, CRITICAL, f"nothing is listening on {endpoint}",
-                               smtp.LOG)
+                               smtp.SEE_LOG_REMEDY)
             return Outcome(SMTP, endpoint, UNKNOWN, f"this site does not accept mail at {endpoint}")
         if session.is_recipient_unknown and recipient != "postmaster":
             self._record_refusal(recipient)

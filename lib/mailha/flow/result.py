@@ -12,7 +12,7 @@ from mailha.site.watch_settings import RUN_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/probe.json"
 
-VALID = 180.0
+MAX_AGE = 180.0
 """The age, in seconds, at which a result is out of date, because two probes have been missed."""
 
 CRITICAL, WARNING, UNKNOWN, OK = STATES = ("critical", "warning", "unknown", "ok")
@@ -89,7 +89,7 @@ class ProbeResult:
     def count_failures(self, last: ProbeResult) -> None:
         """Carry the failure counts over from the previous probe."""
         counts = {(test.kind, test.target): test.failures for test in last.tests
-                  if abs(self.time - last.time) <= VALID}
+                  if abs(self.time - last.time) <= MAX_AGE}
         for test in self.tests:
             test.failures = counts.get((test.kind, test.target), 0) + 1 if test.has_failed else 0
 

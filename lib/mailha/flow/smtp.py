@@ -16,7 +16,7 @@ from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
 TIMEOUT = 20.0
 """Timeout for each reply, in seconds. The server may have to wait for a DNS resolver first."""
 
-LOG = "'journalctl -e' or the mail log shows the cause"
+SEE_LOG_REMEDY = "'journalctl -e' or the mail log shows the cause"
 
 _GREYLISTED = "451 4.7.1 Try again later"
 """Rspamd's greylisting reply, which is no outage. Postfix uses the same codes for an unreachable
@@ -54,18 +54,20 @@ class SmtpSession:
             raise
         except ssl.SSLError as error:
             return Outcome(SMTP, endpoint, WARNING,
-                           f"STARTTLS fails at {endpoint} ({error.reason})", LOG)
+                           f"STARTTLS fails at {endpoint} ({error.reason})", SEE_LOG_REMEDY)
         except OSError as error:
             return Outcome(SMTP, endpoint, CRITICAL,
-                           f"{endpoint} does not answer ({reply_of(error)})", LOG)
+                           f"{endpoint} does not answer ({reply_of(error)})", SEE_LOG_REMEDY)
         self.takes_message = command == "RCPT" and reply.startswith("2")
         self.is_recipient_unknown = command == "RCPT" and reply.startswith("5") \
             and not NO_OUTAGE.search(reply)
         if is_outage(reply):
-            return Outcome(SMTP, endpoint, CRITICAL, f"{endpoint} answers '{reply}'", LOG)
+            return Outcome(SMTP, endpoint, CRITICAL, f"{endpoint} answers "
+                                                     f"'{reply}'", SEE_LOG_REMEDY)
         if self._tls_refusal:
             return Outcome(SMTP, endpoint, WARNING,
-                           f"{endpoint} answers STARTTLS with '{self._tls_refusal}'", LOG)
+                           f"{endpoint} answers STARTTLS with "
+                           f"'{self._tls_refusal}'", SEE_LOG_REMEDY)
         if self.takes_message:
             return Outcome(SMTP, endpoint, OK, f"{endpoint} accepts mail for {recipient}")
         return Outcome(SMTP, endpoint, UNKNOWN, f"{endpoint} answers the probe's {command} with "

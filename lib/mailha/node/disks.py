@@ -26,7 +26,7 @@ DEV = "/dev/"
 EXT4 = "/sys/fs/ext4"
 """Contains a directory for each ext4 file system that is mounted anywhere on this node."""
 
-REPAIR = "stop the mail service, unmount the disk on every node, and check it with 'fsck -f'"
+REPAIR_REMEDY = "stop the mail service, unmount the disk on every node, and check it with 'fsck -f'"
 """The remedy for errors that a file system has recorded."""
 
 VIRTUAL = "/devices/virtual/"
@@ -93,7 +93,7 @@ def follow(machine: Machine, table: MountTable, mount: Mount,
     return _Walk(machine, table, kinds).from_mount(mount)
 
 
-def number_of(machine: Machine, device: str) -> str:
+def device_number(machine: Machine, device: str) -> str:
     """Return the number ("8:17") of a block device by its path; "" if it does not exist.
 
     device: a path such as "/dev/sdb1", "/dev/mapper/vg-mail" or "/dev/disk/by-uuid/...". /dev is in
@@ -110,7 +110,7 @@ def number_of(machine: Machine, device: str) -> str:
             break
         path = _link_target(path, target)
     # The kernel writes the slash of a name such as cciss/c0d0 as an exclamation mark.
-    number = text(machine, f"{NAMES}/{path[len(DEV):].replace('/', '!')}/dev")
+    number = read_sys_file(machine, f"{NAMES}/{path[len(DEV):].replace('/', '!')}/dev")
     # Without udev, /dev/mapper/vg-mail is a device file, not a link to /dev/dm-0.
     return number or machine.files.block_device(path)
 
@@ -156,7 +156,7 @@ class _Walk:
         # Major number 0 (btrfs, for example) is not a real device, so use the mount's source then.
         if not mount.device.startswith("0:"):
             return [mount.device]
-        number = number_of(self._machine, mount.source)
+        number = device_number(self._machine, mount.source)
         if not number:
             self._add_fault(f"its device {mount.source} is gone",
                             "find the cause in the kernel log, and mount it again")
@@ -183,13 +183,13 @@ class _Walk:
             return
         parent, name = link.split("/")[-2:]
         # A disk's parent directory is "block" or, for NVMe, the directory of its controller.
-        is_partition = parent != "block" and text(self._machine, f"{base}/partition") != ""
+        is_partition = parent != "block" and read_sys_file(self._machine, f"{base}/partition") != ""
         state = state_of(self._machine, base, link, name, is_partition)
         self._chain.names.append(f"{name} ({state.words})" if state.words else name)
         self._chain.warnings.extend(state.warnings)
         if depth == 0:
-            self._chain.damage = damage(self._machine, name) or self._chain.damage
-        if depth == 0 and text(self._machine, f"{base}/ro") == "1":
+            self._chain.damage = find_filesystem_errors(self._machine, name) or self._chain.damage
+        if depth == 0 and read_sys_file(self._machine, f"{base}/ro") == "1":
             self._add_fault(f"its device {name} is read-only",
                             "look for its errors in the kernel log; a DRBD device must be "
                             "primary here")
@@ -199,7 +199,7 @@ class _Walk:
             self._add_fault(f"more than {MAX_DEPTH} devices are stacked under {name}",
                             "check them with 'lsblk --inverse'")
         elif is_partition:
-            self._visit_device(text(self._machine, f"{NAMES}/{parent}/dev"), depth + 1)
+            self._visit_device(read_sys_file(self._machine, f"{NAMES}/{parent}/dev"), depth + 1)
         elif name.startswith("loop"):
             self._visit_backing_file(base, name, depth)
         elif not self._visit_components(base, name, depth, virtual=VIRTUAL in link,
@@ -220,7 +220,7 @@ class _Walk:
         # Hardware has no components.
         slaves = self._machine.files.names(f"{base}/slaves") if virtual else []
         for slave in slaves:
-            number = text(self._machine, f"{base}/slaves/{slave}/dev")
+            number = read_sys_file(self._machine, f"{base}/slaves/{slave}/dev")
             if number:
                 self._visit_device(number, depth + 1)
             else:
@@ -233,7 +233,7 @@ class _Walk:
 
     def _visit_backing_file(self, base: str, name: str, depth: int) -> None:
         """Continue with the mount that holds a loop device's backing file. It must be local."""
-        file = text(self._machine, f"{base}/loop/backing_file")
+        file = read_sys_file(self._machine, f"{base}/loop/backing_file")
         if not file.startswith("/") or file.endswith(REMOVED):
             self._add_fault(f"the backing file of {name} is gone: {file or 'it has none'}",
                             BACKING_FILE_REMEDY)
@@ -253,12 +253,13 @@ class _Walk:
 
 def _btrfs_members(machine: Machine, number: str) -> list[str]:
     """Return the numbers of all devices in the btrfs file system that uses the given device."""
-    name = name_of(machine, number)
+    name = device_name(machine, number)
     for uuid in machine.files.names("/sys/fs/btrfs"):
         directory = f"/sys/fs/btrfs/{uuid}/devices"
         members = machine.files.names(directory)
         if name in members:
-            return [text(machine, f"{directory}/{member}/dev") or member for member in members]
+            return [read_sys_file(machine, f"{directory}/{member}/dev") or member
+                    for member in members]
     return [number]
 
 
@@ -321,17 +322,17 @@ def state_of(machine: Machine, base: str, link: str, name: str, partition: bool)
     dead = ""
     warnings = []
     # Only a virtual device can be left with size 0. Removed hardware disappears from /sys.
-    if VIRTUAL in link and text(machine, f"{base}/size") == "0":
+    if VIRTUAL in link and read_sys_file(machine, f"{base}/size") == "0":
         dead = "has size 0: nothing is attached to it"
     if description == NBD:
         warnings.append(f"{name} is a network block device: writes fail or block while its server "
                         "is down")
-    state = text(machine, f"{base}/device/state")
+    state = read_sys_file(machine, f"{base}/device/state")
     if state in _DEAD_STATES:
         dead = f"is {state}"
     elif state not in _WORKING_STATES:
         warnings.append(f"{name} is not responding at the moment: it is {state}")
-    if name.startswith("dm-") and text(machine, f"{base}/dm/suspended") == "1":
+    if name.startswith("dm-") and read_sys_file(machine, f"{base}/dm/suspended") == "1":
         warnings.append(f"{name} is suspended: writes to it wait until it is resumed "
                         "('dmsetup info')")
     return DeviceState(description, dead, warnings)
@@ -340,15 +341,15 @@ def state_of(machine: Machine, base: str, link: str, name: str, partition: bool)
 def _kind(machine: Machine, base: str, link: str, name: str) -> str:
     """Return the kind of a whole device, for display; "" for a plain disk."""
     if name.startswith("dm-"):
-        uuid = text(machine, f"{base}/dm/uuid")
-        label = text(machine, f"{base}/dm/name")
+        uuid = read_sys_file(machine, f"{base}/dm/uuid")
+        label = read_sys_file(machine, f"{base}/dm/name")
         for prefix, words in _KINDS_BY_DM_UUID:
             # kpartx adds the prefix "part1-" to the UUID of the whole device.
             if uuid.startswith(prefix) or uuid.partition("-")[2].startswith(prefix):
                 return f"{words} {label}".rstrip()
         return f"device mapper {label}".rstrip()
     if name.startswith("nvme"):
-        transport = text(machine, f"{base}/device/transport")
+        transport = read_sys_file(machine, f"{base}/device/transport")
         return f"NVMe over {transport}" if transport not in ("", "pcie") else "NVMe"
     for prefix, words in _KINDS_BY_NAME:
         if name.startswith(prefix) and name[len(prefix):len(prefix) + 1].isdigit():
@@ -359,25 +360,25 @@ def _kind(machine: Machine, base: str, link: str, name: str) -> str:
     return ""
 
 
-def name_of(machine: Machine, number: str) -> str:
+def device_name(machine: Machine, number: str) -> str:
     """Return the kernel's name for a device ("sdb1"); "" if no device has this number."""
     return machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
 
 
 def error_count(machine: Machine, name: str) -> int:
     """Return how many errors ext4 has recorded on a device ("sdb1") since the last fsck."""
-    count = text(machine, f"{EXT4}/{name}/errors_count") if name else ""
+    count = read_sys_file(machine, f"{EXT4}/{name}/errors_count") if name else ""
     return int(count) if count.isdecimal() else 0
 
 
-def damage(machine: Machine, name: str) -> str:
+def find_filesystem_errors(machine: Machine, name: str) -> str:
     """Return a message if ext4 has recorded errors on a device ("sdb1"), else ""."""
     count = error_count(machine, name)
     return (f"the file system on {name} has recorded errors ({count} since its last check), and "
             "may be losing mail") if count else ""
 
 
-def text(machine: Machine, path: str) -> str:
+def read_sys_file(machine: Machine, path: str) -> str:
     """Read a small file in /sys, without its final newline; "" if it is missing or unreadable."""
     try:
         return machine.files.read(path, 8192).decode("utf-8", "surrogateescape").rstrip("\n")

@@ -27,7 +27,7 @@ STAND_ALONE = "StandAlone"
 """The connection state in which DRBD no longer tries to connect, for example after a split
 brain."""
 
-DIFFER = "the copies differ"
+COPIES_DIFFER = "the copies differ"
 
 
 class Mirror(NamedTuple):
@@ -99,7 +99,7 @@ def describe_problem(machine: Machine, mirror: Mirror) -> str:
     UpToDate.
     """
     if not mirror.why_behind:
-        return f"{DIFFER} in {mirror.out_of_sync} KiB" if mirror.out_of_sync else ""
+        return f"{COPIES_DIFFER} in {mirror.out_of_sync} KiB" if mirror.out_of_sync else ""
     finish = _estimated_finish(machine) if mirror.done else ""
     return f"no second copy until about {finish}" if finish \
         else f"no second copy: {mirror.why_behind}"

@@ -41,7 +41,7 @@ def mounts(machine: Machine, process: str = "self") -> MountTable:
     try:
         return MountTable(machine.files.read(path, MAX_SIZE))
     except OSError as error:
-        raise unreadable(path, error) from None
+        raise unreadable_table_error(path, error) from None
 
 
 def mount_of(machine: Machine, path: str) -> Mount:
@@ -81,7 +81,7 @@ def overlap(first: str, second: str) -> bool:
     return is_at_or_below(first, second) or is_at_or_below(second, first)
 
 
-def unreadable(path: str, error: OSError) -> MountTableDamaged:
+def unreadable_table_error(path: str, error: OSError) -> MountTableDamaged:
     """Return the error for a mountinfo file that cannot be read."""
     return MountTableDamaged(f"cannot read {path}: {error.strerror}",
                              remedy="mount /proc" if path == TABLE else

@@ -321,7 +321,7 @@ def parse_cgroup(data: bytes) -> str:
     return path[:-len(DELETED)] if path.endswith(DELETED) else path
 
 
-def configuration_of(arguments: Sequence[str], default: str, option: str = "-c") -> str:
+def config_file_in_arguments(arguments: Sequence[str], default: str, option: str = "-c") -> str:
     """Return the configuration file that a command line names with `option` or --config.
 
     Returns the default if it names none.

@@ -177,7 +177,7 @@ def is_local(address: str, local: set[str]) -> bool:
     return target.startswith("127.") and "127.0.0.1" in local
 
 
-def addresses_of(children: Children, name: str, timeout: float) -> list[str]:
+def resolve_host(children: Children, name: str, timeout: float) -> list[str]:
     """Resolve a host name to its numeric addresses, without duplicates.
 
     The lookup runs in a child, because the resolver has long timeouts. Raises errors.Failed if no

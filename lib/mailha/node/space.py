@@ -54,7 +54,7 @@ def measure(machine: Machine, directories: Sequence[str], timeout: float) -> lis
         paths.access_in_child(machine, ", ".join(directories), measure_all, timeout))]
 
 
-def size(count: int) -> str:
+def format_size(count: int) -> str:
     """Format a number of bytes, such as "20 MiB" or "1.5 TiB"."""
     power = 4 if count >= 1 << 40 else 3 if count >= 1 << 30 else 2
     value = count / 1024 ** power

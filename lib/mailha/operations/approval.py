@@ -114,7 +114,7 @@ def approved_names(machine: Machine, resource: str) -> list[str]:
 
     This does not read the CIB, because a deleted resource may have left an approval behind.
     """
-    return [name for name in machine.files.names(release.DIRECTORY)
+    return [name for name in machine.files.names(release.APPROVAL_DIRECTORY)
             if not name.startswith(".") and without_instance(name) == without_instance(resource)]
 
 

@@ -38,14 +38,14 @@ from mailha.status.gather import View
 from mailha.steps.cluster import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
 
-LEASE = 120.0
+BAN_DURATION = 120.0
 """How long the ban lasts unless it is renewed, in seconds.
 
 Guarantee: if the node dies during a backup with --stop, the other node starts the services within
 this time.
 """
 
-RENEW = 30.0
+BAN_RENEWAL_INTERVAL = 30.0
 """The interval at which the ban is renewed, in seconds."""
 
 POLL_INTERVAL = 2.0
@@ -215,7 +215,7 @@ class Backup:
         if not max_blocks or os.path.exists(file) and os.path.getsize(file) >= max_blocks * 512:
             raise errors.Failed(
                 f"the dump of {database.name} would fill the disk that holds {DIRECTORY}, which "
-                f"has {space.size(disk.free)} free, so no backup was made",
+                f"has {space.format_size(disk.free)} free, so no backup was made",
                 remedy=f"make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk")
         if code:
             raise errors.Failed(
@@ -232,7 +232,7 @@ class Backup:
         # behind.
         pacemaker.run_tool(self._machine, [
             CIBADMIN, "--modify", "--allow-create", "--scope", "constraints", "--xml-text",
-            backup.ban(stopped, clock.wall() + LEASE)], QUERY_TIMEOUT)
+            backup.ban(stopped, clock.wall() + BAN_DURATION)], QUERY_TIMEOUT)
         deadline = clock.monotonic() + SERVING_TIMEOUT
         while running := self._services_still_running(self._check_and_renew_ban()):
             if clock.monotonic() > deadline:
@@ -281,12 +281,12 @@ class Backup:
         now = self._machine.clock.monotonic()
         if self._ban_renewed_at is None:
             return status
-        if now - self._ban_renewed_at >= LEASE or self._services_have_stopped \
+        if now - self._ban_renewed_at >= BAN_DURATION or self._services_have_stopped \
                 and self._services_still_running(status):
             raise errors.Failed("the backup was aborted, because the services did not stay stopped",
                                 remedy="'mailha why' shows the cause")
-        if now - self._ban_renewed_at >= RENEW:
+        if now - self._ban_renewed_at >= BAN_RENEWAL_INTERVAL:
             pacemaker.run_tool(self._machine, [CIBADMIN, "--modify", "--xml-text", backup.ban_end(
-                self._machine.clock.wall() + LEASE)], QUERY_TIMEOUT)
+                self._machine.clock.wall() + BAN_DURATION)], QUERY_TIMEOUT)
             self._ban_renewed_at = now
         return status

@@ -22,7 +22,7 @@ from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, remove_keys
 from mailha.steps import addresses, cluster, configuration, corosync, fencing_changes, node_timeout
-from mailha.steps.fencing_changes import CERTIFICATE, NEXT
+from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX
 from mailha.steps.step import Step
 from mailha.steps.watchdog import EnableWatchdogFencing, VerifyWatchdog
 from mailha.sync.cluster import addresses as floating_addresses
@@ -85,7 +85,7 @@ def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
         node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
     for script, password in passwords.items():
         for node in pair.nodes:
-            devices.write_password(node, script + NEXT, password)
+            devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)
     change = replace(change, passwords=sorted({*change.passwords, *passwords}))
     return replace(change, old=_old_addresses(pair, change),
                    parameters=_fencing_parameters(pair, change, confirm))
@@ -145,11 +145,12 @@ def _fencing_parameters(pair: Pair, change: PairChange, confirm: Callable[[str, 
             for name, changed in new_values.items() if changed}
 
 
-def discard(machine: Machine, pair: Pair) -> None:
+def discard_unused_passwords(machine: Machine, pair: Pair) -> None:
     """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
     unfinished = read(machine) or PairChange()
     for node in pair.nodes:
-        node.run("rm -f " + " ".join(script + NEXT for script in (BMC_PASSWORD, PASSWORD)
+        node.run("rm -f "
+                 + " ".join(script + NEW_PASSWORD_SUFFIX for script in (BMC_PASSWORD, PASSWORD)
                                      if script not in unfinished.passwords))
 
 
@@ -243,6 +244,6 @@ class FinishChange(Step):
         for node in (self._other, self.node) if self._change.watchdog else (self.node,):
             node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
         for node in (self._other, self.node):
-            node.run(f"rm -f {BMC_PASSWORD}{NEXT} {PASSWORD}{NEXT}")
+            node.run(f"rm -f {BMC_PASSWORD}{NEW_PASSWORD_SUFFIX} {PASSWORD}{NEW_PASSWORD_SUFFIX}")
         if self._change.is_last:
             remove_keys([self.node, self._other])

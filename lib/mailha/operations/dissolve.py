@@ -48,7 +48,8 @@ def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
 
 def require_possible(running: Cib) -> None:
     """Raise errors.Failed if the cluster has a resource that the single machine could not run."""
-    model.of_configuration(running, contents.Contents())    # raises if this is not a mail pair
+    model.site_from_configuration(running,
+                                  contents.Contents())    # raises if this is not a mail pair
     for resource in all_resources(running):
         if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
                 or resource.agent in (ADDRESS, PING, mirrors.AGENT)

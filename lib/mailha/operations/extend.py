@@ -68,9 +68,9 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
                                    both=sorted({*before.both, *both}))
     decisions = {**survey.existing_decisions(with_answers, running, pair.active.name),
                  "moves": moves}
-    site_survey = survey.of_node(pair.active, **decisions)
+    site_survey = survey.survey_node(pair.active, **decisions)
     if site.database is None and MARIADB.agent.name in site_survey.products:
-        site_survey = survey.of_node(pair.active, **decisions, strict=True)
+        site_survey = survey.survey_node(pair.active, **decisions, strict=True)
     _mark_cluster_units(site_survey, running, before)
     place = site.volumes[-1].place
     parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
@@ -151,8 +151,8 @@ def steps(extension: Extension) -> list[Step]:
     if extension.converts:
         result += [adoption.CreateSiteList(pair),
                    cluster.ApplyPatch(active, "add the site's resources",
-                                      lambda: render.conversion(current_site,
-                                                                old=is_old_pacemaker)),
+                                      lambda: render.conversion_patch(current_site,
+                                                                      old=is_old_pacemaker)),
                    cluster.ApplyPatch(active, "make the mail services depend on their directories",
                                       lambda: render.mount_constraints(current_site,
                                                                        old=is_old_pacemaker))]

@@ -14,7 +14,7 @@ from typing import NamedTuple, Sequence
 
 from mailha.agent.values import Invalid
 from mailha.common import errors
-from mailha.node.space import size
+from mailha.node.space import format_size
 from mailha.products.product import Volume
 from mailha.site import disks
 from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
@@ -231,11 +231,11 @@ def _target_size(backings: Sequence[Backing], place: str, current_size: int,
         too_small = [backing for backing in backings if fills(current_size, backing.limit)
                      or is_shared and backing.limit < max(limits)]
         if is_shared and len(too_small) == len(backings):
-            raise NoRoom(f"{place} is {size(current_size)}, and has no room to grow",
+            raise NoRoom(f"{place} is {format_size(current_size)}, and has no room to grow",
                          remedy=f"enlarge the shared disk {_describe(too_small[0].device)} in the "
                                 "SAN or hypervisor")
         if too_small:
-            raise _no_room_error(f"{place} is {size(current_size)}, and has no room to grow",
+            raise _no_room_error(f"{place} is {format_size(current_size)}, and has no room to grow",
                                  too_small)
         return min(limits)
     if not extents:
@@ -244,16 +244,18 @@ def _target_size(backings: Sequence[Backing], place: str, current_size: int,
     target_size = request.amount + (current_size if request.is_added else 0)
     if target_size < current_size:
         raise errors.Failed(
-            f"{place} is already {size(current_size)}, and mailha never shrinks a disk",
+            f"{place} is already {format_size(current_size)}, and mailha never shrinks a disk",
             remedy="specify a larger size, or +SIZE to add space")
     if request.is_added and fills(current_size, target_size):
-        raise errors.Failed(f"an increase of {size(request.amount)} is too small for {place}",
+        raise errors.Failed(f"an increase of {format_size(request.amount)} is too small for "
+                            f"{place}",
                             remedy="specify a larger size")
     target_size += -target_size % max(extents)      # round up to whole LVM extents
     too_small = [backing for backing in backings if backing.limit < target_size]
     if too_small:
-        raise _no_room_error(f"{place} is {size(current_size)} and can grow to "
-                             f"{size(min(limits))}, not to {size(target_size)}", too_small)
+        raise _no_room_error(f"{place} is {format_size(current_size)} and can grow to "
+                             f"{format_size(min(limits))}, not to "
+                             f"{format_size(target_size)}", too_small)
     # DRBD always uses all the space that both backing disks have. If they are already larger than
     # the request, the result is larger, too.
     return max(target_size, min(backing.device.size for backing in backings))
@@ -275,7 +277,7 @@ def _describe(device: BlockDevice) -> str:
     hint = {"part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
             "mpath": f", on each of its paths {parents}",
             "lvm": ": use lvextend"}.get(device.kind, f", on {parents}" if parents else "")
-    return f"{device.name} ({size(device.limit)}{hint})"
+    return f"{device.name} ({format_size(device.limit)}{hint})"
 
 
 def _steps(backing: Backing, target_size: int) -> list[Step]:

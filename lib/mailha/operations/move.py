@@ -98,7 +98,7 @@ class MigrationPlan:
     @classmethod
     def read(cls, machine: Machine) -> MigrationPlan:
         """Return the plan of the migration that is in progress on this machine."""
-        members = json.loads(machine.files.read(PLAN, contents.LARGEST))
+        members = json.loads(machine.files.read(PLAN, contents.MAX_FILE_SIZE))
         return cls(Site.from_json(members.pop("site")), **members)
 
     def pair(self, machine: Machine) -> Pair:
@@ -138,7 +138,7 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
         *(configuration.RelayLocalMail(node, pair, site_programs) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
         configuration.PushConfiguration(pair),
-        *watch_timer.timers(pair)]
+        *watch_timer.timer_steps(pair)]
 
 
 # Called by `mailha setup`, on either node
@@ -282,7 +282,7 @@ def roll_back(machine: Machine, say: Reporter) -> None:
         # that is now being restored.
         units.stop(active, site.contents.guarded)
         configuration.restore(active)
-        units.unguard(active, site.contents.guarded)
+        units.remove_guards(active, site.contents.guarded)
         for name in units.start(active, active.run(f"cat {STOPPED}").split()):
             say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")
     active.run(f"rm -f {contents.FILE} {STOPPED}; sync")

@@ -41,7 +41,7 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
                                 remedy="install the same release on both nodes")
 
 
-def require_unbound(pair: Pair, inventory: Inventory) -> None:
+def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
     """Raise errors.Failed if a listener or a setting uses a fixed address of the active node.
 
     Such a service would not work after a failover, because the standby does not have that address.

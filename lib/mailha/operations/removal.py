@@ -18,7 +18,7 @@ from mailha.services import records
 from mailha.site import watch_settings
 from mailha.sync import control, settings
 
-RECORDS = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
+STATE_DIRECTORIES = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
 """The directories in which the agents keep one file for each resource running on this node."""
 
 CIB_TIMEOUT = 5.0
@@ -64,7 +64,7 @@ def disable_timer(machine: Machine) -> bool:
 
 def _running_resources(machine: Machine) -> list[str]:
     """Return the mailha resources that are running on this node."""
-    return sorted({name for directory in RECORDS for name in _names(machine, directory)}
+    return sorted({name for directory in STATE_DIRECTORIES for name in _names(machine, directory)}
                   | {name for name in _names(machine, settings.RUN_DIRECTORY)
                      if control.sender_pid(machine, name)})
 

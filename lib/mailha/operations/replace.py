@@ -123,14 +123,14 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
     return site
 
 
-def is_off(machine: Machine, view: View, node: str) -> bool:
+def is_old_machine_off(machine: Machine, view: View, node: str) -> bool:
     """Return True if the old machine was fenced, shut down, or confirmed to be off."""
     # A node that is online is already the new machine, in a resumed replacement.
     return node in view.situation.status.online or node not in view.situation.status.lost \
         and pacemaker.node_states(machine, QUERY_TIMEOUT).get(node.lower()) == pacemaker.OFF
 
 
-def links(view: View, node: str) -> list[str]:
+def corosync_addresses(view: View, node: str) -> list[str]:
     """Return a node's addresses from the Corosync configuration."""
     return [value for entry in quorum.settings(view.situation.corosync)[1]
             if node in (entry.get("name"), entry.get("ring0_addr"))
@@ -174,13 +174,13 @@ def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resum
         raise errors.Failed(
             f"{new.name} has a cluster configuration, so it is not freshly installed",
             remedy="if it is the old machine, run 'systemctl start corosync pacemaker' on it")
-    for link in links(view, site.standby):
+    for link in corosync_addresses(view, site.standby):
         address = here.query(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
         if not new.query(f"ip -oneline address show to {shlex.quote(address)}"):
             raise errors.Failed(f"{new.name} does not have {link}, its address in {corosync.FILE}",
                                 remedy="give the new machine all addresses of the old one")
     if site.mirror:
-        drbd.require(nodes)
+        drbd.require_drbd(nodes)
     cluster.require_agents([new],
                            [resource.agent for resource in all_resources(view.situation.cib)])
 
@@ -282,7 +282,7 @@ def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
     watchdog_config, new = watchdog.read_config(pair.active), pair.standby
     if watchdog_config.kind == watchdog.NONE:
         return False
-    watchdog.require_not_paused(pair.site, [new])
+    watchdog.require_not_pausable(pair.site, [new])
     require_usable(new)
     if watchdog_config.disk:
         watchdog.require_same_disk(pair, watchdog_config.disk)
@@ -362,4 +362,4 @@ class FinishReplacement(Step):
 
 def conflicts(new_pair: NewPair) -> list[str]:
     """Return the new machine's units that listen on one of the site's ports."""
-    return survey.conflicts(new_pair.inventory, survey.of_node(new_pair.pair.standby).inventory)
+    return survey.conflicts(new_pair.inventory, survey.survey_node(new_pair.pair.standby).inventory)

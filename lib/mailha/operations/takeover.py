@@ -19,7 +19,7 @@ from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 from mailha.steps.takeover import ContinueAlone, RaiseEpoch, UseLocalCopy, WaitForMail
 
-ACCEPT = "--accept-data-loss"
+ACCEPT_DATA_LOSS_OPTION = "--accept-data-loss"
 
 RESPONSE_TIMEOUT = 3.0
 """How long to wait for a response from the other node, in seconds."""
@@ -124,7 +124,7 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
                 f"this node's copy of the DRBD resource '{name}' is "
                 f"{min(unusable, default='missing')}, so its file system is incomplete",
                 remedy=f"repair {other}, or restore a backup")
-        node_with_newest_data = mirrors.newest(view.situation.cib, name)
+        node_with_newest_data = mirrors.node_with_newest_data(view.situation.cib, name)
         if "Outdated" in states or node_with_newest_data not in ("", view.situation.here):
             risks.append(f"this node's copy of the DRBD resource '{name}' is older than the copy "
                          f"on {other}")

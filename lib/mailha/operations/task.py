@@ -41,7 +41,7 @@ def follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Na
     """
     if options.in_unit:
         return False
-    arguments = unit.running(machine)
+    arguments = unit.running_task_arguments(machine)
     if not arguments:
         unit.require_none_elsewhere(machine)
         return False
@@ -101,7 +101,7 @@ def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
 
 def show_final_status(machine: Machine, terminal: Terminal) -> None:
     """Wait until mail flows, and show the status. Raises errors.Failed if mail is not flowing."""
-    report = remote.when_mail_flows(machine)
+    report = remote.wait_for_mail_flow(machine)
     terminal.say()
     status_screen.show(terminal, report)
     if report.is_mail_down:

@@ -13,7 +13,7 @@ from mailha.operations import move
 from mailha.services.contents import FILE
 from mailha.site import watch_settings
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
-from mailha.site.node import BEFORE, WATCH_BEFORE, SiteNode
+from mailha.site.node import BACKUP_SUFFIX, WATCH_BEFORE, SiteNode
 from mailha.steps import corosync, drbd, watchdog
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
@@ -59,7 +59,7 @@ if ours {corosync.FILE}; then
     systemctl stop pacemaker corosync
     systemctl disable --quiet {boot.UNIT} pacemaker corosync 2>/dev/null || :
     rm -f {corosync.FILE} {corosync.KEY} {corosync.CIB}/cib*
-    [ ! -e {corosync.FILE}{BEFORE} ] || mv {corosync.FILE}{BEFORE} {corosync.FILE}
+    [ ! -e {corosync.FILE}{BACKUP_SUFFIX} ] || mv {corosync.FILE}{BACKUP_SUFFIX} {corosync.FILE}
 fi
 if [ -s {WATCH_BEFORE} ]; then
     mv {WATCH_BEFORE} {watch_settings.FILE}

@@ -28,10 +28,10 @@ UNIT = "mailha-task.service"
 DIRECTORY = "/run/mailha/task"
 LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 
-IN_UNIT = "--in-unit"
+IN_UNIT_OPTION = "--in-unit"
 """The option that tells the command that it is running inside the unit."""
 
-SUCCEED = "--succeed"
+SUCCESSOR_OPTION = "--succeed"
 """The option that makes a node the successor for a task that the other node hands over.
 
 During an update the nodes run different releases, so every later release must keep it.
@@ -58,7 +58,7 @@ class TaskRecord:
     is_handed_over: bool = False
 
 
-def running(machine: Machine) -> list[str]:
+def running_task_arguments(machine: Machine) -> list[str]:
     """Return the arguments of the task that is running on this node, [] if there is none."""
     state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
                                  accept=range(256)).stdout.strip()
@@ -83,7 +83,7 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
          f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
          f"--property=StandardError=append:{LOG}",
          f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
-         "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT, *arguments[1:]],
+         "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT_OPTION, *arguments[1:]],
         timeout=TIMEOUT)
 
 
@@ -117,7 +117,7 @@ def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event
     event: what happens to this node, as in "bob reboots".
     """
     pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
-    other.run(shlex.join(["mailha", *arguments, SUCCEED]))
+    other.run(shlex.join(["mailha", *arguments, SUCCESSOR_OPTION]))
     raise HandedOver(f"{event} now, which ends this connection. Run 'mailha {arguments[0]}' on "
                      f"{other.name} to follow the remaining steps.")
 
@@ -131,7 +131,7 @@ def follow(machine: Machine, show: Reporter) -> None:
     """Show the unit's output until it has ended. Raises errors.Failed if the task has failed."""
     lines_shown = 0
     while True:
-        is_running = bool(running(machine))
+        is_running = bool(running_task_arguments(machine))
         lines = machine.files.read(LOG, 64 << 20).decode("utf-8", "replace").split("\n")[:-1]
         for line in lines[lines_shown:]:
             show(line)

@@ -415,7 +415,8 @@ class WaitForStandby(ClusterStep):
         # it may remain until the next monitor operation of the fencing-guard resource.
         for resource in all_resources(view.situation.cib):
             name = resource.value("drbd_resource")
-            if resource.agent == mirrors.AGENT and mirrors.newest(view.situation.cib, name):
+            if resource.agent == mirrors.AGENT \
+                    and mirrors.node_with_newest_data(view.situation.cib, name):
                 raise errors.Failed(f"the constraint {mirrors.constraint(name)} blocks its copy",
                                     remedy=f"see 'drbdadm status {name}'")
 
@@ -439,7 +440,7 @@ class HandOverUpdate(ClusterStep):
                        f"{self.node.name} reboots")
 
 
-def explain(machine: Machine, error: errors.MailhaError) -> str:
+def describe_failure(machine: Machine, error: errors.MailhaError) -> str:
     """Format an error, adding the state of both nodes and the command to run next."""
     try:
         view = roles.read_view(machine)

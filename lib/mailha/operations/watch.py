@@ -27,7 +27,7 @@ from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE, Topics
+from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD, Topics
 
 FAILOVER_WINDOW = 300.0
 """A start on this node is a failover if the other node failed at most this many seconds before."""
@@ -112,7 +112,7 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport, topic
             machine, pacemaker.TASK, QUERY_TIMEOUT).values())
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != parts.ALERT_FAILED])
-    summary = f"{parts.how_mail_flows(report)} on {report.mail.node}"
+    summary = f"{parts.describe_mail_flow(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         summary += f", and {report.takeover.text}"
     if isinstance(view, Finding):
@@ -130,7 +130,8 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport, topic
                      for topic, reported in ledger.reported.items()
                      if topic not in (*current, *ACTIVE_NODE_TOPICS)]
     fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {summary}")
-                    for moment, node in view.fencings() if report.time - moment < GRACE), None)
+                    for moment, node in view.fencings() if report.time - moment < GRACE_PERIOD),
+                   None)
     return states.RunObservation(problems, is_complete, summary, fencing)
 
 

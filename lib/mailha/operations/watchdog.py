@@ -60,7 +60,7 @@ def read_config(node: SiteNode) -> WatchdogConfig:
     return WatchdogConfig(WITNESS, host) if settings or host else WatchdogConfig()
 
 
-def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
+def require_not_pausable(site: Site, nodes: Sequence[SiteNode]) -> None:
     """Raise errors.Failed if only a watchdog would fence a virtual machine on a shared disk."""
     for node in nodes if not site.mirror and not site.fencing else ():
         if corosync.is_virtual(node):

@@ -110,14 +110,14 @@ def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
         binary = base64.b64decode(body)
     except (binascii.Error, ValueError):
         binary = b""
-    if subject(binary) != cluster:
+    if requested_common_name(binary) != cluster:
         raise errors.Failed(f"this is not a certificate request for the cluster '{cluster}'")
     return local(machine).run(f"""request=$(mktemp); trap 'rm -f $request' EXIT
 base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
 base64 {_certificate_path(cluster)}""", stdin=base64.b64encode(binary).decode())
 
 
-def subject(request: bytes) -> str:
+def requested_common_name(request: bytes) -> str:
     """Return the common name in a certificate request (PKCS #10, DER).
 
     Return "" unless the subject consists of that name alone.

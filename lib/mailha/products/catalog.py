@@ -27,7 +27,7 @@ PRODUCTS: tuple[Product, ...] = (
 MAIL_SERVERS = tuple(product for product in PRODUCTS if product.has_mailboxes)
 
 
-def independent(products: list[Product]) -> list[Product]:
+def without_included(products: list[Product]) -> list[Product]:
     """Return the products, omitting any that are included in another product in the list."""
     included = {name for product in products for name in product.contains}
     return [product for product in products if product.name not in included]
@@ -47,7 +47,7 @@ def installed(machine: Machine, timeout: float) -> list[Product]:
         except errors.MailhaError:
             pass        # it is installed, but its version cannot be read
         products.append(product)
-    return independent(products)
+    return without_included(products)
 
 
 def of_resource(resource: Resource) -> Product | None:

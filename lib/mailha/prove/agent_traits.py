@@ -35,7 +35,7 @@ STATELESS = (
 data, because a list of the agents that write to a disk can never be complete.
 """
 
-MACHINES = ("VirtualDomain", "Xen*", "lxc", "ManageVE", "vmware")
+VIRTUAL_MACHINES = ("VirtualDomain", "Xen*", "lxc", "ManageVE", "vmware")
 """Agents for virtual machines and containers."""
 
 MAIL = ("kopano*", "cyrus*", "bluemind*", "dovecot*", "zarafa*", "zimbra*")
@@ -44,7 +44,7 @@ MAIL = ("kopano*", "cyrus*", "bluemind*", "dovecot*", "zarafa*", "zimbra*")
 STORES = (
     # databases and directories
     "*sql*", "*maria*", "galera*", "oracle*", "db2", "informix", "SAPHana*", "SAPDatabase",
-    "sybaseASE", "redis*", "mongo*", "slapd*", "etcd*", *MAIL, *MACHINES)
+    "sybaseASE", "redis*", "mongo*", "slapd*", "etcd*", *MAIL, *VIRTUAL_MACHINES)
 """Agents that store data, even if the configuration contains no disk resource."""
 
 DISKS = ("Filesystem", "drbd", "LVM*", "lvm*", "ZFS*", "zfs*", "Raid1", "mdraid", "iSCSI*",
@@ -117,7 +117,7 @@ def holds_data(kind: str, parameters: Mapping[str, str], *, has_storage: bool) -
     return has_storage or matches(kind, (*STORES, *DISKS))
 
 
-def exclusive(kind: str, parameters: Mapping[str, str]) -> str:
+def exclusive_disk_or_address(kind: str, parameters: Mapping[str, str]) -> str:
     """Return the disk or the address that only one node may use at a time, or "".
 
     Two resources with the same value are as dangerous as one resource that is active twice.

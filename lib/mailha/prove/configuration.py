@@ -445,7 +445,8 @@ def _make_simulated_resource(resource: Resource, device: Device | None,
         notified=boolean(only_value(resource.meta("notify"))) is True,
         holds_data=not is_device
         and agent_traits.holds_data(resource.type, parameters, has_storage=has_storage),
-        exclusive="" if is_device or unique else agent_traits.exclusive(resource.type, parameters),
+        exclusive="" if is_device or unique
+        else agent_traits.exclusive_disk_or_address(resource.type, parameters),
         needs=constraints.closure({name}, dependencies) - {name},
         colocated=constraints.closure({name}, colocations) - {name})
 

@@ -71,7 +71,7 @@ class FaultRunner:
             world = new(self._configuration, self._now)
             self._simulation.run_until_idle(world)
             if any(history.failure for history in world.history.values()) \
-                    and not verdict.not_started(self._configuration, world):
+                    and not verdict.find_start_flaws(self._configuration, world):
                 # All resources are running. Assume that earlier failures have been cleaned up.
                 verdict.clean_up(world)
                 self._simulation.run_until_idle(world)
@@ -81,7 +81,7 @@ class FaultRunner:
 
     def begin(self) -> FaultResult:
         """Return the cluster before any fault, with a case if resources do not start."""
-        start_flaws = verdict.not_started(self._configuration, self.start) \
+        start_flaws = verdict.find_start_flaws(self._configuration, self.start) \
             if self._configuration.can_start else []
         return FaultResult(self.start, self._fingerprint(self.start),
                            [Case((), flaw) for flaw in start_flaws])
@@ -131,7 +131,7 @@ class FaultRunner:
             if first.kind == "device" and second.kind == "power+bmc":
                 continue        # a triple fault: the node, its BMC, and the second fence device
             for midway in (False, True):
-                if midway and not (fails_over and second.kind in faults.SUDDEN):
+                if midway and not (fails_over and second.kind in faults.SUDDEN_KINDS):
                     continue
                 after = (halfway if midway else world).copy()
                 if second == first or not faults.inject(self._configuration, after, second):
@@ -163,7 +163,7 @@ class FaultRunner:
 
     def _simulate_return(self, world: World, fault: Fault) -> list[Case]:
         """Boot the failed node, and check if its return moves or restarts resources."""
-        moved, restarted = verdict.on_return(self._simulation, world, fault.target)
+        moved, restarted = verdict.simulate_return(self._simulation, world, fault.target)
         if moved:
             return [Case((fault,), Flaw(verdict.HINT, verdict.FAILBACK,
                                         f"When {fault.target} is back, {join_names(moved)} "
@@ -226,7 +226,7 @@ class FaultRunner:
             return not case.flaw.lost <= self.start.serving(self._configuration)
         world = self._replay(case.injected)
         if case.flaw.cause in (verdict.FAILBACK, verdict.RESTARTS):
-            return any(verdict.on_return(self._simulation, world, case.injected[0].target))
+            return any(verdict.simulate_return(self._simulation, world, case.injected[0].target))
         # Skip ONE_NODE, because no remedy helps a resource that is restricted to one node.
         return any(flaw.severity != verdict.HINT and flaw.cause != verdict.ONE_NODE
                    or flaw.cause == case.flaw.cause for flaw in self._judge(world, case.injected))

@@ -75,15 +75,15 @@ _STORIES = {     # the description of each kind of fault
 
 KINDS = tuple(_STORIES)
 
-NODES = ("power", "power+bmc", "cut", "reboot", "blackout", "users")
+NODE_KINDS = ("power", "power+bmc", "cut", "reboot", "blackout", "users")
 """The kinds of fault that affect a whole node."""
 
-SUDDEN = ("power", "power+bmc", "cut")
+SUDDEN_KINDS = ("power", "power+bmc", "cut")
 """The sudden losses of a node. Only these are also injected during a failover."""
 
 
-def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = ""
-            ) -> Iterator[Fault]:
+def single_faults(configuration: ProvedConfiguration, start: World, bmc_power: str = ""
+                  ) -> Iterator[Fault]:
     """Yield every single fault of a healthy cluster.
 
     bmc_power: BMC_OWN, BMC_SHARED, or "" to simulate both.
@@ -91,7 +91,7 @@ def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = "
     devices = configuration.devices
     for node in configuration.all_nodes:
         has_bmc = any(resource.device and resource.device.method.kind == BMC_DEVICE
-                      and fencing.claims(resource, node) for resource in devices)
+                      and fencing.is_used_for(resource, node) for resource in devices)
         if node in configuration.machines:      # for a guest, its VM resource fails instead
             if not has_bmc or bmc_power != BMC_SHARED:
                 yield Fault("power", node)

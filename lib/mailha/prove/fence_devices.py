@@ -160,7 +160,7 @@ def _has_fence_race(configuration: ProvedConfiguration) -> bool:
 
 def _devices_for(configuration: ProvedConfiguration, target: str) -> list[SimulatedResource]:
     """Return the devices that another node can use to fence the target."""
-    return [device for device in configuration.devices if fencing.claims(device, target)
+    return [device for device in configuration.devices if fencing.is_used_for(device, target)
             and any(node != target and configuration.may_run(device, node)
                     for node in configuration.nodes)]
 

@@ -36,7 +36,7 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Fe
         return FencingResult("no node is left to do it")
     reasons = []
     for level in configuration.levels[target] or [[device.name] for device in configuration.devices
-                                                  if claims(device, target)]:
+                                                  if is_used_for(device, target)]:
         obstacles = [_obstacle(configuration, world, name, target, executors) for name in level]
         if not any(obstacles) and LEVEL in level and target in configuration.watchdog_nodes:
             return FencingResult("", True, by_watchdog=True)
@@ -54,7 +54,7 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Fe
     return FencingResult(", ".join(dict.fromkeys(reasons)) or f"{target} has no fence device")
 
 
-def claims(resource: SimulatedResource, target: str) -> bool:
+def is_used_for(resource: SimulatedResource, target: str) -> bool:
     """Return True if Pacemaker uses a device for a node.
 
     If the configuration lists no nodes for a device, Pacemaker asks its agent for a list. If the

@@ -54,7 +54,7 @@ def _find_apart_from_address(configuration: ProvedConfiguration, colocated: dict
     kinds = (*agent_traits.STORES, *agent_traits.FRONT_ENDS, *agent_traits.FILE_SERVERS)
     servers = {resource.name
                for resource in candidates if agent_traits.matches(resource.kind, kinds)
-               and not agent_traits.matches(resource.kind, agent_traits.MACHINES)}
+               and not agent_traits.matches(resource.kind, agent_traits.VIRTUAL_MACHINES)}
     unused_addresses = sorted(name for name in addresses - reported
                               if colocated[name] & configuration.resources.keys() <= addresses)
     without_address = sorted(name for name in servers if not colocated[name] & addresses)
@@ -81,7 +81,8 @@ def _find_apart_from_disk(configuration: ProvedConfiguration, colocated: dict[st
     disks = {resource.name for resource in candidates
              if agent_traits.matches(resource.kind, agent_traits.DISKS)}
     data_services = {resource.name for resource in candidates
-                     if not agent_traits.matches(resource.kind, agent_traits.MACHINES)} - disks
+                     if not agent_traits.matches(resource.kind,
+                                                 agent_traits.VIRTUAL_MACHINES)} - disks
     unused_mounts = sorted(name
                            for name in disks if configuration.resources[name].kind == "Filesystem"
                            and not colocated[name] & data_services)
@@ -114,7 +115,7 @@ def _find_started_before_disk(configuration: ProvedConfiguration,
                   if mount.kind == "Filesystem" and mount.name in colocated.get(resource.name, ())]
         if not mounts or resource.stopped \
                 or not agent_traits.matches(resource.kind, agent_traits.STORES) \
-                or agent_traits.matches(resource.kind, agent_traits.MACHINES):
+                or agent_traits.matches(resource.kind, agent_traits.VIRTUAL_MACHINES):
             continue
         mounts_in_group = [mount.name
                            for mount in mounts if mount.top == resource.top != resource.name]

@@ -24,13 +24,13 @@ from mailha.prove.faults import Fault
 from mailha.prove.scheduler import OutOfTime, Scheduler, SchedulerFailed
 from mailha.prove.world import World
 
-LIMIT = 300.0
+DEFAULT_TIME_LIMIT = 300.0
 """The default time limit in seconds. No further fault is simulated after it."""
 
 Progress = Callable[[str], None]
 """A callback that receives the current task and its progress, and "" when the task has ended."""
 
-TICK = 0.5
+PROGRESS_INTERVAL = 0.5
 """The interval between progress reports, in seconds."""
 
 Result = TypeVar("Result")
@@ -105,7 +105,7 @@ class Proof:
 
 
 def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, bmc_power: str = "",
-          limit: float = LIMIT, progress: Progress = lambda text: None,
+          limit: float = DEFAULT_TIME_LIMIT, progress: Progress = lambda text: None,
           accepted: Sequence[Accepted] = (), baseline: Element | None = None) -> Proof:
     """Simulate every single fault of a configuration, and with `double` every pair of faults.
 
@@ -152,7 +152,7 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
     if start is None:
         raise SchedulerFailed(f"timed out after {limit:g} s while simulating the cluster's start",
                               remedy="allow more time")
-    singles = list(faults.singles(configuration, start.world, bmc_power))
+    singles = list(faults.single_faults(configuration, start.world, bmc_power))
     results = workers.run("single failures", deadline, workers.runner.single,
                           [(fault,) for fault in singles])
     by_fault: dict[Fault, FaultResult] = {fault: result
@@ -188,7 +188,7 @@ def trace(cib: Element, quorum: Quorum, injected: Sequence[Fault],
     """
     configuration = ProvedConfiguration(cib, quorum)
     for fault in injected:
-        names = configuration.all_nodes if fault.kind in faults.NODES \
+        names = configuration.all_nodes if fault.kind in faults.NODE_KINDS \
             else [*configuration.resources]
         if fault.target and fault.target.partition(":")[0] not in names \
                 or fault.node and fault.node not in configuration.all_nodes:
@@ -347,7 +347,7 @@ class _Workers:
         try:
             while pending:
                 self._progress(f"{title}: {len(tasks) - len(pending)} of {len(tasks)}")
-                done, pending = wait(pending, TICK, FIRST_EXCEPTION)
+                done, pending = wait(pending, PROGRESS_INTERVAL, FIRST_EXCEPTION)
                 for future in done:
                     future.result()
         finally:

@@ -31,7 +31,7 @@ MAX_SIZE = 8 << 20
 TIMEOUT = 60.0
 """The timeout for a cluster tool, in seconds. crm has been seen to take 7 s on a busy machine."""
 
-MEMORY = "/dev/shm"
+MEMORY_DIRECTORY = "/dev/shm"
 """The directory for temporary copies. They may contain passwords, so they stay off the disk."""
 
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -229,7 +229,8 @@ def _validate_schema(children: Children, path: str, data: bytes, *,
 
     from_newer_pacemaker: True if the CIB comes from a newer Pacemaker, where it may be valid.
     """
-    with tempfile.NamedTemporaryFile(dir=MEMORY, prefix="mailha-prove-", suffix=".xml") as copy:
+    with tempfile.NamedTemporaryFile(dir=MEMORY_DIRECTORY, prefix="mailha-prove-",
+                                     suffix=".xml") as copy:
         copy.write(data)
         copy.flush()
         try:
@@ -294,7 +295,8 @@ def version(children: Children) -> str:
 def _load_with_crmsh(children: Children, path: str, data: bytes, base: Element) -> Element:
     """Return the CIB that results when crmsh loads a file on top of the CIB `base`."""
     ElementTree.SubElement(base, "status")
-    with tempfile.NamedTemporaryFile(dir=MEMORY, prefix="mailha-prove-", suffix=".crm") as copy:
+    with tempfile.NamedTemporaryFile(dir=MEMORY_DIRECTORY, prefix="mailha-prove-",
+                                     suffix=".crm") as copy:
         copy.write(data)
         copy.flush()
         output = _run_on_cib_file(children, ["crm", "-F", "configure", "load", "update", copy.name],
@@ -317,7 +319,7 @@ def _empty_cib(children: Children) -> bytes:
 
 def _run_on_cib_file(children: Children, command: list[str], cib: bytes) -> bytes:
     """Run a command on a temporary CIB file, and return the changed CIB. Raises errors.Failed."""
-    with tempfile.TemporaryDirectory(dir=MEMORY, prefix="mailha-prove-") as directory:
+    with tempfile.TemporaryDirectory(dir=MEMORY_DIRECTORY, prefix="mailha-prove-") as directory:
         file = os.path.join(directory, "cib.xml")
         with open(file, "wb") as draft:
             draft.write(cib)

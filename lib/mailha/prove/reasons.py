@@ -49,7 +49,7 @@ def find_conflict(configuration: ProvedConfiguration, world: World,
     return None
 
 
-def yields_to(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> str:
+def find_rival(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> str:
     """Return the rival resource that keeps all these resources down by design, or "".
 
     A resource is their rival if a constraint forbids them to share a node with it, and it runs on

@@ -21,15 +21,15 @@ from xml.etree import ElementTree
 
 from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
-from mailha.prove.reading import MEMORY, ToolsMissing
+from mailha.prove.reading import MEMORY_DIRECTORY, ToolsMissing
 
 TIMEOUT = 60.0
 """The timeout in seconds for one scheduler run. The slowest observed run took 1 s."""
 
-FENCING = "stonith"
+FENCE_OPERATION = "stonith"
 """The operation in a graph that fences a node."""
 
-LEAVING = "do_shutdown"
+SHUTDOWN_OPERATION = "do_shutdown"
 """The operation in a graph that shuts down the cluster services of a node."""
 
 _EXCLUDED_FROM_DIGEST = frozenset(("id", "crm_feature_set", "op-digest", "on_node", "on_node_uuid",
@@ -130,7 +130,7 @@ class Scheduler:
         # Keep crm_simulate's shadow CIB in memory; otherwise each run would sync it to disk.
         with _in_memory(cib) as path, \
                 open(os.memfd_create("graph"), "w+b") as graph_file, \
-                tempfile.TemporaryDirectory(dir=MEMORY, prefix="mailha-prove-") as copy:
+                tempfile.TemporaryDirectory(dir=MEMORY_DIRECTORY, prefix="mailha-prove-") as copy:
             try:
                 code = self._children.run(
                     ["crm_simulate", "--quiet", "--run", "--xml-file", path,

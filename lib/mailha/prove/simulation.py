@@ -9,15 +9,17 @@ from collections import Counter
 from mailha.cluster.cib import boolean
 from mailha.prove import agent_traits, fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
-from mailha.prove.scheduler import FENCING, LEAVING, Graph, PlannedAction, Scheduler
-from mailha.prove.world import (COUNT, DONE, DOWN, MEMBER, PROMOTED, REMOTE, STARTED, TIMED_OUT,
-                                DoubleStart, Operation, OperationHistory, Place, World, cib,
-                                has_quorum, reset_without_quorum, without_failures)
+from mailha.prove.scheduler import (FENCE_OPERATION, SHUTDOWN_OPERATION, Graph, PlannedAction,
+                                    Scheduler)
+from mailha.prove.world import (DONE, DOWN, FAIL_COUNT_PATTERN, MEMBER, PROMOTED, REMOTE, STARTED,
+                                TIMED_OUT, DoubleStart, Operation, OperationHistory, Place, World,
+                                cib, has_quorum, reset_without_quorum, without_failures)
 
 MAX_REPEATS = 3
 """How often a cluster may return to the same state before it counts as looping."""
 
-_ACTION_RANKS = {"start": 0, "promote": 0, "migrate_from": 0, "demote": 2, "stop": 3, FENCING: 4}
+_ACTION_RANKS = {"start": 0, "promote": 0, "migrate_from": 0, "demote": 2, "stop": 3,
+                 FENCE_OPERATION: 4}
 """The order in which ready actions run, the lowest first. Starts run before stops and fencing,
 because that is the most dangerous order that the graph allows.
 """
@@ -58,7 +60,7 @@ class Simulation:
             world.switch_partition()
             reset_without_quorum(self.configuration, world)
             text, fingerprint = cib(self.configuration, world), world.fingerprint(every_count=False)
-            state = COUNT.sub(r"\1", text), self._banning_failures(world)
+            state = FAIL_COUNT_PATTERN.sub(r"\1", text), self._banning_failures(world)
             if visits[fingerprint] > MAX_REPEATS or state in visited \
                     and not self._skip_repeated_failures(world, visited[state]):
                 world.reason = world.reason or LOOPING
@@ -143,10 +145,10 @@ class Simulation:
             index = heapq.heappop(ready)[1]
             action = graph.actions[index]
             # A guest counts as fenced when its virtual machine has stopped.
-            if action.pseudo and action.operation == FENCING:
+            if action.pseudo and action.operation == FENCE_OPERATION:
                 world.reset_view(action.node, DOWN)
             if not action.pseudo and not self._execute(world, action):
-                if action.operation != FENCING:
+                if action.operation != FENCE_OPERATION:
                     return False
                 continue
             remaining -= 1
@@ -174,9 +176,9 @@ class Simulation:
     def _execute(self, world: World, action: PlannedAction) -> bool:
         """Execute an action. Return True if it succeeded."""
         node = action.node
-        if action.operation == FENCING:
+        if action.operation == FENCE_OPERATION:
             return self._fence(world, action)
-        if action.operation == LEAVING:
+        if action.operation == SHUTDOWN_OPERATION:
             world.log.append(f"{node} leaves the cluster")
             world.power_off(node)
             world.reset_view(node, DOWN)

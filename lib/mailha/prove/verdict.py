@@ -142,7 +142,7 @@ def judge(configuration: ProvedConfiguration, start: World, world: World, inject
     return pinned or _collateral_flaws(configuration, start, world, injected[-1])
 
 
-def not_started(configuration: ProvedConfiguration, start: World) -> list[Flaw]:
+def find_start_flaws(configuration: ProvedConfiguration, start: World) -> list[Flaw]:
     """Return a flaw if resources do not start in the healthy cluster."""
     serving = start.serving(configuration)
     lost = frozenset(resource.name for resource in configuration.resources.values()
@@ -177,7 +177,7 @@ def _why_cannot_run(configuration: ProvedConfiguration, names: frozenset[str]) -
     return ""
 
 
-def on_return(simulation: Simulation, world: World, node: str) -> tuple[list[str], list[str]]:
+def simulate_return(simulation: Simulation, world: World, node: str) -> tuple[list[str], list[str]]:
     """Simulate a node's return. Return the resources that move, and those that restart in place."""
     configuration = simulation.configuration
     before = {place for place in world.active if not configuration.resource(place[0]).internal
@@ -341,7 +341,7 @@ def _outage_flaw(configuration: ProvedConfiguration, world: World, lost: frozens
         return Flaw(HINT if len(injected) > 1 and len(configuration.nodes) > 2 else SERVICE,
                     QUORUM if world.device_votes else WITNESS, f"{ending}, so {down}", lost)
     if cause.startswith(AWAY):
-        rival = reasons.yields_to(configuration, world, names)
+        rival = reasons.find_rival(configuration, world, names)
         if rival:
             verb = "stop" if len(labels) > 1 else "stops"
             return Flaw(HINT, YIELDS, f"{join_names(labels)} {verb} to make room for {rival}, as a "

@@ -39,7 +39,7 @@ INFINITY = "INFINITY"
 _FAIL_COUNT_PREFIX = "fail-count-"
 """The prefix of the node attributes that hold Pacemaker's fail counts."""
 
-COUNT = re.compile(rf'(name="{_FAIL_COUNT_PREFIX}[^"]+" value=)"\d+"')
+FAIL_COUNT_PATTERN = re.compile(rf'(name="{_FAIL_COUNT_PREFIX}[^"]+" value=)"\d+"')
 """Matches the fail counts in the text of a CIB."""
 
 DONE, TIMED_OUT = 0, 2

@@ -127,7 +127,7 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
         return max(0.1, deadline - machine.clock.monotonic())
 
     try:
-        endpoint = (host, listening.port) if listening.port else host
+        endpoint: tuple[str, int] | str = (host, listening.port) if listening.port else host
         with machine.sockets.connect(endpoint, timeout) as connection:
             if listening.protocol in ("postgresql", "milter"):
                 problem = probe_postgresql(connection, time_left) \

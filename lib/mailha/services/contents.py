@@ -16,7 +16,7 @@ from mailha.node.machine import Machine
 
 FILE = "/etc/mailha/site.json"
 FORMAT = 1
-LARGEST = 16 << 20
+MAX_FILE_SIZE = 16 << 20
 
 MOUNTS_AGENT, SERVICES_AGENT = "ocf:mailha:site-mounts", "ocf:mailha:site-services"
 
@@ -135,7 +135,7 @@ def parse(text: str) -> Contents:
 def read(machine: Machine) -> Contents:
     """Read FILE on this node. Raises errors.NotInstalled or errors.Failed."""
     try:
-        return parse(machine.files.read(FILE, LARGEST).decode("utf-8", "surrogateescape"))
+        return parse(machine.files.read(FILE, MAX_FILE_SIZE).decode("utf-8", "surrogateescape"))
     except FileNotFoundError:
         raise errors.NotInstalled(
             f"{FILE} does not exist on this node",

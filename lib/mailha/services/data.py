@@ -173,8 +173,9 @@ def directories(call: Call, group: Group) -> list[str]:
     return [*group.mount_points] or [path for path in [call.parameters.get("data_dir")] if path]
 
 
-def full_disk(call: Call, machine: Machine, places: Iterable[str], timeout: float = DISK_TIMEOUT
-              ) -> errors.Degraded | None:
+def find_full_or_warn(call: Call, machine: Machine, places: Iterable[str],
+                      timeout: float = DISK_TIMEOUT
+                      ) -> errors.Degraded | None:
     """Return a finding for the first full disk; None if no disk is full or the check fails."""
     try:
         return find_full(machine, places, min(timeout, call.time_left() / 2))

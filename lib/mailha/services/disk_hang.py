@@ -19,7 +19,7 @@ from typing import Iterable, Iterator
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
-from mailha.node.disks import text
+from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskTimedOut
 from mailha.node.processes import Process
@@ -53,10 +53,11 @@ _REMEDY = "check the kernel log and the storage"
 
 def storage_timeout(machine: Machine) -> float:
     """Return how many seconds this node's storage may take to recover or report an error."""
-    has_multipath = any(text(machine, f"{BLOCK_DEVICES}/{name}/dm/uuid").startswith("mpath-")
+    has_multipath = any(read_sys_file(machine,
+                                      f"{BLOCK_DEVICES}/{name}/dm/uuid").startswith("mpath-")
                         for name in machine.files.names(BLOCK_DEVICES))
     # recovery_tmo is the kernel's name for open-iscsi's replacement_timeout.
-    limits = [text(machine, f"{ISCSI_SESSIONS}/{name}/recovery_tmo")
+    limits = [read_sys_file(machine, f"{ISCSI_SESSIONS}/{name}/recovery_tmo")
               for name in machine.files.names(ISCSI_SESSIONS)]
     return max([MULTIPATH_TIMEOUT if has_multipath else DISK_TIMEOUT,
                 *(float(limit) for limit in limits if limit.isdigit())])
@@ -148,7 +149,7 @@ class DiskWatch:
                 continue
             threads = f"/proc/{process.pid}/task"
             for thread in self._machine.files.names(threads):
-                status = text(self._machine, f"{threads}/{thread}/status")
+                status = read_sys_file(self._machine, f"{threads}/{thread}/status")
                 switches = re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status, re.MULTILINE)
                 if switches and "\nState:\tD" in status:
                     yield service, thread, switches[1]

@@ -215,9 +215,10 @@ def journal_lines(machine: Machine, unit: str, since: float, priority: str = "de
 
 def last_line(machine: Machine, unit: str, since: float) -> str:
     """Return the last non-empty journal line as printable text, or ""."""
-    return next(filter(None, map(plain, reversed(journal_lines(machine, unit, since)))), "")
+    return next(filter(None, map(printable_line, reversed(journal_lines(machine, unit, since)))),
+                "")
 
 
-def plain(line: str) -> str:
+def printable_line(line: str) -> str:
     """Return a log line as printable text of limited length."""
     return errors.one_line(line)[:_MAX_LINE_LENGTH]

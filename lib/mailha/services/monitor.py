@@ -34,7 +34,7 @@ def monitor(server: MailServer) -> None:
 
     Raises the same errors as check_services(), or, during a probe, the same errors as probe().
     """
-    updating.unless_announced(server.call, server.machine, lambda: _monitor(server))
+    updating.monitor_unless_updating(server.call, server.machine, lambda: _monitor(server))
 
 
 def _monitor(server: MailServer) -> None:

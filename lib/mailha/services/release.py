@@ -29,11 +29,11 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.services.parameters import disk_timeout
 
-NAME = ".mailha-last-run"
+RECORD_FILE_NAME = ".mailha-last-run"
 MAX_RECORD_SIZE = 4096
 """The maximum size of a record in bytes. A typical record is about 150 bytes."""
 
-DIRECTORY = "/var/lib/mailha/accepted"
+APPROVAL_DIRECTORY = "/var/lib/mailha/accepted"
 
 
 class VersionCheck:
@@ -131,7 +131,7 @@ class VersionCheck:
                 raise
             self._call.log.warning(f"{error.reason}: no new mail can be accepted; free some space")
         if self._accepted:
-            consume(self._machine, self._call.resource)
+            remove_approval(self._machine, self._call.resource)
 
     def retract(self) -> None:
         """Restore the previous record, because the server has refused the data.
@@ -286,7 +286,7 @@ def _parse_timestamp(timestamp: str) -> float:
 
 def _path(directory: str) -> str:
     """Return the path of the record in a data directory."""
-    return os.path.join(directory, NAME)
+    return os.path.join(directory, RECORD_FILE_NAME)
 
 
 def _damaged_record(path: str, problem: str) -> RecordDamaged:
@@ -319,7 +319,7 @@ def accept(machine: Machine, resource: str, version: Version, *, restored: bool 
     Raises errors.Failed if the approval cannot be written.
     """
     path = path_of(resource)
-    machine.files.make_directory(DIRECTORY, 0o755)
+    machine.files.make_directory(APPROVAL_DIRECTORY, 0o755)
     machine.files.write_atomic(path, pack([f"version {version}",
                                            *(["restored"] if restored else [])]))
 
@@ -345,7 +345,7 @@ def restored(machine: Machine, resource: str) -> bool:
     return approval is not None and approval[1]
 
 
-def consume(machine: Machine, resource: str) -> bool:
+def remove_approval(machine: Machine, resource: str) -> bool:
     """Remove the approval. Return True if there was one.
 
     Raises errors.Failed if the file cannot be removed.
@@ -373,7 +373,7 @@ def _read_approval(machine: Machine, resource: str) -> tuple[Version, bool] | No
 
 def path_of(resource: str) -> str:
     """Return the path of the approval. Raises errors.Failed for an invalid resource name."""
-    return resource_path(DIRECTORY, resource)
+    return resource_path(APPROVAL_DIRECTORY, resource)
 
 
 def _damaged_approval(path: str) -> AcceptanceDamaged:

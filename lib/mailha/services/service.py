@@ -6,7 +6,7 @@ from __future__ import annotations
 import posixpath
 from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
-from mailha.node.processes import Process, configuration_of
+from mailha.node.processes import Process, config_file_in_arguments
 from mailha.node.sockets import ANY_ADDRESS
 from mailha.node.systemd import Unit
 
@@ -63,7 +63,7 @@ class ProgramPattern(NamedTuple):
 
     def matches(self, process: Process) -> bool:
         """Return True if a process of the program uses the service's data."""
-        return not self.option or configuration_of(
+        return not self.option or config_file_in_arguments(
             process.arguments, self.default_value, self.option).startswith(self.required_prefix)
 
 
@@ -203,7 +203,8 @@ class Service(NamedTuple):
             return False
         if not self.configuration:
             return True
-        given_path = configuration_of(process.arguments, self.default_configuration, self.option)
+        given_path = config_file_in_arguments(process.arguments, self.default_configuration,
+                                              self.option)
         if self.helpers and not given_path.startswith("/"):
             # Several instances may have an etc/imapd.conf, so the file name is not enough.
             return self._is_relative_configuration(process, given_path)
@@ -274,7 +275,7 @@ class Group(NamedTuple):
         return result
 
 
-def with_leaves(services: Iterable[Service]) -> list[Service]:
+def mark_individual_restarts(services: Iterable[Service]) -> list[Service]:
     """Return the services, with `alone` set on each one that no other service needs.
 
     When such a service dies, only that service is restarted, and all other sessions continue.

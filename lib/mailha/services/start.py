@@ -73,9 +73,10 @@ def _require_single_node(server: MailServer) -> None:
     if not call.in_cluster:
         call.log.info("called by hand, so there is no automatic failover: STONITH is not checked")
         return
-    warning = stonith.verdict(server.machine, node=call.node, resource=call.resource,
-                              manual_node=call.parameters["manual_node"],
-                              timeout=min(CIB_TIMEOUT, call.time_left() * SHARE_OF_CIB))
+    warning = stonith.require_start_allowed(server.machine, node=call.node, resource=call.resource,
+                                            manual_node=call.parameters["manual_node"],
+                                            timeout=min(CIB_TIMEOUT,
+                                                        call.time_left() * SHARE_OF_CIB))
     if warning is not None:
         call.log.warning(str(warning))
 
@@ -136,8 +137,8 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
         Launcher(machine, group, manager, deadline=server.deadline, log=call.log,
                  explain=lambda service: server.explain_exit(service, release),
                  check_ready=server.check_ready,
-                 full_disk=lambda: data.full_disk(call, machine,
-                                                  data.directories(call, group))).run()
+                 full_disk=lambda: data.find_full_or_warn(call, machine,
+                                                          data.directories(call, group))).run()
     except errors.ActionTimedOut as error:
         if not server.is_still_starting(group):
             raise

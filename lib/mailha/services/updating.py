@@ -38,7 +38,7 @@ _DPKG_QUERY = ("dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\\n")
 _RPM_QUERY = ("rpm", "-qa", "--qf", "%{NAME}\\n")
 
 
-def unless_announced(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
+def monitor_unless_updating(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
     """Run a monitor, but let it succeed while `mailha update` is restarting the services.
 
     The monitor succeeds rather than reporting "degraded", which would send an alert and stay

@@ -14,7 +14,7 @@ from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.node.processes import configuration_of
+from mailha.node.processes import config_file_in_arguments
 from mailha.node.sockets import is_local
 from mailha.node.systemd import Unit
 from mailha.services import records
@@ -203,7 +203,7 @@ class Validation:
         # Skip a unit that runs a shell or a wrapper: a shell's "-c" is not a configuration file.
         if not service.configuration or _basename(command[0]) != _basename(service.program):
             return None
-        actual = configuration_of(command, service.default_configuration)
+        actual = config_file_in_arguments(command, service.default_configuration)
         if actual == service.configuration:
             return None
         return errors.NotAllowedHere(

@@ -187,7 +187,8 @@ class WatchQuestions:
                 user=settings.test_user or settings.test_mailbox)
 
 
-def warn(terminal: Terminal, questions: Questions, node: SiteNode, settings: WatchSettings) -> None:
+def warn_of_undeliverable_alerts(terminal: Terminal, questions: Questions, node: SiteNode,
+                                 settings: WatchSettings) -> None:
     """Warn about alerts that would not arrive.
 
     settings: the settings with the answers applied.
@@ -197,7 +198,7 @@ def warn(terminal: Terminal, questions: Questions, node: SiteNode, settings: Wat
     if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
         terminal.warn(f"the answer '{name}' is ignored once the webhook works, because email needs "
                       "'alert-relay'")
-    if is_none(questions.given("").get(RECIPIENT, "")) and settings.alert_to:
+    if wants_no_alerts(questions.given("").get(RECIPIENT, "")) and settings.alert_to:
         terminal.warn(f"the answer '{name}' is ignored: alerts go to {settings.alert_to}; "
                       f"'alert-relay: {NONE}' turns them off")
     for address in (settings.alert_to or email).replace(",", " ").split():
@@ -265,7 +266,7 @@ def _is_url(answer: str) -> bool:
     return "://" in answer
 
 
-def is_none(answer: str) -> bool:
+def wants_no_alerts(answer: str) -> bool:
     """Return True if the answer for RECIPIENT asks for no alerts."""
     # Releases up to 0.2 used "nobody" (NO_RECIPIENT) instead of "none".
     return answer.lower() == NONE or answer == alerts.NO_RECIPIENT
@@ -273,7 +274,7 @@ def is_none(answer: str) -> bool:
 
 def _email_in(answer: str) -> str:
     """Return the email address in the answer for RECIPIENT, "" if it has none."""
-    return "" if is_none(answer) or _is_url(answer) else answer
+    return "" if wants_no_alerts(answer) or _is_url(answer) else answer
 
 
 def _first_problem(settings: WatchSettings) -> str:
@@ -297,7 +298,7 @@ def _validate_test_address(text: str) -> str:
 
 # At the end of a setup, and in a running pair
 
-def settings_after(questions: Questions, node: SiteNode, recipient: str) -> WatchSettings:
+def settings_with_answers(questions: Questions, node: SiteNode, recipient: str) -> WatchSettings:
     """Return the settings of a node with the answers file applied. Raises errors.Failed."""
     current = watch_timer.read([node])
     return replace(current, **_settings_in_file(questions, current, recipient))
@@ -350,11 +351,11 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
     old_alert_settings = [_settings_with_prefix(watch_timer.read([node]), ALERT_PREFIX)
                           for node in pair.nodes]
     settings = dialog.settings
-    steps = [*watch_timer.files(pair, dialog.answers), *watch_timer.timers(pair)]
+    steps = [*watch_timer.settings_steps(pair, dialog.answers), *watch_timer.timer_steps(pair)]
     # With an answers file, running_pair.compare_answers() has already printed the warnings and set
     # the recipient.
     if not questions.is_unattended:
-        warn(terminal, questions, pair.active, settings)
+        warn_of_undeliverable_alerts(terminal, questions, pair.active, settings)
         if dialog.recipient and not settings.has_alerts:
             steps.append(alerts.SetRecipient(pair.active, pair.site, dialog.recipient))
     if dry_run or questions.is_unattended \
@@ -375,11 +376,11 @@ def apply_answers(terminal: Terminal, questions: Questions, pair: Pair) -> None:
 
     Raises errors.Failed.
     """
-    if settings_after(questions, pair.active,
-                      pair.site.recipient) != watch_timer.read([pair.active]):
+    if settings_with_answers(questions, pair.active,
+                             pair.site.recipient) != watch_timer.read([pair.active]):
         dialog = WatchQuestions(terminal, questions, pair)
         dialog.ask()
-        runner.run(watch_timer.files(pair, dialog.answers), terminal.line)
+        runner.run(watch_timer.settings_steps(pair, dialog.answers), terminal.line)
 
 
 def test_alerts(terminal: Terminal, pair: Pair) -> None:

@@ -24,16 +24,16 @@ NONE = "none"
 BMC_CONFIRM_ANSWER = "bmc-confirm"
 """The answer that lists the BMC addresses that the administrator has confirmed."""
 
-HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, gives the " \
-    "BMCs a new address, user or password, switches the watchdog on or off, or changes the node " \
-    "timeout. 'mailha setup --undo' goes back to one machine."
+CHANGE_HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, gives " \
+    "the BMCs a new address, user or password, switches the watchdog on or off, or changes the " \
+    "node timeout. 'mailha setup --undo' goes back to one machine."
 
 SUBJECTS = {"address": "the floating address", "address6": "an additional IPv6 address",
             "bmc": "the address, user or password of the BMCs",
             "watchdog": "the watchdog, which allows a failover when a machine loses its power",
             timeout_question.ANSWER: "the node timeout, which is part of the failover time"}
 
-PASSWORDS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
+PASSWORD_SCRIPTS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
 """The script that prints each password for the fence agent, by the name of the answer."""
 
 IPV6_LISTEN_HINT = "Postfix needs 'inet_protocols = all', Dovecot 'listen = *, ::', and Exim " \
@@ -78,7 +78,7 @@ class ChangeQuestions:
         unfinished, bmcs = self._change, change.bmcs(site)
         if self._questions.is_unattended:
             self._asks_watchdog = bool(unfinished.watchdog) \
-                or watchdog_questions.differs(answers, site, node)
+                or watchdog_questions.asks_for_change(answers, site, node)
 
         def new_value(name: str, current: str, unfinished_value: str) -> str:
             """Return the value that a setting must get, or "" to leave it alone."""
@@ -106,7 +106,7 @@ class ChangeQuestions:
                         for devices in site.fencing.values()
                         for device in devices}
         self._passwords = {
-            program: answers[name] for name, program in PASSWORDS.items()
+            program: answers[name] for name, program in PASSWORD_SCRIPTS.items()
             if answers.get(name) and program in used_scripts
             and (program in unfinished.passwords or node.query(program) != answers[name].strip())}
 
@@ -170,7 +170,7 @@ class ChangeQuestions:
             documents.write(self._machine, change.RECORD,
                             replace(planned, is_last=not self._questions.is_unattended))
         finally:
-            change.discard(self._machine, pair)
+            change.discard_unused_passwords(self._machine, pair)
         unit.start(self._machine, ["setup"])
         task.follow(self._machine, self._terminal, ["setup"])
         self._show_next_steps(pair, planned, ports)
@@ -181,7 +181,7 @@ class ChangeQuestions:
             return change.plan(pair, replace(self._change, watchdog=self._choose_watchdog(pair)),
                                self._passwords, self._confirm_bmc)
         except errors.Failed as error:
-            for name, program in PASSWORDS.items():
+            for name, program in PASSWORD_SCRIPTS.items():
                 if program in self._passwords and (hint := self._questions.password_hint(name)):
                     self._terminal.warn(hint)
             raise errors.Failed(f"nothing was changed: {error.reason}",

@@ -81,7 +81,7 @@ class DiskQuestions:
                                     "then run 'mailha setup' again")
         self.mirrored = names == [MIRRORED]
         if self.mirrored:
-            drbd.require(self._hosts)
+            drbd.require_drbd(self._hosts)
             for host in self._hosts:
                 self.named[host.name] = self._ask_local_disks(
                     host, free[host.name], len(directories), reuse)

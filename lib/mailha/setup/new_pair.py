@@ -18,7 +18,7 @@ from mailha.setup.watchdog_questions import WatchdogQuestions
 from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
-from mailha.site.node import BEFORE, SiteNode, authorize_peer, public_key, remove_keys
+from mailha.site.node import BACKUP_SUFFIX, SiteNode, authorize_peer, public_key, remove_keys
 from mailha.steps import addresses, corosync, node_timeout, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
@@ -56,7 +56,7 @@ class NewPairSetup:
         pair = _ask(answers, nodes, dry_run=dry_run)
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
         standby_changes = running_pair.standby_changes(pair, answers.inventory, answers.conflicts)
-        preparation = [*watch_timer.files(pair, answers.watch_answers),
+        preparation = [*watch_timer.settings_steps(pair, answers.watch_answers),
                        *setup.standby_steps(pair, answers.inventory, answers.conflicts),
                        *cluster_steps]
         fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)
@@ -181,8 +181,8 @@ class NewPairSetup:
         move.follow(original, self._terminal.line)
         pair = read_pair(nodes)
         self._terminal.say(f"{pair.site.title} is running in the cluster, on {pair.active.name}. "
-                           f"The original directories on {original.name} are kept as *{BEFORE}; "
-                           "delete them when you trust the cluster.")
+                           f"The original directories on {original.name} are kept as "
+                           f"*{BACKUP_SUFFIX}; delete them when you trust the cluster.")
         alert_questions.apply_answers(self._terminal, self._questions, pair)
         alert_questions.test_alerts(self._terminal, pair)
         self._terminal.items(next_steps.advice(pair))

@@ -22,7 +22,7 @@ from mailha.console.terminal import Terminal
 from mailha.operations import change, extend, preflight
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.setup import alert_questions, change_questions, inventory_screen
-from mailha.setup.alert_questions import RECIPIENT, is_none
+from mailha.setup.alert_questions import RECIPIENT, wants_no_alerts
 from mailha.setup.change_questions import NONE
 from mailha.setup.fencing_questions import WATCHDOG
 from mailha.site import devices, model
@@ -39,7 +39,7 @@ Both default to no, so that an answers file from an earlier release changes noth
 """
 
 
-def title(configuration_now: Cib) -> str:
+def mail_server_title(configuration_now: Cib) -> str:
     """Return the name of the cluster's mail server, capitalized to begin a sentence."""
     product = of_resource(mail_servers(configuration_now)[0])
     return product.name if product else "The mail server"
@@ -59,12 +59,12 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
     except errors.Failed:
         return      # not a pair; the caller reports that
     answers = questions.given("")
-    settings = alert_questions.settings_after(questions, node, site.recipient)
-    if is_none(answers.get(RECIPIENT, "")) and settings.alert_to:
+    settings = alert_questions.settings_with_answers(questions, node, site.recipient)
+    if wants_no_alerts(answers.get(RECIPIENT, "")) and settings.alert_to:
         raise errors.Failed(
             f"the answer '{questions.name_in_file(RECIPIENT)}' cannot be applied: alerts go to "
             f"{settings.alert_to}", remedy=f"'alert-relay: {NONE}' turns them off")
-    alert_questions.warn(terminal, questions, node, settings)
+    alert_questions.warn_of_undeliverable_alerts(terminal, questions, node, settings)
     if settings.has_alerts:
         answers.pop(RECIPIENT, "")      # alert_questions.update() applies it
     for name, reason in _find_inapplicable_answers(answers, site, node):
@@ -73,7 +73,7 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
             remedy="nothing was changed; correct the answers file")
     recipient = answers.get(RECIPIENT) or NONE
     step = alerts.SetRecipient(node, site, recipient)
-    if is_none(recipient) or step.done():
+    if wants_no_alerts(recipient) or step.done():
         return
     questions.require_valid(RECIPIENT, lambda _, text: alerts.recipient_error(node, text))
     if dry_run or not questions.agree("load", step.title):
@@ -93,10 +93,11 @@ def _find_inapplicable_answers(answers: dict[str, str], site: Site,
     used_scripts = {device.parameters.get("password_script")
                     for devices_of_node in site.fencing.values()
                     for device in devices_of_node}
-    for name, script in change_questions.PASSWORDS.items():
+    for name, script in change_questions.PASSWORD_SCRIPTS.items():
         # The initial setup ignores a password for a kind of device that it does not use, and does
         # not store it. So complain only if a different password is stored.
-        if answers.get(name) and not used_scripts & set(change_questions.PASSWORDS.values()) \
+        if answers.get(name) \
+                and not used_scripts & set(change_questions.PASSWORD_SCRIPTS.values()) \
                 and node.query(script) not in ("", answers[name]):
             yield name, f"no fencing device takes its password from {script}"
     if answers.get("address6") == NONE and site.address6:
@@ -104,7 +105,7 @@ def _find_inapplicable_answers(answers: dict[str, str], site: Site,
             f"{site.address6.name} with crm or pcs first"
     if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
         yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
-    if is_none(answers.get(RECIPIENT, "")) and site.recipient:
+    if wants_no_alerts(answers.get(RECIPIENT, "")) and site.recipient:
         yield RECIPIENT, f"alerts go to {site.recipient}; to turn them off, delete the alert " \
             f"{model.ALERT} with crm or pcs"
     if site.contents.group or answers.get(CONVERT, "").lower() in YES:
@@ -235,7 +236,7 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
             extension = extend.plan(pair, *answers)
     planned, inventory = extension.pair, extension.survey.inventory
     inventory_screen.show_own_files(terminal, configuration.exclude_node_specific_files(planned))
-    preflight.require_unbound(planned, inventory)
+    preflight.require_no_fixed_address(planned, inventory)
     changes = standby_changes(planned, inventory)
     if changes:
         terminal.say(f"On {pair.standby.name}:")

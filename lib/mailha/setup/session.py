@@ -249,15 +249,15 @@ class Setup:
         This runs before setup logs in to the other node, so it may not see everything.
         """
         running = model.configuration(self._here)
-        self._say(f"{running_pair.title(running)} is set up in this cluster. 'mailha check' shows "
-                  "whether it is safe, and 'mailha drill' tests a failover.")
+        self._say(f"{running_pair.mail_server_title(running)} is set up in this cluster. 'mailha "
+                  "check' shows whether it is safe, and 'mailha drill' tests a failover.")
         try:
             site = model.read(self._here)
         except errors.Failed as error:
             self._say(f"Setup changes nothing here: {error}.")
             return False
         if not self._questions.is_unattended:
-            self._say(change_questions.HINT)
+            self._say(change_questions.CHANGE_HINT)
         if not extend.moves_whole_site(running, site) and running_pair.offer_conversion(
                 self._terminal, self._questions, site):
             return True

@@ -84,7 +84,7 @@ class SiteQuestions:
             node.query(f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
                        timeout=BOOT_TIMEOUT + 30)
             units.resume(node)
-        surveys = {node.name: survey.of_node(node) for node in self._nodes}
+        surveys = {node.name: survey.survey_node(node) for node in self._nodes}
         active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
         site_survey, contents = self._ask_contents(active, surveys[active.name])
@@ -103,7 +103,7 @@ class SiteQuestions:
         inventory_screen.show_notes(self._terminal, pair.site)
         inventory_screen.show_own_files(self._terminal,
                                         configuration.exclude_node_specific_files(pair))
-        preflight.require_unbound(pair, site_survey.inventory)
+        preflight.require_no_fixed_address(pair, site_survey.inventory)
         preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
         if POSTFIX.agent.name in site_survey.products:
             postfix.require_movable_queue(pair)
@@ -112,7 +112,8 @@ class SiteQuestions:
             rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
         watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
         watch.ask()
-        alert_questions.warn(self._terminal, self._questions, active, watch.settings)
+        alert_questions.warn_of_undeliverable_alerts(self._terminal, self._questions, active,
+                                                     watch.settings)
         pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
         fencing = FencingQuestions(self._machine, self._terminal, self._questions, self._nodes)
         pair.site.fencing = fencing.choose()
@@ -181,7 +182,7 @@ class SiteQuestions:
         answers = inventory_screen.ask(self._questions, active, first_survey.inventory, reuse=reuse)
         self._stays = answers.stays
         try:
-            site_survey = survey.of_node(active, strict=True, **answers._asdict())
+            site_survey = survey.survey_node(active, strict=True, **answers._asdict())
         except CommandFailed as error:
             raise FatalError(str(error)) from None
         product = survey.product(server)

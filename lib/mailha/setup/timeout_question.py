@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
-from mailha.steps.node_timeout import MAXIMUM, PHYSICAL, VIRTUAL, timeout_error
+from mailha.steps.node_timeout import MAXIMUM, PHYSICAL_DEFAULT, VIRTUAL_DEFAULT, timeout_error
 
 ANSWER = "node-timeout"
 
@@ -14,8 +14,8 @@ QUESTION = f"node timeout in seconds, 1 to {MAXIMUM}"
 EXPLANATION = "A node that does not respond within the node timeout is fenced. A failover takes " \
     "the node timeout plus about 4 s (32 s with a watchdog), plus the time to start databases " \
     "and filters. With a short timeout, even a node that merely stalls is fenced. Physical " \
-    f"machines need {PHYSICAL} s. Virtual machines need {VIRTUAL} s, because a busy host can " \
-    "pause them for several seconds."
+    f"machines need {PHYSICAL_DEFAULT} s. Virtual machines need {VIRTUAL_DEFAULT} s, because a " \
+    "busy host can pause them for several seconds."
 
 
 def choose(terminal: Terminal, questions: Questions, default: int, *, reuse: bool) -> int:

@@ -38,7 +38,7 @@ def validate_kind(text: str) -> str:
     return "" if text in KINDS else f"'{text}' is not one of {', '.join(KINDS)}"
 
 
-def differs(answers: dict[str, str], site: Site, node: SiteNode) -> bool:
+def asks_for_change(answers: dict[str, str], site: Site, node: SiteNode) -> bool:
     """Return True if the answers file asks for a different watchdog from the one the pair has.
 
     A witness that is not voting also counts as a difference: it may have been reinstalled, and must
@@ -122,7 +122,7 @@ class WatchdogQuestions:
 
     def _explain(self, kind: str) -> None:
         """Explain the drawbacks, and refuse machines that cannot have a watchdog."""
-        watchdog.require_not_paused(self._site, self._nodes)
+        watchdog.require_not_pausable(self._site, self._nodes)
         for node in self._nodes:
             require_usable(node)
         self._terminal.say(f"Note: a node that loses both the other node and {TIE_BREAKERS[kind]} "

@@ -27,7 +27,8 @@ _GENERATED = {programs.TRUSTED_TABLE: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
 """The files that setup generates in full. The second group of each pattern is the address."""
 
 
-def leftovers(machine: Machine, floating: Collection[str], *, is_active: bool) -> dict[str, str]:
+def find_outdated_addresses(machine: Machine, floating: Collection[str], *,
+                            is_active: bool) -> dict[str, str]:
     """Return the files that contain an address the cluster does not have, each with that address.
 
     An MTA may deliberately send from one of the machine's fixed addresses. Only the active node
@@ -42,7 +43,7 @@ def leftovers(machine: Machine, floating: Collection[str], *, is_active: bool) -
                if match and match[2] not in floating}}
 
 
-def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> dict[str, str]:
+def corrected_texts(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> dict[str, str]:
     """Return the new text of each file that contains an old address, or lacks the IPv6 address.
 
     ip, ip6: the floating addresses. ip6 is "" if there is no IPv6 address.
@@ -89,7 +90,7 @@ def _mta_files(machine: Machine) -> dict[str, str]:
 def _read_text(machine: Machine, path: str) -> str:
     """Return the text of a file, "" if it is missing. Raises errors.Failed."""
     try:
-        return os.fsdecode(machine.files.read(path, contents.LARGEST))
+        return os.fsdecode(machine.files.read(path, contents.MAX_FILE_SIZE))
     except (FileNotFoundError, NotADirectoryError):
         return ""
     except OSError as error:

@@ -19,7 +19,8 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.site import units
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
-from mailha.site.places import PARENTS, WHOLE, SitePaths, has_users, is_volume, is_within, topmost
+from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
+                                topmost)
 from mailha.site.units import InventoryUnit
 from mailha.sync import accounts
 
@@ -110,12 +111,13 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
         places.directories = [path for path in places.directories if path != "/home"]
     written = [path for path in _written_directories(machine, result.units)
                if not is_within(path, [*_NO_DATA, *taken, *result.kept])
-               and path not in PARENTS | WHOLE and database.kinds(path) <= {SITE}]
+               and path not in PARENTS | ALWAYS_MOVING and database.kinds(path) <= {SITE}]
     result.directories = sorted(topmost([*places.directories, *written, *(
         path for path in moves if not is_within(path, taken))]))
     # The machine's own programs below a moving directory must stay visible and keep running.
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
-                    for directory in WHOLE.intersection(result.directories) for path in programs
+                    for directory in ALWAYS_MOVING.intersection(result.directories)
+                    for path in programs
                     if path.startswith(f"{directory}/")}
     result.files = [path for path in [*places.files, *_job_files_in_root(machine)]
                     if not is_within(path.rstrip("/"), [*result.directories, *result.kept])]

@@ -24,7 +24,7 @@ from mailha.site.node import remote, wait_until
 SUBJECT = "mailha-rehearsal"
 """The prefix of the subject of each test message."""
 
-LISTING = doveadm.TIMEOUT
+COUNT_TIMEOUT = doveadm.TIMEOUT
 """Timeout for counting all messages, in seconds."""
 
 SMTP_TIMEOUT = 90.0

@@ -157,14 +157,14 @@ def read(node: SiteNode) -> Site:
     """Return the site that a node's cluster runs. Raises errors.Failed."""
     running = configuration(node)
     listed = node.query(f"cat {contents.FILE}")
-    site = of_configuration(running, contents.parse(listed) if listed else Contents())
+    site = site_from_configuration(running, contents.parse(listed) if listed else Contents())
     site.active = locate(node, site.server[-1].name)
     if site.mirror:
         site.backing = backing_disks(node.query(f"cat /etc/drbd.d/{site.mirror}.res"))
     return site
 
 
-def of_configuration(running: Cib, listed: Contents) -> Site:
+def site_from_configuration(running: Cib, listed: Contents) -> Site:
     """Return the site in a cluster's configuration, without an active node.
 
     Raises errors.Failed unless the cluster has two nodes and one mail server with a disk and an

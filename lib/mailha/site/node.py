@@ -30,7 +30,7 @@ AUTHORIZED = "/root/.ssh/authorized_keys"
 COMMENT = "mailha-setup"
 """The comment on setup's key in authorized_keys. It identifies the key for removal."""
 
-BEFORE = ".before-mailha"
+BACKUP_SUFFIX = ".before-mailha"
 """The suffix of a file or directory that setup has replaced."""
 
 TIMEOUT = 60.0
@@ -148,7 +148,8 @@ class SiteNode:
     def back_up(self, path: str) -> None:
         """Back up a file before its first change, for a rollback."""
         quoted = shlex.quote(path)
-        self.run(f"[ -e {quoted}{BEFORE} ] || [ ! -e {quoted} ] || cp -a {quoted} {quoted}{BEFORE}")
+        self.run(f"[ -e {quoted}{BACKUP_SUFFIX} ] || [ ! -e {quoted} ] || cp -a {quoted} "
+                 f"{quoted}{BACKUP_SUFFIX}")
 
 
 _REMOTE: set[Callable[..., Any]] = set()

@@ -23,7 +23,7 @@ SMTP, IMAP, POP3, SIEVE = "smtp", "imap", "pop3", "sieve"
 PROTOCOLS = {25: SMTP, 465: SMTP, 587: SMTP, 143: IMAP, 993: IMAP, 110: POP3, 995: POP3,
              4190: SIEVE, 443: ""}
 TLS_FIRST = (465, 993, 995, 443)
-STANDARD = (*PROTOCOLS, 80)
+STANDARD_PORTS = (*PROTOCOLS, 80)
 
 _LAST_LINE = {SMTP: r"\d{3}(?!-)", IMAP: r"\* (OK|BYE|PREAUTH)|a ", POP3: r"[+-]",
               SIEVE: r"OK|NO|BYE"}
@@ -55,7 +55,7 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
             return False
         return True
 
-    with ThreadPoolExecutor(len(STANDARD)) as pool:
+    with ThreadPoolExecutor(len(STANDARD_PORTS)) as pool:
         return [port for port, is_open in zip(ports, pool.map(accepts, ports)) if is_open]
 
 

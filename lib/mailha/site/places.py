@@ -20,7 +20,8 @@ from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
 PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /opt /mnt /media".split())
 """Each directory in one of these either moves or belongs to the machine."""
 
-WHOLE = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local /var/opt".split())
+ALWAYS_MOVING = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local "
+                          "/var/opt".split())
 """These directories move even if they are empty, so that later files in them move, too."""
 
 _is_ignored = matcher("""
@@ -104,7 +105,7 @@ class SitePaths:
                                      if self._is_service_directory(child, child_status)]
             elif path in PARENTS or _contains(path, self._taken):
                 self._search(path)
-            elif path in WHOLE \
+            elif path in ALWAYS_MOVING \
                     or self._belongs_to_site(path) and not _contains(path, self._programs):
                 self.directories.append(path)
 

@@ -239,7 +239,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
     return patch
 
 
-def conversion(site: Site, *, old: bool) -> Patch:
+def conversion_patch(site: Site, *, old: bool) -> Patch:
     """Return the patch that converts a pair in which only the mail services move so far.
 
     Afterwards the whole site moves. All new resources are outside the group, because a new member
@@ -341,7 +341,7 @@ def _lengthen_start(patch: Patch, running: Cib, guard: Resource) -> None:
                                      if operation.get("name") == "start"), {})
     patch.add(etree.SubElement(_add_existing_resource(patch, running, guard), "operations"), "op",
               start.get("id", f"{guard.identifier}-start-0s"), name="start",
-              interval=start.get("interval", "0s"), timeout=f"{watchdog.GUARD_START}s")
+              interval=start.get("interval", "0s"), timeout=f"{watchdog.GUARD_START_TIMEOUT}s")
 
 
 def _add_existing_resource(patch: Patch, running: Cib, resource: Resource) -> Any:

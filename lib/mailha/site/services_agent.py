@@ -177,7 +177,7 @@ def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]
 
 def monitor(call: Call, machine: Machine) -> None:
     """Restart only the dead services. Raises errors.Degraded while one stays down."""
-    updating.unless_announced(call, machine, lambda: _monitor(call, machine))
+    updating.monitor_unless_updating(call, machine, lambda: _monitor(call, machine))
 
 
 def _monitor(call: Call, machine: Machine) -> None:

@@ -13,7 +13,7 @@ from mailha.cluster.cib import Cib
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, independent
+from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -88,7 +88,7 @@ def conflicts(site: Inventory, standby: Inventory) -> list[str]:
     return [unit.name for unit in standby_only_units(site, standby) if unit.ports & ports]
 
 
-def of_node(node: SiteNode, **arguments: Any) -> SiteSurvey:
+def survey_node(node: SiteNode, **arguments: Any) -> SiteSurvey:
     """Return the survey of a node.
 
     arguments: passed to collect().
@@ -142,8 +142,8 @@ def _mail_server(machine: Machine,
                  units_of_site: Sequence[InventoryUnit]) -> tuple[Product | None, str]:
     """Return the mail server's product and name. The product is None if it has no agent."""
     mailbox_units = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
-    servers = independent([server for server in MAIL_SERVERS if _is_installed(machine, server)
-                           and any(server.runs_unit(unit.name) for unit in units_of_site)])
+    servers = without_included([server for server in MAIL_SERVERS if _is_installed(machine, server)
+                                and any(server.runs_unit(unit.name) for unit in units_of_site)])
     # Prefer a server that listens on a port: Dovecot may only check passwords for Postfix.
     serving = [server for server in servers
                if any(unit.ports for unit in units_of_site if server.runs_unit(unit.name))]

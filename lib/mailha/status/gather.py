@@ -21,7 +21,7 @@ from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, hardware, parts
 from mailha.status.report import StatusReport
-from mailha.status.topics import GRACE, Topics
+from mailha.status.topics import GRACE_PERIOD, Topics
 from mailha.why.record import parse_time
 
 
@@ -64,7 +64,7 @@ def read_view(machine: Machine) -> View | Finding:
     except errors.MailhaError as error:
         node = os.uname().nodename.partition(".")[0]
         if not safety.is_pacemaker_active(machine):
-            return next(iter(watchdog.without_pacemaker(machine, node)),
+            return next(iter(watchdog.find_disarmed_here(machine, node)),
                         safety.no_cluster(machine, node))
         return Finding("no-cluster", CRITICAL,
                        f"Pacemaker is not responding on {node}: {error.reason}",
@@ -123,7 +123,7 @@ def add_hardware(machine: Machine, view: View, result: StatusReport,
 
 def _topics(view: View, now: float) -> Topics:
     return Topics.of(view.situation.cib, bool(view.situation.status.lost) or any(
-        now - time < GRACE for time, _ in view.fencings()))
+        now - time < GRACE_PERIOD for time, _ in view.fencings()))
 
 
 def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: float
@@ -136,7 +136,8 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
-        *services.recovery(situation, service, now, GRACE), *safety.cluster_findings(situation),
+        *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
+        *safety.cluster_findings(situation),
         *watch_settings.find_problems({situation.here: watch_facts}), *recorded])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)

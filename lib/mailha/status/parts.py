@@ -11,7 +11,7 @@ from mailha.check import finding as levels
 from mailha.check import space, watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import Finding
-from mailha.check.flow import ENABLE
+from mailha.check.flow import ENABLE_TIMER_COMMAND
 from mailha.check.watch_settings import SETTINGS
 from mailha.cluster import mirrors, quorum
 from mailha.cluster.cib import all_resources
@@ -81,7 +81,7 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
     if node != situation.here:
         return FlowPart(text=f"the result is available only on {node}: run 'mailha status' there")
     if not situation.facts[node].has_timer:
-        return FlowPart(text=f"not probed; on both nodes: {ENABLE}")
+        return FlowPart(text=f"not probed; on both nodes: {ENABLE_TIMER_COMMAND}")
     return FlowPart(text="no recent probe; 'mailha status --probe' runs one")
 
 
@@ -203,7 +203,7 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
     if settings.has_alerts and (situation is None or situation.facts[situation.here].has_timer):
         return Part(OK, delivery.describe(settings))
     if settings.has_alerts:
-        return Part(text=f"none are sent; on both nodes: {ENABLE}")
+        return Part(text=f"none are sent; on both nodes: {ENABLE_TIMER_COMMAND}")
     if situation and any(alert.get("path") == ALERT_PROGRAM
                          for alert in situation.cib.section("alerts")):
         return Part(text="only for Pacemaker events, and only through the mail queue; "
@@ -227,7 +227,7 @@ def last_drill(recorded: Iterable[float | None], now: float) -> TimedPart:
         else TimedPart(OK, "none recorded; 'mailha drill' tests a failover")
 
 
-def how_mail_flows(report: StatusReport) -> str:
+def describe_mail_flow(report: StatusReport) -> str:
     """Describe what is known to work. Only a test message proves that mail is delivered."""
     if report.flow.state != OK:
         return f"{report.mail.server} is running"
@@ -248,7 +248,7 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     if serious:
         text = topics.headline(serious[0])
     elif report.state == OK:
-        text = f"{how_mail_flows(report)}, and {report.takeover.text}"
+        text = f"{describe_mail_flow(report)}, and {report.takeover.text}"
     elif report.mail.state != OK:
         text = report.mail.text
     elif report.flow.state == UNKNOWN:
@@ -258,7 +258,7 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     elif report.takeover.state == WARNING:
         text = f"a failover is {report.takeover.text}"
     else:
-        text = f"{how_mail_flows(report)}; some other checks are inconclusive"
+        text = f"{describe_mail_flow(report)}; some other checks are inconclusive"
     # Do not capitalise a node name.
     is_name = text.partition(" ")[0] in (report.node, *(node.name for node in report.nodes))
     report.summary = f"{text if is_name else text[0].upper() + text[1:]}."

@@ -54,7 +54,7 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
     return result
 
 
-def when_mail_flows(machine: Machine) -> StatusReport:
+def wait_for_mail_flow(machine: Machine) -> StatusReport:
     """Return the report with a new probe; if mail is refused, try again for two minutes."""
     for pause in PROBE_RETRY_DELAYS:
         result = fetch(machine, probe=True)

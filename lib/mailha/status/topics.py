@@ -25,7 +25,7 @@ MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", watchdog.AWAY
 ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
 """The topics that the active node can judge without an answer from the standby."""
 
-GRACE = 15 * 60.0
+GRACE_PERIOD = 15 * 60.0
 """How long an alert is held back for planned work, such as a reboot and its resync, in seconds."""
 
 NO_FAILOVER = "no failover is possible"
@@ -141,4 +141,4 @@ class Topics(NamedTuple):
             or finding.check in ("stopped", "starting")
         # Pacemaker shows a BMC as failed for minutes after it has started answering again, so
         # warnings about fencing are held back too.
-        return GRACE if is_planned or topic == FENCING and finding.level != CRITICAL else 0.0
+        return GRACE_PERIOD if is_planned or topic == FENCING and finding.level != CRITICAL else 0.0

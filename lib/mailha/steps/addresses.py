@@ -130,18 +130,18 @@ def ipv4_only_ports(node: SiteNode) -> list[int]:
 @remote
 def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[str, str]:
     """Return this node's files that contain an outdated floating address, with that address."""
-    return addresses.leftovers(machine, floating, is_active=is_active)
+    return addresses.find_outdated_addresses(machine, floating, is_active=is_active)
 
 
 @remote
 def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     """Return the files on this node that WriteAddresses would change."""
-    return list(addresses.corrections(machine, ip, ip6, old))
+    return list(addresses.corrected_texts(machine, ip, ip6, old))
 
 
 @remote
 def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
-    texts = addresses.corrections(machine, ip, ip6, old)
+    texts = addresses.corrected_texts(machine, ip, ip6, old)
     for path, text in texts.items():
         real = os.path.realpath(path)
         before = os.stat(real)

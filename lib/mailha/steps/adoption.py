@@ -20,7 +20,7 @@ from mailha.services.contents import Contents
 from mailha.site import messages, model, render
 from mailha.site import units as found_units
 from mailha.site.model import Pair
-from mailha.site.node import BEFORE, SiteNode, remote
+from mailha.site.node import BACKUP_SUFFIX, SiteNode, remote
 from mailha.site.places import is_within
 from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
@@ -60,7 +60,7 @@ def read_site_list(node: SiteNode) -> Contents:
         else Contents()
 
 
-def publish(pair: Pair, listed: Contents) -> None:
+def publish_site_list(pair: Pair, listed: Contents) -> None:
     """Write a site list to both nodes, and the guards of its units to the active node.
 
     The standby gets the list first. If it took over with the old list, it would run a newly added
@@ -68,7 +68,7 @@ def publish(pair: Pair, listed: Contents) -> None:
     """
     for node in (pair.standby, pair.active):
         node.write(contents.FILE, listed.to_json())
-    units.guard(pair.active, listed)
+    units.write_guards(pair.active, listed)
 
 
 class CreateSiteList(Step):
@@ -86,7 +86,8 @@ class CreateSiteList(Step):
 
     def apply(self) -> None:
         """Write the list."""
-        publish(self._pair, self._pair.site.contents._replace(units=(), guarded={}, mounts={}))
+        publish_site_list(self._pair,
+                          self._pair.site.contents._replace(units=(), guarded={}, mounts={}))
 
 
 class ConfigurePrograms(Step):
@@ -149,7 +150,7 @@ class CopyDirectories(Step):
         place = _require_disk(adoption.pair)
         free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
         needed = data.size(self.node, list(adoption.sources), site.contents.machine)
-        if free * 0.9 < needed < data.UNKNOWN:
+        if free * 0.9 < needed < data.UNKNOWN_SIZE:
             raise errors.Failed(f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "
                                 f"and {place} has {free} MiB free", remedy="free space on the mail "
                                 "disk, or answer that the directory belongs to the machine")
@@ -193,7 +194,7 @@ class MountDirectories(Step):
             for directory in renamed:
                 # A program that keeps no file open was not stopped, and may have written to the
                 # original since the final copy. Copy those files, too.
-                old = shlex.quote(directory + BEFORE)
+                old = shlex.quote(directory + BACKUP_SUFFIX)
                 node.run(f"find {old} -mindepth 1 -type f -newerct @{final_copy_time - 1} "
                          "-printf '%P\\0' | "
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
@@ -206,7 +207,7 @@ class MountDirectories(Step):
         """Add the copies to the site list and mount them. Return the renamed originals."""
         adoption, listed = self._adoption, self._site.contents
         try:
-            publish(adoption.pair, self._extend_site_list(read_site_list(self.node)))
+            publish_site_list(adoption.pair, self._extend_site_list(read_site_list(self.node)))
         except errors.Failed:
             if adoption.is_listed():
                 self._mount()
@@ -326,11 +327,11 @@ class CompleteSiteList(Step):
         """Write the list, and remove the guards of the units that are no longer in it."""
         listed = self._pair.site.contents
         dropped = read_site_list(self.node).guarded.keys() - listed.guarded.keys()
-        publish(self._pair, listed)
+        publish_site_list(self._pair, listed)
         rehearsal.call_agent(self.node, render.mounts(listed), "start")
         release_units(self.node)
         for node in self._pair.nodes:
-            units.unguard(node, dropped)
+            units.remove_guards(node, dropped)
 
 
 class SyncWholeSite(Step):

@@ -88,7 +88,7 @@ def send_test(host: SiteNode, recipient: str) -> str:
     """
     if recipient in ("", NO_RECIPIENT):
         return "No alerts will be sent. Run 'mailha setup' again to specify a relay or a webhook."
-    kind, to = (f"{alert.VARIABLE}{name}" for name in ("kind", "recipient"))
+    kind, to = (f"{alert.VARIABLE_PREFIX}{name}" for name in ("kind", "recipient"))
     try:
         host.run(f"{kind}={alert.TEST} {to}={shlex.quote(recipient)} {ALERT_PROGRAM}")
     except errors.Failed as error:

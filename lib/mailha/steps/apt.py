@@ -14,7 +14,7 @@ from typing import Any, Iterator, Sequence
 from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildResult
 from mailha.node.machine import Machine
-from mailha.site.node import BEFORE, DIRECTORY, remote
+from mailha.site.node import BACKUP_SUFFIX, DIRECTORY, remote
 from mailha.steps import repositories as repository_files
 
 SCRATCH = f"{DIRECTORY}/apt"
@@ -206,8 +206,8 @@ def _restore_policy(machine: Machine) -> None:
     path = machine.root + POLICY
     if os.path.isfile(path) and INSTALLING.encode() in machine.files.read(POLICY, MAX_SIZE):
         machine.files.remove(POLICY)
-    if os.path.lexists(path + BEFORE) and not os.path.lexists(path):
-        os.rename(path + BEFORE, path)
+    if os.path.lexists(path + BACKUP_SUFFIX) and not os.path.lexists(path):
+        os.rename(path + BACKUP_SUFFIX, path)
     machine.files.remove(INSTALLING)
 
 
@@ -219,8 +219,8 @@ def policy(exceptions: Sequence[str]) -> str:
     return "\n".join([
         "#!/bin/sh", "# Temporary: mailha is installing packages.",
         f"if [ ! -e {INSTALLING} ]; then",
-        f'    [ ! -x {POLICY}{BEFORE} ] || exec {POLICY}{BEFORE} "$@"', "    exit 0", "fi",
-        *exceptions, "exit 101\n"])
+        f'    [ ! -x {POLICY}{BACKUP_SUFFIX} ] || exec {POLICY}{BACKUP_SUFFIX} "$@"',
+        "    exit 0", "fi", *exceptions, "exit 101\n"])
 
 
 @contextlib.contextmanager
@@ -232,7 +232,7 @@ def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterato
     _restore_policy(machine)
     try:
         if machine.files.exists(POLICY):
-            os.rename(machine.root + POLICY, machine.root + POLICY + BEFORE)
+            os.rename(machine.root + POLICY, machine.root + POLICY + BACKUP_SUFFIX)
         machine.files.write_atomic(INSTALLING, b"")
         machine.files.write_atomic(POLICY, policy([
             f'case "$*" in *{shlex.quote(name)}*" stop"*) exit 0; esac' for name in may_stop

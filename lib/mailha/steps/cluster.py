@@ -282,7 +282,7 @@ class Switchover(Step):
 
     def apply(self) -> None:
         """Switch over, and wait. Raises errors.Failed if the site does not start here."""
-        if behind := self._site.mirror and drbd.behind(self.node):
+        if behind := self._site.mirror and drbd.why_behind(self.node):
             raise errors.Failed(f"the mirrored disk is not up to date ({behind})",
                                 remedy="run 'mailha setup' again when it is synchronised")
         move(self.node, self._site.server[-1].name, self.node.name)

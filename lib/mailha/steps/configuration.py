@@ -25,7 +25,7 @@ from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site.model import Pair
-from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
+from mailha.site.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.steps import corosync, units
@@ -163,7 +163,7 @@ def back_up(node: SiteNode, rows: Sequence[Program]) -> None:
     """Back up the files that these rows change, unless an earlier setup has done so."""
     node.run(f"""for file in {files_of(rows)}; do
     case $file in */*.d/*) continue ;; esac
-    [ ! -e "$file" ] || [ -e "$file{BEFORE}" ] || cp -a "$file" "$file{BEFORE}"
+    [ ! -e "$file" ] || [ -e "$file{BACKUP_SUFFIX}" ] || cp -a "$file" "$file{BACKUP_SUFFIX}"
 done""")
 
 
@@ -197,7 +197,7 @@ done <{REPLACED}/list; sync; rm -r {REPLACED}""")
 class KeepReplaced(Step):
     """Keep the original of each file that Configure has changed, next to the new file."""
 
-    title = f"keep the changed configuration files as *{BEFORE}"
+    title = f"keep the changed configuration files as *{BACKUP_SUFFIX}"
 
     def done(self) -> bool:
         """Return True if the backups are no longer in setup's directory."""
@@ -208,7 +208,7 @@ class KeepReplaced(Step):
         self.node.run(f"""while read -r file; do
     case $file in */*.d/*) continue ;; esac
     [ ! -e "{REPLACED}$file" ] || cmp -s "{REPLACED}$file" "$file" ||
-        cp -a "{REPLACED}$file" "$file{BEFORE}"
+        cp -a "{REPLACED}$file" "$file{BACKUP_SUFFIX}"
 done <{REPLACED}/list; rm -r {REPLACED}""")
 
 

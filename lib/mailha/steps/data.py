@@ -19,14 +19,14 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.product import Volume
 from mailha.site.model import Pair, Site
-from mailha.site.node import BEFORE, SiteNode, remote
+from mailha.site.node import BACKUP_SUFFIX, SiteNode, remote
 from mailha.site.packages import PackageDatabase
 from mailha.site.places import is_within, topmost
 from mailha.steps import drbd
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step
 
-UNKNOWN = 1 << 40
+UNKNOWN_SIZE = 1 << 40
 """The size that stands for "counting takes too long"."""
 
 COPY_TIMEOUT = 7 * 24 * 3600.0
@@ -48,7 +48,7 @@ def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -
     output = node.query("timeout 20 du --total --summarize --block-size=1M "
                         f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
                         "| sed -n 's/\\ttotal$//p'") if directories else "0"
-    return int(output) if output.isdigit() else UNKNOWN
+    return int(output) if output.isdigit() else UNKNOWN_SIZE
 
 
 def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequence[int],
@@ -59,7 +59,7 @@ def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequenc
     """
     for volume, capacity in zip(volumes, capacities):
         needed = size(node, volume.directories, kept)
-        if capacity >> 20 < needed < UNKNOWN:
+        if capacity >> 20 < needed < UNKNOWN_SIZE:
             raise errors.Failed(
                 f"{volume.device} holds only {capacity >> 20} MiB, but {node.name} has {needed} "
                 f"MiB in {errors.join_names(list(volume.directories))}",
@@ -288,7 +288,7 @@ def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] 
     """
     database, table, renamed = PackageDatabase(machine), mounts.mounts(machine), []
     for directory in directories:
-        old, new = directory + BEFORE, f"{directory}.new{BEFORE}"
+        old, new = directory + BACKUP_SUFFIX, f"{directory}.new{BACKUP_SUFFIX}"
         if not os.path.lexists(old):
             if table.at(directory) or table.below(directory) or not _has_data(database, directory):
                 continue
@@ -341,7 +341,7 @@ def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Se
 class SetAside(Step):
     """Set the original directories aside before the cluster mounts their copies."""
 
-    title = f"rename the original directories to *{BEFORE}"
+    title = f"rename the original directories to *{BACKUP_SUFFIX}"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)

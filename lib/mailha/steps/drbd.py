@@ -48,7 +48,7 @@ MODULE_REMEDY = "Debian's kernels include it; on Ubuntu install linux-modules-ex
 MANUAL = "/usr/share/doc/mailha/docs/drbd.md"
 
 
-def require(hosts: Sequence[SiteNode]) -> None:
+def require_drbd(hosts: Sequence[SiteNode]) -> None:
     """Raise errors.Failed if a machine lacks DRBD, or already has other DRBD resources.
 
     Both machines need the same major release of the kernel module, because 8.4 and 9 have different
@@ -222,7 +222,7 @@ def stop(hosts: Sequence[SiteNode], primary: SiteNode) -> None:
         host.run(f"drbdadm down {NAME} >&2")
 
 
-def behind(host: SiteNode) -> str:
+def why_behind(host: SiteNode) -> str:
     """Return why the peer cannot take over, such as "12.34 % copied", or "" if it can.
 
     The result is also "" on a machine without a mirrored disk.
@@ -245,8 +245,8 @@ class WaitForMirror(Uncommitted):
         """Wait."""
         def is_synchronised() -> bool:
             self.pair.standby.run(":")      # a dead standby ends the wait
-            return not behind(self.node)
+            return not why_behind(self.node)
 
         if not wait_until(SYNC_TIMEOUT, is_synchronised):
-            raise errors.Failed(f"the mirrored disk is not up to date ({behind(self.node)})",
+            raise errors.Failed(f"the mirrored disk is not up to date ({why_behind(self.node)})",
                                 remedy=f"see 'drbdadm status {NAME}'")

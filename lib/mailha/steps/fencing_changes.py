@@ -21,7 +21,7 @@ from mailha.steps import bmc, cluster
 from mailha.steps.fencing import UUID
 from mailha.steps.step import Step
 
-NEXT = ".next"
+NEW_PASSWORD_SUFFIX = ".next"
 """The suffix of a second password script, which holds the new password until it is in use."""
 
 CERTIFICATE = "certificate_sha256"
@@ -36,7 +36,8 @@ def nodes_of(pair: Pair, device: FencingDevice) -> tuple[SiteNode, SiteNode]:
 def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevice:
     """Return the device with the new password script, if its current script is in "programs"."""
     program = device.parameters.get("password_script", "")
-    return replace(device, parameters={**device.parameters, "password_script": program + NEXT}) \
+    return replace(device, parameters={**device.parameters, "password_script": program
+                                       + NEW_PASSWORD_SUFFIX}) \
         if program in programs else device
 
 
@@ -119,11 +120,13 @@ class SetPassword(Step):
 
     def done(self) -> bool:
         """Return True if the two password scripts are identical."""
-        return self.node.test(f"cmp -s {self._program}{NEXT} {self._program}")
+        return self.node.test(f"cmp -s {self._program}{NEW_PASSWORD_SUFFIX} {self._program}")
 
     def apply(self) -> None:
         """Replace the password script."""
-        self.node.write(self._program, self.node.run(f"cat {self._program}{NEXT}") + "\n", 0o700)
+        self.node.write(self._program, self.node.run("cat "
+                                                     f"{self._program}{NEW_PASSWORD_SUFFIX}")
+                        + "\n", 0o700)
 
 
 class RetryDevices(Step):

@@ -7,7 +7,7 @@ import shlex
 from typing import Mapping, Sequence
 
 from mailha.common import errors
-from mailha.node.space import size
+from mailha.node.space import format_size
 from mailha.site import disks
 from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem
 from mailha.site.node import SiteNode, wait_until
@@ -49,7 +49,7 @@ class ResizeMap(Enlarge):
     def __init__(self, node: SiteNode, device: BlockDevice) -> None:
         super().__init__(node)
         self._device = device
-        self.title = f"resize the multipath map {device.name} to {size(device.limit)}"
+        self.title = f"resize the multipath map {device.name} to {format_size(device.limit)}"
 
     def apply(self) -> None:
         """Resize the map. Raises errors.Failed."""
@@ -71,7 +71,8 @@ class ResizePhysicalVolume(Enlarge):
     def __init__(self, node: SiteNode, device: BlockDevice, group: str) -> None:
         super().__init__(node)
         self._device = device
-        self.title = f"extend the volume group {group} to all {size(device.limit)} of {device.name}"
+        self.title = f"extend the volume group {group} to all {format_size(device.limit)} of " \
+            f"{device.name}"
 
     def apply(self) -> None:
         """Run pvresize."""
@@ -88,7 +89,8 @@ class ExtendVolume(Enlarge):
         super().__init__(node)
         self._device = device
         self._new_size = new_size
-        self.title = f"extend {device.name} from {size(device.size)} to {size(new_size)}"
+        self.title = f"extend {device.name} from {format_size(device.size)} to " \
+            f"{format_size(new_size)}"
 
     def apply(self) -> None:
         """Run lvextend, which cannot shrink a volume."""
@@ -117,7 +119,8 @@ class ResizeMirror(Enlarge):
                 fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._new_size)
                 for node, volume in self._volumes.items())):
             raise errors.Failed(
-                f"/dev/drbd{primary.minor} has not grown to {size(self._new_size)} on both nodes",
+                f"/dev/drbd{primary.minor} has not grown to {format_size(self._new_size)} on both "
+                "nodes",
                 remedy=f"see 'drbdadm status {primary.resource}', and check whether the resource "
                        "has a fixed 'size'; then run 'mailha grow' again")
         # DRBD's metadata is at the end of the disk. If the disk grows again and the node reboots
@@ -143,17 +146,17 @@ class GrowFileSystem(Enlarge):
         self._device = device
         self._place = place
         self._mounted = mounted
-        self.title = f"grow the file system at {place} from {size(mounted.size)} " \
-            f"to {size(new_size)}"
+        self.title = f"grow the file system at {place} from {format_size(mounted.size)} " \
+            f"to {format_size(new_size)}"
 
     def apply(self) -> None:
         """Grow the file system. Raises errors.Failed if the standby could not mount the result."""
         active_size, standby_size = (disks.device(node, self._device).size for node in self._nodes)
         if standby_size < active_size:
             raise errors.Failed(
-                f"{self._device} is {size(active_size)} on {self.node.name}, but "
-                f"{size(standby_size)} on {self._nodes[1].name}, which could not mount a larger "
-                "file system",
+                f"{self._device} is {format_size(active_size)} on {self.node.name}, but "
+                f"{format_size(standby_size)} on {self._nodes[1].name}, which could not mount a "
+                "larger file system",
                 remedy="run 'mailha grow' again")
         source, place = shlex.quote(self._mounted.source), shlex.quote(self._place)
         # After a failover, resize2fs would write to a disk that the other node has mounted. The

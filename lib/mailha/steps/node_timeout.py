@@ -22,7 +22,7 @@ from mailha.site.node import SiteNode, wait_until
 from mailha.steps import corosync
 from mailha.steps.step import Step
 
-PHYSICAL, VIRTUAL = 3, 10
+PHYSICAL_DEFAULT, VIRTUAL_DEFAULT = 3, 10
 """The default timeouts for physical and for virtual machines, in seconds.
 
 A busy host can stall a virtual machine for several seconds.
@@ -65,7 +65,7 @@ def timeout_error(text: str) -> str:
 
 def default(nodes: Sequence[SiteNode]) -> int:
     """Return the timeout that suits the machines."""
-    return VIRTUAL if any(map(corosync.is_virtual, nodes)) else PHYSICAL
+    return VIRTUAL_DEFAULT if any(map(corosync.is_virtual, nodes)) else PHYSICAL_DEFAULT
 
 
 def configured(node: SiteNode) -> int:

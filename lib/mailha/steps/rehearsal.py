@@ -103,14 +103,14 @@ class Baseline(Uncommitted):
         site.contents = listed = site.contents._replace(units=[
             unit._replace(listens=listening.get(unit.name, unit.listens)) if unit.daemon else unit
             for unit in site.contents.units])
-        ports = sorted(_ports(site).intersection(observation.STANDARD))
+        ports = sorted(_ports(site).intersection(observation.STANDARD_PORTS))
         findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
                                                   ports=ports)
         findings.single = self.node.call(observation.banners, address=self._address, ports=ports,
                                          nodes=site.nodes, timeout=4 * observation.REPLY_TIMEOUT)
         findings.recipients = self.node.call(
             messages.recipients, server=listed.server, address=self._address,
-            directories=list(listed.mounts), timeout=messages.LISTING)
+            directories=list(listed.mounts), timeout=messages.COUNT_TIMEOUT)
         servers = self.node.call(configuration.remote_servers, listed=listed.to_json(),
                                  timeout=configuration.SCAN_TIMEOUT)
         resolvers = [address for node in self.pair.nodes for address in node.query(
@@ -216,7 +216,7 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
     def _count_messages(self) -> dict[str, int]:
         return self.node.call(messages.count, server=self.site.contents.server,
-                              directories=self._directories, timeout=2 * messages.LISTING)
+                              directories=self._directories, timeout=2 * messages.COUNT_TIMEOUT)
 
     def _compare_counts(self, counts: Mapping[str, int]) -> None:
         """Raise errors.Failed unless each user has the messages that the first node showed."""
@@ -240,7 +240,7 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
             outcome = self.node.call(
                 messages.send_test, server=self.site.contents.server, address=self.site.ip,
                 recipient=recipient, directories=self._directories, queues=queues(self.site),
-                timeout=messages.LISTING)
+                timeout=messages.COUNT_TIMEOUT)
             # A user's mail may be forwarded to another server, which is locked out. In that case
             # try the next recipient.
             if outcome["code"] == 250:
@@ -261,7 +261,8 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
         after = self._count_messages()
         places = [f"the mailbox {name}" for name, number in after.items()
                   if number > before.get(name, 0) and number - before.get(name, 0)
-                  > self.node.call(messages.count_tests, mailbox=name, timeout=messages.LISTING)]
+                  > self.node.call(messages.count_tests, mailbox=name,
+                                   timeout=messages.COUNT_TIMEOUT)]
         if self.node.call(messages.count_queued, queues=queues(self.site)):
             places.append("the queue")
         if places:

@@ -254,16 +254,16 @@ class WaitForCopy(ClusterStep):
 
     def done(self) -> bool:
         """Return True if both copies are up to date."""
-        return not drbd.behind(self.node)
+        return not drbd.why_behind(self.node)
 
     def apply(self) -> None:
         """Wait while the copy makes progress."""
         def is_copying() -> bool:
-            return drbd.behind(self.node).endswith("copied")
+            return drbd.why_behind(self.node).endswith("copied")
 
         while not self.done():
             if not wait_until(drbd.CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
                 raise errors.Failed(
-                    f"DRBD is not copying the disk to {self._name}: {drbd.behind(self.node)}",
+                    f"DRBD is not copying the disk to {self._name}: {drbd.why_behind(self.node)}",
                     remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}")
             wait_until(TIMEOUT, lambda: not is_copying())

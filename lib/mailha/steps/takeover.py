@@ -97,7 +97,7 @@ crm_resource --quiet --cleanup --resource {mirrors.clone_of(configuration, self.
                       timeout=cluster.SERVING_TIMEOUT)
 
     def _node_with_newest_data(self) -> str:
-        return mirrors.newest(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
+        return mirrors.node_with_newest_data(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
 
 
 class ContinueAlone(ClusterStep):

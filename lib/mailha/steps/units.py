@@ -37,12 +37,12 @@ def _write_guards(machine: Machine, listed: str) -> None:
     machine.systemd.reload(timeout=RELOAD_TIMEOUT)
 
 
-def guard(node: SiteNode, listed: Contents) -> None:
+def write_guards(node: SiteNode, listed: Contents) -> None:
     """Write the guards of all units of a site. Raises errors.Failed."""
     node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD_TIMEOUT)
 
 
-def unguard(node: SiteNode, names: Collection[str]) -> None:
+def remove_guards(node: SiteNode, names: Collection[str]) -> None:
     """Remove the guards of these units. Raises errors.Failed."""
     node.run("\n".join([*(f"rm -f {path}; rmdir $(dirname {path}) 2>/dev/null || :"
                           for name in names for path in [shlex.quote(guards.path_of(name))]),
@@ -102,7 +102,7 @@ class GuardStandby(Step):
 
     def apply(self) -> None:
         """Write the guards, and stop the running units."""
-        guard(self.node, self._listed)
+        write_guards(self.node, self._listed)
         if self._conflicts:
             self.node.run(f"systemctl mask --quiet -- {shlex.join(self._conflicts)}")
         stop(self.node, [*self._listed.guarded, *self._conflicts])
@@ -171,7 +171,7 @@ class StopSingleServer(Uncommitted):
         """Stop the job schedulers first, then the MTA, then the mail server and the rest."""
         listed = self.site.contents
         active = running(self.node, listed.guarded)
-        guard(self.node, listed)
+        write_guards(self.node, listed)
         mta = self.site.mta.name if self.site.mta else listed.resource(MTA)
         for resource in (listed.resource(JOBS), mta, self.site.server[-1].name):
             stop(self.node, [name for name in active if listed.guarded.get(name) == resource])

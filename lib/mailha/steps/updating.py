@@ -135,7 +135,7 @@ class RequireMail(ClusterStep):
 
     def apply(self) -> None:
         """Probe for up to two minutes. Raises errors.Failed."""
-        if remote.when_mail_flows(self._machine).is_mail_down:
+        if remote.wait_for_mail_flow(self._machine).is_mail_down:
             raise errors.Failed("mail is not flowing", remedy="'mailha status' shows the cause")
 
 

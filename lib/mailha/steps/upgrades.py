@@ -16,7 +16,7 @@ from typing import Mapping, NamedTuple
 from mailha.common import errors
 from mailha.products.postfix.agent import STANDBY
 from mailha.services.updating import ANNOUNCEMENT
-from mailha.site.node import BEFORE, SiteNode
+from mailha.site.node import BACKUP_SUFFIX, SiteNode
 from mailha.steps import apt
 from mailha.steps.step import Step
 
@@ -55,11 +55,11 @@ _PREPARE_STANDBY = f"""\
 finish() {{
     cp -a {DIRECTORY}/dbconfig/. /etc/dbconfig-common/ 2>/dev/null
     rm -rf {DIRECTORY}/dbconfig {apt.POLICY} {apt.INSTALLING}
-    [ ! -L {apt.POLICY}{BEFORE} ] && [ ! -e {apt.POLICY}{BEFORE} ] ||
-        mv {apt.POLICY}{BEFORE} {apt.POLICY}
+    [ ! -L {apt.POLICY}{BACKUP_SUFFIX} ] && [ ! -e {apt.POLICY}{BACKUP_SUFFIX} ] ||
+        mv {apt.POLICY}{BACKUP_SUFFIX} {apt.POLICY}
     systemctl try-restart {STANDBY}
 }}
-grep -qs {apt.INSTALLING} {apt.POLICY} || mv {apt.POLICY} {apt.POLICY}{BEFORE} 2>/dev/null
+grep -qs {apt.INSTALLING} {apt.POLICY} || mv {apt.POLICY} {apt.POLICY}{BACKUP_SUFFIX} 2>/dev/null
 install -m 755 {DIRECTORY}/policy {apt.POLICY} && touch {apt.INSTALLING} || exit
 if [ -d /etc/dbconfig-common ]; then
     [ -d {DIRECTORY}/dbconfig ] || cp -a /etc/dbconfig-common {DIRECTORY}/dbconfig || exit

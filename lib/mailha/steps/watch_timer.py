@@ -88,7 +88,7 @@ class StartTimer(Step):
                             timeout=FIRST_PROBE_TIMEOUT + 30)
 
 
-def files(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
+def settings_steps(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
     """Return the steps that give both nodes the settings; none if there are no settings."""
     if not answers and read(pair.nodes) == WatchSettings():
         return []
@@ -96,7 +96,7 @@ def files(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
             WriteWatchSettings(pair.active, pair.standby, answers)]
 
 
-def timers(pair: Pair) -> list[Step]:
+def timer_steps(pair: Pair) -> list[Step]:
     """Return the steps that start the timer on both nodes."""
     return [StartTimer(pair.standby), StartTimer(pair.active, wait=True)]
 

@@ -19,7 +19,7 @@ from mailha.common import errors
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Site
-from mailha.site.node import BEFORE, NodeUnreachable, SiteNode, wait_until
+from mailha.site.node import BACKUP_SUFFIX, NodeUnreachable, SiteNode, wait_until
 from mailha.steps import cluster, corosync, disk, drbd, fencing, packages, units, witness
 from mailha.steps.step import Step
 
@@ -80,7 +80,7 @@ systemctl kill --kill-who=main --signal=TERM sbd
 for second in $(seq 60); do systemctl is-active --quiet sbd || break; sleep 1; done
 systemctl start pacemaker"""
 
-Guard = Callable[[SiteNode], None]
+StopCheck = Callable[[SiteNode], None]
 """A check that raises errors.Failed unless Pacemaker may be stopped on a node now."""
 
 
@@ -251,7 +251,7 @@ class VerifyWatchdog(Step):
 
     title = "stop the cluster here, and test that the watchdog resets this node"
 
-    def __init__(self, node: SiteNode, require_may_stop: Guard,
+    def __init__(self, node: SiteNode, require_may_stop: StopCheck,
                  listed: Contents | None = None) -> None:
         super().__init__(node)
         self._require_may_stop = require_may_stop
@@ -303,7 +303,7 @@ class _RestartPacemaker(Step):
 
     script = ""
 
-    def __init__(self, node: SiteNode, require_may_stop: Guard) -> None:
+    def __init__(self, node: SiteNode, require_may_stop: StopCheck) -> None:
         super().__init__(node)
         self._require_may_stop = require_may_stop
 
@@ -381,7 +381,7 @@ class WaitForBoth(Step):
         return False
 
     def _is_mirror_ready(self) -> bool:
-        return not any(map(drbd.behind, self._nodes)) and not cluster.has_element(
+        return not any(map(drbd.why_behind, self._nodes)) and not cluster.has_element(
             self.node, mirrors.constraint(self._mirror))
 
     def apply(self) -> None:
@@ -447,11 +447,12 @@ class DisableWatchdogFencing(Step):
 
     def apply(self) -> None:
         """Delete everything that EnableWatchdogFencing added, in one transaction."""
-        self.node.run(removal(model.configuration(self.node)), timeout=cluster.SIMULATION_TIMEOUT)
+        self.node.run(removal_command(model.configuration(self.node)),
+                      timeout=cluster.SIMULATION_TIMEOUT)
         cluster.wait_until_idle(self.node)
 
 
-def removal(running: Cib) -> str:
+def removal_command(running: Cib) -> str:
     """Return the command that deletes all watchdog settings from the CIB."""
     first_level_devices = [level.get("devices", "") for level in running.section("fencing-topology")
                            if level.get("id", "").startswith(render.FIRST_LEVEL)]
@@ -480,7 +481,7 @@ class RemoveSbdSettings(Step):
         self.node.run(f"""[ ! -e {witness.SIGNED_BY} ] || rm -rf {witness.DATABASE}
 rm -f {MODULES} {TRIAL} {ARMED} {witness.SIGNED_BY}
 if grep -qsF "{MARKER}" {path}; then
-    if [ -e {path}{BEFORE} ]; then mv {path}{BEFORE} {path}; else rm {path}; fi
+    if [ -e {path}{BACKUP_SUFFIX} ]; then mv {path}{BACKUP_SUFFIX} {path}; else rm {path}; fi
 fi; sync""")
 
 

@@ -57,7 +57,7 @@ def address(node: SiteNode) -> str:
 
 def has_vote(node: SiteNode) -> bool:
     """Return True if a witness votes for a node."""
-    return watchdog.witness_votes(node.query(f"{shlex.join(watchdog.VOTES)} || :"))
+    return watchdog.witness_votes(node.query(f"{shlex.join(watchdog.VOTES_COMMAND)} || :"))
 
 
 def command(machine: Machine, node: SiteNode) -> str:

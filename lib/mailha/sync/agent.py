@@ -334,7 +334,7 @@ def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings,
     """Run the commands, such as postmap, still pending for changes received as the standby."""
     profile = selection.profile(new_settings)
     try:
-        failures = hooks.run_due(
+        failures = hooks.run_pending(
             machine, call.resource, selected, list(profile.services) if profile else [],
             sysctl=new_settings.apply_sysctl, timeout=call.time_left() * STEP_TIME_SHARE)
         for name, reason in failures.items():

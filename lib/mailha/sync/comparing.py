@@ -31,10 +31,10 @@ from mailha.sync import accounts, ownership, settings
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
 from mailha.sync.link import SyncRequest, within
-from mailha.sync.manifest import RECENT, Manifest
-from mailha.sync.node_identity import TEMPORARY
+from mailha.sync.manifest import DELETION_WINDOW, Manifest
+from mailha.sync.node_identity import TEMPORARY_PATTERN
 from mailha.sync.scanning import SYMLINK, Scanner, SyncEntry, account_names
-from mailha.sync.selection import CONFIGURATION, Selection, ancestors, select, with_own_rules
+from mailha.sync.selection import ETC_PREFIX, Selection, ancestors, select, with_local_rules
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 from mailha.sync.withheld import identifying_files
 
@@ -64,7 +64,7 @@ MAX_DELETION_LIMIT = 100
 """More deletions than this within DELETION_WINDOW always need confirmation."""
 MAX_DELETED_FRACTION = 0.2
 """Between those two limits: the fraction of all replicated paths that may be deleted."""
-FORCE = "'mailha sync push --force'"
+FORCE_COMMAND = "'mailha sync push --force'"
 
 
 class TreeComparison:
@@ -97,7 +97,7 @@ class TreeComparison:
         self.equal: dict[str, str | None] = {}
         self.problems: dict[str, tuple[str, str]] = {}
         self.withheld: dict[str, str] = {}
-        selection = with_own_rules(machine, request.selection)
+        selection = with_local_rules(machine, request.selection)
         scanner = Scanner(machine, selection)
         scan = scanner.scan(request.whole)
         remaining_scan = scanner.scan(
@@ -106,7 +106,7 @@ class TreeComparison:
         untouched = {**scan.left_out, **scan.unstable, **remaining_scan.left_out,
                      **remaining_scan.unstable}
         self.leftovers = [path for path in scan.left_out
-                          if fnmatch(os.path.basename(path), TEMPORARY)]
+                          if fnmatch(os.path.basename(path), TEMPORARY_PATTERN)]
         local_senders = _local_senders(machine, request.resource)
         self.skipped = self._paths_with_unknown_owner() if request.selection.site else set()
         self._directories_to_keep: set[str] = set()
@@ -150,7 +150,7 @@ class TreeComparison:
 
     def _may_be_system(self, path: str) -> bool:
         """Return True if a path may belong to a node's operating system and not to the site."""
-        return path.startswith(CONFIGURATION) and not self._request.selection.is_strict(path)
+        return path.startswith(ETC_PREFIX) and not self._request.selection.is_strict(path)
 
     def _paths_with_unknown_owner(self) -> set[str]:
         """Return the sender's operating system files whose owner or group is unknown here."""
@@ -250,8 +250,8 @@ class TreeComparison:
         recent, total = already_deleted + len(self.lost), already_deleted + len(manifest)
         if self.lost and recent > MIN_DELETION_LIMIT and (recent > MAX_DELETION_LIMIT
                                                           or recent > MAX_DELETED_FRACTION * total):
-            reason = (f"{recent} of {total} paths would be deleted within {RECENT:g} s; if that is "
-                      f"intended, run {FORCE}")
+            reason = (f"{recent} of {total} paths would be deleted within {DELETION_WINDOW:g} s; "
+                      f"if that is intended, run {FORCE_COMMAND}")
             self.problems.update((path, (TOO_MANY, reason)) for path in gone)
         for root in self._request.selection.directories:
             prefix = root + "/"
@@ -261,7 +261,7 @@ class TreeComparison:
                     and all(path in gone or path in self.equal for path in replicated):
                 reason = (f"{root} is empty on {self._request.node}, so all replicated files in it "
                           "would be deleted; check for a missing mount, and if the deletion is "
-                          f"intended, run {FORCE}")
+                          f"intended, run {FORCE_COMMAND}")
                 self.problems.update((path, (EMPTIED, reason)) for path in gone
                                      if path == root or path.startswith(prefix))
         self.gone = [path for path in self.gone if path not in self.problems]

@@ -138,8 +138,8 @@ class Hooks:
         self._machine.children.run(argv, timeout=max(0.1, self._time_left()))
 
 
-def run_due(machine: Machine, resource: str, selection: Selection, services: Sequence[str], *,
-            sysctl: bool, timeout: float | None = None) -> dict[str, str]:
+def run_pending(machine: Machine, resource: str, selection: Selection, services: Sequence[str], *,
+                sysctl: bool, timeout: float | None = None) -> dict[str, str]:
     """Run the pending hooks of a resource. Return the reason for each failure, by hook name.
 
     timeout: the total time for all hooks, in seconds. A hook that is skipped stays pending.

@@ -20,10 +20,10 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync.comparing import TreeComparison
 from mailha.sync.hooks import Hooks
-from mailha.sync.kept import DELETED, OPEN, REPLACED, UNDELETED, KeptCopies
+from mailha.sync.kept import DELETED, NEEDS_REVIEW, REPLACED, UNDELETED, KeptCopies
 from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
-from mailha.sync.safe_paths import LABEL, clone, parent, sync_to_disk, temporary_name
+from mailha.sync.safe_paths import SELINUX_LABEL, clone, parent, sync_to_disk, temporary_name
 from mailha.sync.scanning import DIRECTORY, Scanner, SyncEntry
 
 UNSTABLE = "unstable"
@@ -49,7 +49,7 @@ class Installation:
         self._staging = staging
         self._done: dict[str, str | None] = {}
         # True if the received files have the sender's SELinux labels.
-        self._has_selinux_labels = any(LABEL in entry.attributes
+        self._has_selinux_labels = any(SELINUX_LABEL in entry.attributes
                                        for entry in request.entries.values())
         self.wanted: list[str] = []
         self.problems = dict(comparison.problems)
@@ -182,7 +182,7 @@ class Installation:
     def _keep(self, path: str, why: str) -> str:
         """Keep a copy of a file. A local change is marked for the administrator's review."""
         state = self._comparison.local_state[path]
-        return self._kept.keep(path, state if state in OPEN else why)
+        return self._kept.keep(path, state if state in NEEDS_REVIEW else why)
 
     @contextmanager
     def _catch_errors(self, path: str) -> Iterator[None]:

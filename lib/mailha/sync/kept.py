@@ -32,7 +32,7 @@ from mailha.sync.settings import SyncPlaces
 
 REPLACED, DELETED = "replaced", "deleted"
 CONFLICT, UNSENT, UNDELETED = "conflict", "unsent", "undeleted"
-OPEN = (CONFLICT, UNSENT, UNDELETED)
+NEEDS_REVIEW = (CONFLICT, UNSENT, UNDELETED)
 """The reasons that mean that a local change was overwritten, which the administrator must
 review."""
 
@@ -55,9 +55,9 @@ MAX_DAYS = 366
 SAFE_DAYS = 14
 """The overall limits do not remove a copy that is younger than this."""
 
-RULE = (f"The ten newest copies of each path are kept. The overall limits are {MAX_COPIES} "
-        f"copies, {MAX_BYTES >> 20} MiB and {MAX_DAYS} days. These limits never remove a copy "
-        f"that is younger than {SAFE_DAYS} days or needs review.")
+RETENTION_TEXT = ("The ten newest copies of each path are kept. The overall limits are "
+                  f"{MAX_COPIES} copies, {MAX_BYTES >> 20} MiB and {MAX_DAYS} days. These limits "
+                  f"never remove a copy that is younger than {SAFE_DAYS} days or needs review.")
 
 _NAME = re.compile(r"(?P<name>.*)~(?P<when>[0-9]{8}T[0-9]{6}\.[0-9]{6}Z)~"
                    rf"(?P<why>{'|'.join(DESCRIPTIONS)})", re.DOTALL)
@@ -170,9 +170,9 @@ class KeptCopies:
         expired: list[KeptCopy] = []
         remaining: list[KeptCopy] = []
         for copy in copies:
-            kind = copy.path, copy.why in OPEN
+            kind = copy.path, copy.why in NEEDS_REVIEW
             counts[kind] += 1
-            too_many = counts[kind] > (MAX_UNREVIEWED_PER_PATH if copy.why in OPEN
+            too_many = counts[kind] > (MAX_UNREVIEWED_PER_PATH if copy.why in NEEDS_REVIEW
                                        else MAX_PER_PATH)
             (expired if too_many else remaining).append(copy)
         number, size = len(remaining), sum(copy.size for copy in remaining)
@@ -180,7 +180,7 @@ class KeptCopies:
         expiry_limit = _timestamp(now - MAX_DAYS * 86400)
         safe_limit = _timestamp(now - SAFE_DAYS * 86400)
         old = [copy for copy in reversed(remaining)
-               if copy.when < safe_limit and copy.why not in OPEN]
+               if copy.when < safe_limit and copy.why not in NEEDS_REVIEW]
         for copy in old:
             if copy.when < expiry_limit or number > MAX_COPIES or size > MAX_BYTES:
                 expired.append(copy)

@@ -34,7 +34,7 @@ from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.sync import protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
-from mailha.sync.protocol import ANSWER, CALL, OLD_REQUEST, PREAMBLE, Members
+from mailha.sync.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PREFIX, Members
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
 from mailha.sync.selection import Selection, is_valid_path
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
@@ -48,7 +48,7 @@ OPTIONS = ["--links", "--perms", "--times", "--owner", "--group", "--acls", "--x
 some builds hide them by default.
 """
 
-LISTED = ["--files-from=-", "--from0", "--dirs"]
+FILE_LIST_OPTIONS = ["--files-from=-", "--from0", "--dirs"]
 """Options for sending a list of files. rsync also sends their parent directories, which may be
 missing on the peer."""
 
@@ -193,7 +193,8 @@ class PeerLink:
         errors.Failed for any other failure.
         """
         return self._parse_reply(self._machine.children.run(
-            [*command(self.peer, self._socket), self.peer.node, " ".join([*CALL, verb, resource])],
+            [*command(self.peer, self._socket), self.peer.node,
+             " ".join([*COMMAND_PREFIX, verb, resource])],
             stdin=json.dumps(message).encode(), timeout=timeout, environment=ENVIRONMENT,
             accept=range(256)), members)
 
@@ -209,7 +210,8 @@ class PeerLink:
         file_list = b"".join(b"." + os.fsencode(path) + b"\0" for path in (file, *paths))
         return self._parse_reply(self._rsync(
             ["carry", places.resource, self.peer.node],
-            [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], file_list, timeout),
+            [*FILE_LIST_OPTIONS, self._machine.root + "/", f"{self.peer.node}:incoming"],
+            file_list, timeout),
             request.answer_members)
 
     def fetch(self, places: SyncPlaces, path: str, target: str, timeout: float) -> None:
@@ -236,16 +238,17 @@ class PeerLink:
                timeout: float) -> ChildResult:
         return self._machine.children.run(
             ["rsync", "--rsh=" + " ".join(command(self.peer, self._socket)),
-             "--rsync-path=" + " ".join([*CALL, *remote_words]), *OPTIONS, *arguments],
+             "--rsync-path=" + " ".join([*COMMAND_PREFIX, *remote_words]), *OPTIONS, *arguments],
             stdin=file_list, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
 
     def _parse_reply(self, result: ChildResult, members: Members) -> dict[str, Any]:
         """Return the peer's reply, or raise the error reported by the peer, ssh or rsync."""
         node, stderr = self.peer.node, result.stderr.decode("utf-8", "replace")
         for line in stderr.splitlines():
-            if line.startswith(ANSWER):
+            if line.startswith(REPLY_PREFIX):
                 return protocol.unpack(node, line, members)
-        raise protocol.unknown_request(node, result.stdout) or ssh_error(self.peer, stderr)
+        raise protocol.unsupported_request_error(node, result.stdout) \
+            or ssh_error(self.peer, stderr)
 
 
 def request_file(places: SyncPlaces, node: str) -> str:

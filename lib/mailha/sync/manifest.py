@@ -28,7 +28,7 @@ from mailha.sync.settings import SyncPlaces
 
 FORMAT = 1
 LARGEST = 1 << 30
-RECENT = 10.0
+DELETION_WINDOW = 10.0
 """How long deletions are remembered, in seconds.
 
 The limit on deletions applies to this period, so it also stops a mass deletion that arrives in
@@ -84,7 +84,7 @@ class Manifest:
         now = self._machine.clock.wall()
         # Also drop timestamps far in the future, which remain if the clock has been set back.
         self._deleted = [timestamp for timestamp in self._deleted
-                         if now - RECENT < timestamp < now + RECENT]
+                         if now - DELETION_WINDOW < timestamp < now + DELETION_WINDOW]
         return len(self._deleted)
 
     def expect(self, incoming: Mapping[str, str], present: Mapping[str, str], hooks: Iterable[str]

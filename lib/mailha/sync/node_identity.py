@@ -36,7 +36,7 @@ class NeverRule(NamedTuple):
     absolute: bool = False
 
 
-TEMPORARY = ".mailha-sync-*.new"
+TEMPORARY_PATTERN = ".mailha-sync-*.new"
 """The name pattern of mailha's temporary files."""
 
 
@@ -53,7 +53,7 @@ ABSOLUTE: tuple[NeverRule, ...] = (
             absolute=True),
     *_rules("it is part of the running system, not configuration", "/proc/", "/sys/",
             "/dev/", "/run/", "/tmp/", "/var/tmp/", "/boot/", "/lost+found/", absolute=True),
-    *_rules("it is one of mailha's temporary files", f"*/{TEMPORARY}", absolute=True),
+    *_rules("it is one of mailha's temporary files", f"*/{TEMPORARY_PATTERN}", absolute=True),
 )
 
 NODE: tuple[NeverRule, ...] = (

@@ -28,9 +28,9 @@ from mailha.common import errors
 PROTOCOL = 2
 """The protocol version. Nothing is sent to a node that uses a different version."""
 
-CALL = ["mailha", "sync", str(PROTOCOL)]
+COMMAND_PREFIX = ["mailha", "sync", str(PROTOCOL)]
 """The first words of the SSH command of every request."""
-ANSWER = f"mailha-sync-{PROTOCOL} "
+REPLY_PREFIX = f"mailha-sync-{PROTOCOL} "
 """The prefix of the line that contains the peer's reply."""
 
 OLD_REQUEST = "mailha sync receive"
@@ -42,7 +42,7 @@ PREAMBLE = b"\0mailha-sync\0"
 UNNAMED_RELEASE = "0.2.0"
 """The only release with this protocol whose replies do not contain the release number."""
 
-UPGRADE = "upgrade mailha on the node with the older release"
+UPGRADE_REMEDY = "upgrade mailha on the node with the older release"
 
 Members = Mapping[str, Any]
 """The members of a reply, each with its type. [T] is a list of T."""
@@ -108,13 +108,13 @@ class PeerFailed(errors.Failed):
 def pack(answer: Mapping[str, Any]) -> str:
     """Encode a reply as one line. It is compressed, because it may list thousands of paths."""
     document = json.dumps({**answer, "release": mailha.__version__})
-    return ANSWER + base64.b64encode(zlib.compress(document.encode())).decode()
+    return REPLY_PREFIX + base64.b64encode(zlib.compress(document.encode())).decode()
 
 
 def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
     """Decode a reply and validate its members. Raises Refused or PeerFailed."""
     try:
-        answer = dict(json.loads(zlib.decompress(base64.b64decode(line[len(ANSWER):]))))
+        answer = dict(json.loads(zlib.decompress(base64.b64decode(line[len(REPLY_PREFIX):]))))
     except (ValueError, TypeError, zlib.error):
         raise _not_understood(node, "", "cannot be read") from None
     release = errors.printable(str(answer.get("release", UNNAMED_RELEASE))[:40])
@@ -144,20 +144,20 @@ def banner() -> bytes:
     return PREAMBLE + struct.pack(">BI", 1, len(body)) + body
 
 
-def unknown_request(node: str, output: bytes) -> Refused | None:
+def unsupported_request_error(node: str, output: bytes) -> Refused | None:
     """Return the error for a node that replied with its banner, or None for any other output."""
     if PREAMBLE not in output:
         return None
     match = re.search(rb'"release": ?"([\w.+~-]{1,40})"', output)
     return Refused(f"{_releases(node, match[1].decode() if match else '')}, and {node} does not "
-                   "support the request", code="version", remedy=UPGRADE)
+                   "support the request", code="version", remedy=UPGRADE_REMEDY)
 
 
 def _not_understood(node: str, release: str, problem: str) -> Refused:
     return Refused(f"{_releases(node, release)}, and the reply from {node} {problem}",
                    code="version",
                    remedy=f"reinstall mailha on {node}" if release == mailha.__version__
-                   else UPGRADE)
+                   else UPGRADE_REMEDY)
 
 
 def _releases(node: str, release: str) -> str:

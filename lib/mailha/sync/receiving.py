@@ -30,12 +30,12 @@ from mailha.node.machine import Machine
 from mailha.sync import pause, protocol, ssh
 from mailha.sync.comparing import TreeComparison
 from mailha.sync.generation import SyncState, locked
-from mailha.sync.hooks import Hooks, run_due
+from mailha.sync.hooks import Hooks, run_pending
 from mailha.sync.installing import Installation
-from mailha.sync.kept import CONFLICT, OPEN, KeptCopies
+from mailha.sync.kept import CONFLICT, NEEDS_REVIEW, KeptCopies
 from mailha.sync.link import SyncRequest, request_file, require_rsync
 from mailha.sync.manifest import Manifest
-from mailha.sync.protocol import CALL, Refused
+from mailha.sync.protocol import COMMAND_PREFIX, Refused
 from mailha.sync.safe_paths import clone, parent
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.selection import Selection, is_valid_path
@@ -71,11 +71,11 @@ def serve(machine: Machine, command: str) -> None:
     command: the value of SSH_ORIGINAL_COMMAND.
     """
     words = shlex.split(command)
-    if words[:len(CALL)] != CALL:
+    if words[:len(COMMAND_PREFIX)] != COMMAND_PREFIX:
         os.write(1, protocol.banner())
         return
     try:
-        answer = _dispatch(machine, words[len(CALL):])
+        answer = _dispatch(machine, words[len(COMMAND_PREFIX):])
     except Refused as refused:
         answer = {"refused": refused.refusal, "reason": refused.reason, "remedy": refused.remedy}
     except errors.MailhaError as error:
@@ -94,7 +94,7 @@ def serve(machine: Machine, command: str) -> None:
 def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
     """Run one verb; mailha.sync.link lists the verbs."""
     invalid = errors.Failed(f"the request '{' '.join(words)[:60]}' is unknown or incomplete",
-                            remedy=protocol.UPGRADE)
+                            remedy=protocol.UPGRADE_REMEDY)
     if len(words) < 2:
         raise invalid
     verb, resource, *arguments = words
@@ -112,15 +112,15 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
         return {"copies": [copy._asdict() for copy in copies[:MAX_LISTED_COPIES]]}
     request = SyncRequest.from_message(message)
     if verb == "hooks":
-        return {"hooks": run_due(machine, resource, request.selection, request.services,
-                                 sysctl=request.sysctl)}
+        return {"hooks": run_pending(machine, resource, request.selection, request.services,
+                                     sysctl=request.sysctl)}
     return apply(machine, request)
 
 
 def _receive_files(machine: Machine, places: SyncPlaces, node: str, *words: str) -> dict[str, Any]:
     """Receive files through rsync, and apply the request that comes with them."""
     places.make(machine)
-    remove_abandoned(machine, places)
+    remove_abandoned_staging(machine, places)
     with _staging(machine, places) as staging:
         code = _rsync(words, f"{machine.root}{staging}/", sender=False)
         try:
@@ -204,7 +204,7 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
                     and installation.problems.keys() <= comparison.withheld.keys():
                 state.reconciled()
             copies = kept.listing()
-            unreviewed = [copy for copy in copies if copy.why in OPEN]
+            unreviewed = [copy for copy in copies if copy.why in NEEDS_REVIEW]
             conflicts = sum(copy.why == CONFLICT for copy in unreviewed)
             answer.update(
                 conflicts=conflicts, unsent=len(unreviewed) - conflicts,
@@ -240,7 +240,7 @@ def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
                              "'mailha update'")
 
 
-def remove_abandoned(machine: Machine, places: SyncPlaces) -> None:
+def remove_abandoned_staging(machine: Machine, places: SyncPlaces) -> None:
     """Remove the staging directories left behind by killed receivers."""
     for name in machine.files.names(places.state_directory):
         if name.startswith("incoming-") and not os.path.exists(f"/proc/{name[9:]}"):

@@ -28,7 +28,7 @@ COMPARE_INTERVAL = 30.0
 This is also the longest delay between two failed attempts.
 """
 
-RETRY = 1.0
+FIRST_RETRY_DELAY = 1.0
 """Seconds to wait after the first failed attempt. The delay doubles after each further failure."""
 
 BATCH_DELAY = 0.05
@@ -174,11 +174,11 @@ class Replica(threading.Thread):
 
     def run(self) -> None:
         """Send changes until the thread is stopped."""
-        retry_delay = RETRY
+        retry_delay = FIRST_RETRY_DELAY
         while not self._stopping:
             try:
                 self._step()
-                retry_delay = RETRY
+                retry_delay = FIRST_RETRY_DELAY
             # Catch bugs too: if the thread ended, this peer would get no more changes.
             except Exception as error:
                 self._fail(error if isinstance(error, errors.MailhaError) else errors.Failed(

@@ -16,7 +16,7 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import control, peers, protocol
 from mailha.sync.generation import SyncState, locked
-from mailha.sync.kept import OPEN, REPLACED, UNDELETED, KeptCopies, KeptCopy, format_time
+from mailha.sync.kept import NEEDS_REVIEW, REPLACED, UNDELETED, KeptCopies, KeptCopy, format_time
 from mailha.sync.link import PeerLink
 from mailha.sync.safe_paths import clone, parent, sync_to_disk, temporary_name
 from mailha.sync.settings import SyncPlaces
@@ -68,7 +68,7 @@ def mark_seen(machine: Machine, places: SyncPlaces, path: str) -> int:
     Raises errors.Failed if no copy needs review.
     """
     copies = KeptCopies(machine, places)
-    unreviewed = [copy for copy in copies.listing(path) if copy.why in OPEN]
+    unreviewed = [copy for copy in copies.listing(path) if copy.why in NEEDS_REVIEW]
     if not unreviewed:
         raise errors.Failed(f"no copy{' of ' + path if path else ''} needs review on this node",
                             remedy="'mailha sync kept --open' lists the copies that do")

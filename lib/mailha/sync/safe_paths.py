@@ -9,13 +9,13 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator
 
-from mailha.sync.node_identity import TEMPORARY
+from mailha.sync.node_identity import TEMPORARY_PATTERN
 
 OPEN_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
 _READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
-LABEL = "security.selinux"
+SELINUX_LABEL = "security.selinux"
 """The SELinux label. It is copied but never compared, because each node's policy may change it."""
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
@@ -43,7 +43,7 @@ def parent(root: str, path: str) -> Iterator[tuple[int, str]]:
 
 def temporary_name() -> str:
     """Return a unique name for a temporary file."""
-    return TEMPORARY.replace("*", os.urandom(8).hex())
+    return TEMPORARY_PATTERN.replace("*", os.urandom(8).hex())
 
 
 def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> None:
@@ -111,7 +111,7 @@ def is_replicated_attribute(attribute: str) -> bool:
 
     The others are either internal to the file system or signatures (IMA, EVM).
     """
-    return attribute == LABEL or attribute == "security.capability" \
+    return attribute == SELINUX_LABEL or attribute == "security.capability" \
         or attribute.startswith(("user.", "system.posix_acl_"))
 
 
@@ -119,12 +119,12 @@ def _copy_attributes(original: int, copy: int, labelled: bool) -> None:
     """Copy the extended attributes and ACLs from one open file to another."""
     names = set(filter(is_replicated_attribute, os.listxattr(original)))
     for name in filter(is_replicated_attribute, os.listxattr(copy)):
-        if name != LABEL and name not in names:
+        if name != SELINUX_LABEL and name not in names:
             os.removexattr(copy, name)
     for name in names:
         try:
-            if name != LABEL or labelled:
+            if name != SELINUX_LABEL or labelled:
                 os.setxattr(copy, name, os.getxattr(original, name))
         except OSError:
-            if name != LABEL:
+            if name != SELINUX_LABEL:
                 raise

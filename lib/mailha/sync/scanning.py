@@ -29,7 +29,7 @@ from mailha.node.machine import Machine
 from mailha.sync.digests import DigestCache
 from mailha.sync.node_identity import Identity
 from mailha.sync.protocol import known_members
-from mailha.sync.safe_paths import LABEL, OPEN_DIRECTORY, is_replicated_attribute, parent
+from mailha.sync.safe_paths import OPEN_DIRECTORY, SELINUX_LABEL, is_replicated_attribute, parent
 from mailha.sync.selection import Selection, is_valid_path
 
 FILE, DIRECTORY, SYMLINK = "file", "directory", "symlink"
@@ -78,7 +78,7 @@ class SyncEntry(NamedTuple):
         """A hash of all properties that must be equal on both nodes. Timestamps may differ."""
         parts = [self.kind, f"{self.mode:o}", self.owner, self.group, self.digest, self.target]
         for name in sorted(self.attributes):
-            if name != LABEL:
+            if name != SELINUX_LABEL:
                 parts += [name, self.attributes[name]]
         return hashlib.sha256("\0".join(parts).encode("utf-8", "surrogateescape")).hexdigest()
 

@@ -51,7 +51,7 @@ TOO_WIDE = frozenset((
 SITE_DIRECTORIES = ("/etc", "/usr/local", accounts.DIRECTORY)
 """The directories that profile=site always copies."""
 
-CONFIGURATION = "/etc/"
+ETC_PREFIX = "/etc/"
 LARGEST = 1 << 20
 MAX_REFERENCES = 1000
 """The maximum number of references to follow. A site that includes more files than this must be
@@ -232,7 +232,7 @@ def select_site(machine: Machine, contents: Contents) -> Selection:
                      packages=sorted({name.partition(":")[0] for name in contents.packages}))
 
 
-def with_own_rules(machine: Machine, selection: Selection) -> Selection:
+def with_local_rules(machine: Machine, selection: Selection) -> Selection:
     """Return the sender's selection without the paths that this node would not send.
 
     The sender's rules are not enough for the receiver, because some rules are derived from symbolic
@@ -348,7 +348,7 @@ def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]
         except (OSError, errors.MailhaError):
             continue
         for path in [os.path.normpath(os.fsdecode(name)) for name in _PATH_IN_TEXT.findall(text)]:
-            table = f"{path}.db" if path.startswith(CONFIGURATION) else path
+            table = f"{path}.db" if path.startswith(ETC_PREFIX) else path
             for candidate in (path, _target(root, path), table):
                 if candidate not in references and _is_needed_on_every_node(root, candidate, disks):
                     references[candidate] = file
@@ -359,7 +359,7 @@ def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]
 
 def follows_reference(machine: Machine, path: str) -> bool:
     """Return True if a referenced path is replicated automatically, i.e. it is a file in /etc."""
-    return path.startswith(CONFIGURATION) and os.path.isfile(machine.root + path)
+    return path.startswith(ETC_PREFIX) and os.path.isfile(machine.root + path)
 
 
 def _target(root: str, path: str) -> str:
@@ -373,7 +373,7 @@ def _is_needed_on_every_node(root: str, path: str, disks: set[int]) -> bool:
 
     disks: the device numbers of this node's system disks.
     """
-    if path.startswith(CONFIGURATION):
+    if path.startswith(ETC_PREFIX):
         return os.path.exists(root + path)
     if path.startswith(_RUNTIME_DIRECTORIES) or not os.path.isfile(root + path):
         return False

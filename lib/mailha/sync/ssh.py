@@ -120,7 +120,7 @@ def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
                                           environment=environment).stdout
         except ChildFailed as error:
             output, problem = error.stdout, error
-        unsupported = protocol.unknown_request(node, output)
+        unsupported = protocol.unsupported_request_error(node, output)
         if unsupported:
             problem = ChildFailed(unsupported.reason, command=argv, remedy=unsupported.remedy)
         if problem is None:

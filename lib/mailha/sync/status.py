@@ -13,7 +13,7 @@ from mailha.node.mounts import overlap
 from mailha.sync import control, settings
 from mailha.sync.control import NoSender
 from mailha.sync.generation import SyncState
-from mailha.sync.kept import OPEN, KeptCopies
+from mailha.sync.kept import NEEDS_REVIEW, KeptCopies
 from mailha.sync.pause import Pause
 from mailha.sync.selection import select
 from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, SyncPlaces
@@ -57,7 +57,7 @@ def resource_status(machine: Machine, places: SyncPlaces) -> dict[str, Any]:
     copies = KeptCopies(machine, places).listing()
     status["kept"] = len(copies)
     status["open"] = [{"path": copy.path, "when": copy.when, "why": copy.why, "place": copy.place}
-                      for copy in copies if copy.why in OPEN]
+                      for copy in copies if copy.why in NEEDS_REVIEW]
     status["rivals"] = _other_tools(machine, places)
     return status
 

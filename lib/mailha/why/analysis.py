@@ -112,7 +112,7 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
 def _read_series(records: Sequence[record.NodeRecord], paths: Sequence[str],
                  warn: Callable[[str], None]) -> tuple[list[SchedulerInput], dict[str, int]]:
     """Return the inputs in order and with corrected times, and the clock offset of each node."""
-    series, unreadable = inputs.in_order(records)
+    series, unreadable = inputs.read_in_order(records)
     for name, reason in unreadable.items():
         warn(f"cannot read {name}: {reason}")
     if not series and paths:
@@ -126,10 +126,10 @@ def _read_series(records: Sequence[record.NodeRecord], paths: Sequence[str],
     if any(pe_input.time_is_estimated for pe_input in series):
         warn("some inputs have no execution-date: their times are estimated from the "
              "operations in them, and may be wrong")
-    clocks = inputs.clocks(series[-CLOCK_SAMPLE_SIZE:])
+    clocks = inputs.find_clock_offsets(series[-CLOCK_SAMPLE_SIZE:])
     if clocks:
         for node, ahead in clocks.items():
             warn(f"the clock of {node} was about {abs(ahead)} s "
                  f"{'ahead' if ahead > 0 else 'behind'}: its times are corrected here")
-        series, _ = inputs.in_order(records, clocks)
+        series, _ = inputs.read_in_order(records, clocks)
     return series, clocks

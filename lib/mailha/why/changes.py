@@ -8,9 +8,9 @@ from typing import Any, Iterable, Iterator, NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.status import (COUNTERS, JOINING, LEFT, LOST, ONLINE, PAIRS, UNRESPONSIVE,
-                                   attributes, failures, histories, mark_online, membership,
-                                   remove_failures)
+from mailha.cluster.status import (FAILURE_ATTRIBUTE_PREFIXES, JOINING, LEFT, LOST, ONLINE,
+                                   TRANSIENT_ATTRIBUTES_XPATH, UNRESPONSIVE, attributes, failures,
+                                   histories, mark_online, membership, remove_failures)
 from mailha.why.inputs import SchedulerInput
 
 Effect = tuple[str, str, str]
@@ -29,7 +29,7 @@ NODE, HISTORY, ATTRIBUTE, FAILURE, CONFIGURATION = (
 QUORUM: Key = ("quorum",)
 """The key for the change in which the cluster lost or regained quorum."""
 
-PROMOTION = "master-"
+PROMOTION_SCORE_PREFIX = "master-"
 """The prefix of the node attributes that hold promotion scores."""
 
 SHUTDOWN = "shutdown"
@@ -106,18 +106,19 @@ def _node_changes(node: str, before: Element | None, now: Element | None, fencin
         yield CibChange((HISTORY, node), True, False, [place])
 
     def pair(name: str) -> list[str]:
-        return [*place, *PAIRS.split("/"), f"nvpair[@name='{name}']"]
+        return [*place, *TRANSIENT_ATTRIBUTES_XPATH.split("/"), f"nvpair[@name='{name}']"]
 
     for name in {**old, **new}:
         old_value, new_value = old.get(name), new.get(name)
-        if old_value != new_value and not name.startswith((*COUNTERS, "#")) \
+        if old_value != new_value and not name.startswith((*FAILURE_ATTRIBUTE_PREFIXES, "#")) \
                 and not (name == SHUTDOWN and {old_value, new_value} <= {None, "0"}):
             yield CibChange((ATTRIBUTE, node, name), old_value, new_value, [pair(name)])
     old_failures, new_failures = failures(before), failures(now)
     for name in {**old_failures, **new_failures}:
         if old_failures.get(name) != new_failures.get(name):
             # Revert the fail count too, because it alone would ban the resource.
-            counters = [pair(attribute) for attribute in {**old, **new} for counter in COUNTERS
+            counters = [pair(attribute) for attribute in {**old, **new}
+                        for counter in FAILURE_ATTRIBUTE_PREFIXES
                         if attribute.partition("#")[0] == counter + name]
             yield CibChange((FAILURE, node, name), old_failures.get(name), new_failures.get(name), [
                 [*place, "lrm", "lrm_resources", f"lrm_resource[@id='{name}']"], *counters])
@@ -187,6 +188,7 @@ def assumed_healthy(now: SchedulerInput) -> SchedulerInput:
             mark_online(state)
         for history in histories(state):
             remove_failures(history)
-        for pairs in state.iterfind(PAIRS):
-            pairs[:] = [pair for pair in pairs if not pair.get("name", "").startswith(COUNTERS)]
+        for pairs in state.iterfind(TRANSIENT_ATTRIBUTES_XPATH):
+            pairs[:] = [pair for pair in pairs
+                        if not pair.get("name", "").startswith(FAILURE_ATTRIBUTE_PREFIXES)]
     return SchedulerInput(now.name, ElementTree.tostring(root))

@@ -14,7 +14,7 @@ from pathlib import Path, PurePath
 from typing import IO, Iterable, Iterator
 
 from mailha.common import errors
-from mailha.why.record import (BOOTS, FENCINGS, LOG, LOGS, MAX_SIZE, NOW, PENGINE_DIRECTORY,
+from mailha.why.record import (BOOTS, CURRENT_CIB, FENCINGS, LOG, LOGS, MAX_SIZE, PENGINE_DIRECTORY,
                                NodeRecord, relevant_lines)
 
 MAX_INPUTS = 20000
@@ -27,7 +27,8 @@ SEARCH_DEPTH = 4
 """How many directory levels are searched, as in REPORT/NODE/pengine/FILE."""
 
 _RECORD_NAMES = {
-    NOW: NOW, FENCINGS: FENCINGS, BOOTS: BOOTS, "cib.xml": NOW, "cib.xml.live": NOW,
+    CURRENT_CIB: CURRENT_CIB, FENCINGS: FENCINGS, BOOTS: BOOTS, "cib.xml": CURRENT_CIB,
+    "cib.xml.live": CURRENT_CIB,
     **dict.fromkeys((*LOGS, *(f"{log}.extract.txt" for log in LOGS), "ha-log.txt",
                      "cluster-log.txt", "journal.log"), LOG)}
 """For each file that is not an input: its name in a record, by its name in a copy or a report."""
@@ -66,7 +67,8 @@ def _add(files: dict[str, bytes], name: str, stream: IO[bytes]) -> None:
         files[LOG] = files.get(LOG, b"") + relevant_lines(iter(partial(stream.readline, 4096), b""))
         return
     data = stream.read(MAX_SIZE)
-    if name != NOW or b"<node_state" in data:       # skip a cib.xml from disk: it has no status
+    if name != CURRENT_CIB \
+            or b"<node_state" in data:       # skip a cib.xml from disk: it has no status
         files[name] = data
 
 

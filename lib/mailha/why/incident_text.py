@@ -16,13 +16,13 @@ from mailha.cluster.status import JOINING, LEFT, LOST, ONLINE, UNRESPONSIVE, fai
 from mailha.common.errors import join_names
 from mailha.prove.agent_traits import MAIL, PING, PINGD, matches
 from mailha.why.causes import RESTART, TIME, Cause
-from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION, QUORUM,
-                                SHUTDOWN, CibChange)
+from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION_SCORE_PREFIX,
+                                QUORUM, SHUTDOWN, CibChange)
 from mailha.why.fencings import Fencing
 from mailha.why.incidents import UNKNOWN, Incident, staying_nodes
 from mailha.why.inputs import SchedulerInput
 from mailha.why.node_losses import Explanation, LossAnalyzer
-from mailha.why.outages import PROMOTED, Outage, down, running, services
+from mailha.why.outages import PROMOTED, Outage, down_resources, running_resources, services
 from mailha.why.record import time_of_day
 
 SECRET_NAME = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
@@ -111,9 +111,10 @@ def explain(cause: Cause, incident: Incident, losses: LossAnalyzer) -> Explanati
 def _explain_attribute(node: str, name: str, change: CibChange,
                        pe_input: SchedulerInput) -> Explanation:
     """Describe the change of a transient node attribute."""
-    if name.startswith(PROMOTION):
-        return Explanation("promotion", f"the promotion score of {name[len(PROMOTION):]} on {node} "
-                           f"changed from {change.was or 'nothing'} to {change.now or 'nothing'}")
+    if name.startswith(PROMOTION_SCORE_PREFIX):
+        return Explanation("promotion", "the promotion score of "
+                           f"{name[len(PROMOTION_SCORE_PREFIX):]} on {node} changed from "
+                           f"{change.was or 'nothing'} to {change.now or 'nothing'}")
     if name == "terminate" and boolean(change.now or ""):
         return Explanation("fenced-by-hand", f"an administrator requested the fencing of {node}",
                            "The 'terminate' attribute was set, as 'crm node fence' does.")
@@ -276,7 +277,7 @@ def timeline(incident: Incident, losses: LossAnalyzer) -> list[tuple[float, str]
     """Return the events that followed the cause, each with its time."""
     entries = [(float(cause.when), explain(cause, incident, losses).text)
                for cause in incident.consequences
-               if not cause.change.key[-1].startswith(PROMOTION)]
+               if not cause.change.key[-1].startswith(PROMOTION_SCORE_PREFIX)]
     for fencing in incident.fencing:
         verb = "fenced" if fencing.succeeded else "could not fence"
         text = f"counted {fencing.target} as fenced after its watchdog timeout" \
@@ -318,14 +319,14 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
     """
     fenced = {fencing.target for fencing in fencings
               if fencing.succeeded and fencing.when >= now.when}
-    stopped, end = down(now), now.when
+    stopped, end = down_resources(now), now.when
     is_pair = is_mail_pair(now.cib)
     if last and last.inputs[-1] is now:
         stopped |= {outage.resource for outage in last.outages if not outage.ended}
         stopped |= last.affected("stop", "start")
         end = max(end, last.began)
     if now.lacks_quorum:
-        stopped |= {name for name in services(now) - running(now)
+        stopped |= {name for name in services(now) - running_resources(now)
                     if not now.resources[name].is_cloned}
     names = _format_names({name for name, resource in now.resources.items()
                            if name in stopped and not resource.is_stopped}, now)

@@ -15,8 +15,8 @@ from typing import Callable, Iterator, NamedTuple, Sequence
 
 from mailha.cluster.status import LEFT, LOST, ONLINE, FailedRun, attributes, membership
 from mailha.why.causes import RESTART, Cause, CauseFinder, InputAnalysis
-from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION, QUORUM, SHUTDOWN, CibChange,
-                                Effect, Key)
+from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION_SCORE_PREFIX, QUORUM, SHUTDOWN,
+                                CibChange, Effect, Key)
 from mailha.why.fencings import Fencing
 from mailha.why.inputs import SchedulerInput
 from mailha.why.logs import Logs
@@ -39,7 +39,7 @@ STOP_WINDOW = 30
 Likewise, an incident this soon after the end of maintenance mode may stem from the maintenance.
 """
 
-WINDOW = 24
+INITIAL_INPUT_COUNT = 24
 """How many inputs are analyzed initially to find the last incident. An incident has about three."""
 
 Progress = Callable[[int, int], None]
@@ -200,7 +200,7 @@ class IncidentFinder:
         A resource that fails repeatedly creates one episode with thousands of inputs. So begin with
         the newest inputs, and take more until they contain a complete interruption.
         """
-        inputs, size = episode.inputs, WINDOW
+        inputs, size = episode.inputs, INITIAL_INPUT_COUNT
         while size < len(inputs):
             window = Episode(inputs[-size - 1], inputs[-size:], episode.after)
             incidents = self._find(window, 0, size)
@@ -375,8 +375,9 @@ def _earlier_incident(cause: Cause, incidents: Sequence[Incident],
                      if now and not incident.inputs[-1].has_quorum), None)
     if isinstance(now, FailedRun):
         return incidents[-1] if incidents and (now.operation, key[2], key[1]) in planned else None
-    if key[-1].startswith(PROMOTION) and incidents \
-            and key[-1][len(PROMOTION):] in {resource for _, resource, _ in incidents[-1].actions}:
+    if key[-1].startswith(PROMOTION_SCORE_PREFIX) and incidents \
+            and key[-1][len(PROMOTION_SCORE_PREFIX):] in {resource for _, resource,
+                                                          _ in incidents[-1].actions}:
         return incidents[-1]
     is_return = key[0] == NODE and now == ONLINE or key[-1] == SHUTDOWN and now is None
     if not is_return and (key[0], now) != (NODE, LEFT):

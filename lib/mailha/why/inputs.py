@@ -19,7 +19,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster.cib import Cib, Resource, all_resources, boolean, document, property_values
 from mailha.cluster.status import LOST, ONLINE, membership, normalize_membership, number
-from mailha.why.record import FENCINGS, MAX_SIZE, NOW, NodeRecord
+from mailha.why.record import CURRENT_CIB, FENCINGS, MAX_SIZE, NodeRecord
 
 CLOCK_TOLERANCE = 5
 """Clock differences between nodes up to this many seconds are ignored."""
@@ -135,7 +135,7 @@ class SchedulerInput:
     @property
     def time_is_estimated(self) -> bool:
         """True if the input comes from a Pacemaker that writes no execution-date."""
-        return not self.dated and not self.name.endswith(NOW)
+        return not self.dated and not self.name.endswith(CURRENT_CIB)
 
     @property
     def lacks_quorum(self) -> bool:
@@ -153,8 +153,8 @@ def _parse_attributes(tag: bytes) -> dict[str, str]:
     return dict(re.findall(r'([\w-]+)="([^"]*)"', tag.decode("utf-8", "replace")))
 
 
-def in_order(records: Sequence[NodeRecord], clocks: Mapping[str, int] = {}
-             ) -> tuple[list[SchedulerInput], dict[str, str]]:
+def read_in_order(records: Sequence[NodeRecord], clocks: Mapping[str, int] = {}
+                  ) -> tuple[list[SchedulerInput], dict[str, str]]:
     """Return the readable inputs of all nodes in order, and the error for each unreadable one.
 
     clocks: how many seconds each node's clock is ahead.
@@ -201,7 +201,8 @@ def _estimate_times(inputs: Sequence[SchedulerInput]) -> None:
     for pe_input in inputs:
         if not pe_input.when:
             following = (other.when for other in timed if other.version >= pe_input.version)
-            pe_input.when = (newest if pe_input.name.endswith(NOW) else next(following, newest)) \
+            pe_input.when = (newest if pe_input.name.endswith(CURRENT_CIB)
+                             else next(following, newest)) \
                 or pe_input.written
 
 
@@ -274,7 +275,7 @@ def _has_lost(viewer: SchedulerInput, other: SchedulerInput) -> bool:
         and not operations(viewer).isdisjoint(operations(other))
 
 
-def clocks(series: Sequence[SchedulerInput]) -> dict[str, int]:
+def find_clock_offsets(series: Sequence[SchedulerInput]) -> dict[str, int]:
     """Return how many seconds each node's clock is ahead of the clock of the last DC.
 
     An operation that first appears in an input must have ended after the previous input was saved,

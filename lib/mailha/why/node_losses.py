@@ -10,7 +10,7 @@ from typing import NamedTuple, Sequence
 from mailha.common.errors import join_names
 from mailha.why import watchdogs
 from mailha.why.logs import Logs
-from mailha.why.record import STARTED, time_of_day
+from mailha.why.record import COROSYNC_STARTED, time_of_day
 
 MAX_FENCING_DELAY = 120
 """The maximum time in seconds from the loss of a node to its fencing."""
@@ -64,8 +64,8 @@ class LossAnalyzer:
         cut_from: the peer, if the node and the peer each recorded the loss of the other.
         """
         lost_at = self.unresponsive_since(node, when)
-        reset = watchdogs.reset(self._logs, node, lost_at - MAX_DETECTION_TIME,
-                                max(fenced, when) + 3)
+        reset = watchdogs.find_reset(self._logs, node, lost_at - MAX_DETECTION_TIME,
+                                     max(fenced, when) + 3)
         if reset and reset.when <= lost_at + 1:
             return Explanation("watchdog", f"{node} reset itself",
                                self._describe_reset(node, reset))
@@ -103,16 +103,18 @@ class LossAnalyzer:
                                "'off' before the cluster fenced it.")
         # A node that continues after a stall also logs that it has lost the others, as after a
         # network cut. So the first of these lines decides.
-        signs = search(f"{watchdogs.STALLS}|no active links|Members left|A processor failed",
+        signs = search(f"{watchdogs.COROSYNC_STALLED}|no active links|Members left|A processor "
+                       "failed",
                        [node], self.unresponsive_since(node, when) - 3, when + 3)
-        if signs and watchdogs.STALLS in signs[0].text:
+        if signs and watchdogs.COROSYNC_STALLED in signs[0].text:
             return Explanation("stall", f"{node} or its Corosync stalled",
                                f"sbd noticed that at {time_of_day(signs[0].when)}.")
         if cut_from:
             return Explanation("network", f"the network between {node} and {cut_from} was cut",
                                "Each side treated the other as dead.")
         # Ignore these lines around a start of Corosync, which has no links yet at that time.
-        if any(not search(STARTED, [node], line.when - 3, line.when + 1) for line in search(
+        if any(not search(COROSYNC_STARTED, [node], line.when - 3, line.when + 1)
+               for line in search(
                 "no active links|Members left", [node], when - 10, when + 3)):
             return Explanation("network", f"the network between {node} and the others was cut",
                                f"{node} lost the other nodes at the same time, and kept running.")
@@ -151,7 +153,7 @@ class LossAnalyzer:
         if not crashed and not unknown:
             return Explanation("shutdown", f"Corosync was stopped on {join_names(stopped)}")
         for node in crashed:
-            reset = watchdogs.reset(self._logs, node, since, until)
+            reset = watchdogs.find_reset(self._logs, node, since, until)
             if reset:
                 return Explanation("watchdog", f"{node} reset itself, and no other node took over",
                                    self._describe_reset(node, reset))
@@ -184,12 +186,12 @@ class LossAnalyzer:
 
     def started(self, node: str, since: int, until: int) -> int:
         """Return when Corosync last started on a node in a period, or `until` if not logged."""
-        lines = self._logs.search(STARTED, [node], since, until)
+        lines = self._logs.search(COROSYNC_STARTED, [node], since, until)
         return int(lines[-1].when) if lines else until
 
     def _find_stop(self, node: str, since: int, until: int) -> NodeStop | None:
         """Return how the cluster stopped on a node between two inputs, or None if not logged."""
-        lines = self._logs.search(f"{STARTED}|exiting normally", [node], since)
+        lines = self._logs.search(f"{COROSYNC_STARTED}|exiting normally", [node], since)
         if lines and "exiting" in lines[0].text and lines[0].when <= until:
             return NodeStop(True, lines[0].when, 0)
         boots = self._logs.boots(node)

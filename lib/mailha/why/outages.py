@@ -99,7 +99,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
             yield outage
 
 
-def down(now: SchedulerInput) -> set[str]:
+def down_resources(now: SchedulerInput) -> set[str]:
     """Return the resources that an input shows as stopped or failed, and not running anywhere."""
     return {name for name, events in _events([now], (), {}).items()
             if any(event.state != ABSENT for event in events)
@@ -107,7 +107,7 @@ def down(now: SchedulerInput) -> set[str]:
         | {outage.resource for outage in find_outages([now]) if not outage.ended}
 
 
-def running(now: SchedulerInput) -> set[str]:
+def running_resources(now: SchedulerInput) -> set[str]:
     """Return the resources that an input shows as running."""
     return {name for name, events in _events([now], (), {}).items() if _running_nodes(events)}
 

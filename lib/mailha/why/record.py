@@ -25,12 +25,12 @@ MAX_INPUTS = 500
 MAX_SIZE = 8 << 20
 """The size limit of one input in bytes, compressed or not. An input of this size is not read."""
 
-NOW, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
+CURRENT_CIB, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
 """The names, in a record, of the current CIB, the fencing history and the list of boots."""
 
 LOGS = LOG, PACEMAKER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
 
-STARTED = "Cluster Engine .*(starting up|started and ready)"
+COROSYNC_STARTED = "Cluster Engine .*(starting up|started and ready)"
 """Matches the line that Corosync 3 or 2 logs when it starts."""
 
 NO_WITNESS = "Can't connect to qnetd|Connect timeout|Server didn't send echo reply"
@@ -43,7 +43,7 @@ _RELEVANT = re.compile(
     rb"allegedly just fenced| sbd\[|" + NO_WITNESS.encode())
 
 COMMANDS = {
-    NOW: ("/usr/sbin/cibadmin", "--query", "--local"),
+    CURRENT_CIB: ("/usr/sbin/cibadmin", "--query", "--local"),
     # Without --verbose, stonith_admin shows only the oldest fencing.
     FENCINGS: ("/usr/sbin/stonith_admin", "--history", "*", "--verbose", "--output-as=xml"),
     LOG: ("journalctl", "--quiet", "--lines=20000", "_SYSTEMD_UNIT=corosync.service", "+",

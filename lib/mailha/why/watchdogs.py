@@ -12,12 +12,12 @@ import re
 from typing import NamedTuple
 
 from mailha.why.logs import Logs
-from mailha.why.record import NO_WITNESS, STARTED, time_of_day
+from mailha.why.record import COROSYNC_STARTED, NO_WITNESS, time_of_day
 
 WITNESS_QUIET_TIME = 30
 """The witness counts as reachable after this many seconds without a corosync-qdevice error."""
 
-STALLS = "Servant cluster is outdated"
+COROSYNC_STALLED = "Servant cluster is outdated"
 """The line that sbd logs when Corosync has not responded for a few seconds."""
 
 _REASONS = (
@@ -28,7 +28,7 @@ _REASONS = (
     ("requested a reset", "sbd found a reset request on its disk"),
     ("Quorum lost", "it had lost the quorum"),
     ("allegedly just fenced", "it was notified of its own fencing"),
-    (STALLS, "Corosync did not respond to sbd"),
+    (COROSYNC_STALLED, "Corosync did not respond to sbd"),
     ("Servant pcmk is outdated", "sbd found Pacemaker unhealthy"),
     ("Our parent is dead", "the main process of sbd had died"))
 """Log lines from sbd or Pacemaker, and their meaning.
@@ -74,13 +74,13 @@ class Absence(NamedTuple):
         return f"{self.node} could not reach the witness from {time_of_day(self.began)} {end}."
 
 
-def reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
+def find_reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
     """Return the first self-reset of a node in a period, if its log shows one."""
-    pattern = "|".join([STARTED, _RECOVERS, _RESETS, _STOPS_FEEDING, *dict(_REASONS)])
+    pattern = "|".join([COROSYNC_STARTED, _RECOVERS, _RESETS, _STOPS_FEEDING, *dict(_REASONS)])
     texts: list[str] = []
     when, is_certain = 0.0, False
     for line in logs.search(pattern, [node], since - _MAX_RESET_DELAY):
-        has_booted = bool(re.search(STARTED, line.text))
+        has_booted = bool(re.search(COROSYNC_STARTED, line.text))
         if has_booted and since <= when <= until:
             break
         if has_booted or re.search(_RECOVERS, line.text) and not is_certain:

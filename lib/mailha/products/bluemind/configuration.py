@@ -14,11 +14,11 @@ from mailha.node import packages
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.node.sockets import addresses_of, canonical, is_local
+from mailha.node.sockets import canonical, is_local, resolve_host
 from mailha.products.bluemind.profile import PACKAGE
 
 NAME = "bm.ini"
-ADDRESSES = ("host", "hz-member-address")
+ADDRESS_KEYS = ("host", "hz-member-address")
 
 _SETTING = re.compile(r"([^\s=:]+)\s*[=:]?\s*(.*)")
 # dpkg writes this file when it has unpacked the package, so its mtime is the time of unpacking.
@@ -64,7 +64,7 @@ class BmIni:
 
     def addresses(self) -> list[tuple[str, str]]:
         """Return the key and value of each address that is set."""
-        return [(key, self.values[key]) for key in ADDRESSES if self.values.get(key)]
+        return [(key, self.values[key]) for key in ADDRESS_KEYS if self.values.get(key)]
 
 
 def parse(content: bytes) -> BmIni:
@@ -81,8 +81,8 @@ def parse(content: bytes) -> BmIni:
     return BmIni(values)
 
 
-def absent_address(machine: Machine, key: str, value: str, local_addresses: set[str],
-                   timeout: float) -> str:
+def why_address_is_absent(machine: Machine, key: str, value: str, local_addresses: set[str],
+                          timeout: float) -> str:
     """Return why an address in bm.ini is not on this node, or "" if it is.
 
     timeout: the timeout for resolving a name, in seconds.
@@ -92,7 +92,7 @@ def absent_address(machine: Machine, key: str, value: str, local_addresses: set[
     if canonical(value) or value == "localhost":
         return "" if is_local(value, local_addresses) else "is not an address of this node"
     try:
-        resolved = addresses_of(machine.children, value, timeout)
+        resolved = resolve_host(machine.children, value, timeout)
     except errors.Failed as error:
         raise errors.Degraded(f"{key} = {value} cannot be resolved ({error.reason})") from None
     if any(is_local(address, local_addresses) for address in resolved):

@@ -101,14 +101,14 @@ def service(template: Service, unit: str, *, lmtp_apart: bool = False) -> Servic
     return template._replace(unit=unit, extra_banners=addresses, min_uptime=profile.MIN_UPTIME)
 
 
-def marker(call: Call, unit: str) -> str:
+def disabled_marker_path(call: Call, unit: str) -> str:
     """Return the file that an administrator creates to disable a unit (ConditionPathExists=!)."""
     return f"{call.parameters['config_dir']}/{unit[:-len('.service')]}.disabled"
 
 
 def is_disabled(call: Call, machine: Machine, unit: str) -> bool:
     """Return True if the administrator has disabled the unit. Raises errors.Failed."""
-    return machine.files.exists(marker(call, unit))
+    return machine.files.exists(disabled_marker_path(call, unit))
 
 
 def _group(call: Call, machine: Machine, available: Mapping[str, Service]) -> Group:

@@ -176,7 +176,7 @@ class BlueMind(MailServer):
         if unit is not None and not unit.condition:
             if bluemind_group.is_disabled(self.call, self.machine, service.unit):
                 return ("systemd has skipped its start, because "
-                        f"{bluemind_group.marker(self.call, service.unit)} exists")
+                        f"{bluemind_group.disabled_marker_path(self.call, service.unit)} exists")
             return "systemd has skipped its start, because a condition failed: see 'systemctl " \
                    f"status {shlex.quote(service.unit)}'"
         message = managers.last_line(self.machine, service.unit, self.begin)
@@ -191,7 +191,7 @@ class BlueMind(MailServer):
         """
         damaged_mailboxes.start_repair(self.call, self.machine, group)
         if self._core_state in state.ADMINISTRATIVE:
-            self.call.log.warning(monitor.administrative(self._core_state).reason)
+            self.call.log.warning(monitor.administrative_state_error(self._core_state).reason)
         if all(service.name != profile.CORE for service in group.services):
             return
         known_units = {name for service in profile.SERVICES.values()

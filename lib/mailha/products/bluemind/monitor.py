@@ -59,7 +59,7 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
         call.log.warning("bm-core responds but does not report its state; continuing without it")
         return None
     if core_state in state.ADMINISTRATIVE:
-        return administrative(core_state)
+        return administrative_state_error(core_state)
     if core_state == state.STARTING:
         age = max((machine.processes.age(process) for process in core.processes), default=0.0)
         if age < MAX_STARTING_TIME:
@@ -68,7 +68,7 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
                         remedy="see /var/log/bm/core.log")
 
 
-def administrative(core_state: str) -> errors.Degraded:
+def administrative_state_error(core_state: str) -> errors.Degraded:
     """Return the error for an administrative state."""
     return errors.Degraded(
         f"an administrator has set bm-core to the state {core_state}: mail is delayed",
@@ -99,7 +99,7 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
                          restarts.kill_and_retry(call, machine, group, failures, skipped_protocols))
     for service in services:
         _wait_for_login_socket(call, machine, service)
-    problem = state.health(machine, services, max(1.0, call.time_left() / 4))
+    problem = state.find_index_problem(machine, services, max(1.0, call.time_left() / 4))
     if problem:
         raise errors.Degraded(problem)
 

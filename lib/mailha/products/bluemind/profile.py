@@ -17,7 +17,7 @@ from typing import Mapping, NamedTuple, Sequence
 
 from mailha.node.sockets import ANY_ADDRESS
 from mailha.products.cyrus.profile import MASTERS
-from mailha.services.service import Listening, Service, with_leaves
+from mailha.services.service import Listening, Service, mark_individual_restarts
 
 SOFTWARE = "bluemind"
 PACKAGE = "bm-core"
@@ -69,7 +69,7 @@ _NEEDED_BY_CORE = ("postgresql", "locator", "mq", "kafka")
 _STARTED_BEFORE_CORE = ("elasticsearch", "node")
 _CORE_MAIN = "net.bluemind.application.launcher.coreLauncher"
 
-_SERVICES = with_leaves((
+_SERVICES = mark_individual_restarts((
     Service("postgresql", "bm-postgresql.service", other_units=("postgresql.service",),
             touches_data=True, stop_timeout=0, listens=_listening_on("postgresql", 5432)),
     # bm-node uses TLS and accepts only clients with the node's certificate, so it gets no banner

@@ -95,7 +95,7 @@ def require_saslauthd(machine: Machine, service: Service) -> None:
                             "and Postfix check passwords")
 
 
-def health(machine: Machine, services: list[Service], timeout: float) -> str:
+def find_index_problem(machine: Machine, services: list[Service], timeout: float) -> str:
     """Return the problem with Elasticsearch's index, or "" if it is healthy or not running here.
 
     The health is green, yellow (a replica is missing) or red. A single machine has no replicas, so

@@ -13,9 +13,9 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
 from mailha.products.bluemind import profile, units
-from mailha.products.bluemind.configuration import NAME, BmIni, absent_address, parse
-from mailha.products.bluemind.group import (LMTPD, is_disabled, marker, service, services, version,
-                                            with_programs)
+from mailha.products.bluemind.configuration import NAME, BmIni, parse, why_address_is_absent
+from mailha.products.bluemind.group import (LMTPD, disabled_marker_path, is_disabled, service,
+                                            services, version, with_programs)
 from mailha.products.bluemind.profile import ReleaseProfile
 from mailha.services.data import NotMounted
 from mailha.services.parameters import disk_timeout, optional_services
@@ -137,8 +137,8 @@ class BlueMindValidation(Validation):
         for key, value in self._settings.addresses():
             path = f"{self._config_directory}/{NAME}"
             try:
-                problem = absent_address(self._machine, key, value, local_addresses,
-                                         disk_timeout(self._call))
+                problem = why_address_is_absent(self._machine, key, value, local_addresses,
+                                                disk_timeout(self._call))
             except errors.Degraded as error:
                 self._call.log.warning(f"{path}: {error.reason}; cannot check that it is an "
                                        "address of this node")
@@ -221,7 +221,7 @@ class BlueMindValidation(Validation):
     def _skip_disabled(self) -> Iterator[errors.MailhaError]:
         """Skip the services that the administrator has disabled. Yield an error for bm-core."""
         for name in list(self.names):
-            path = marker(self._call, self._units[name].name)
+            path = disabled_marker_path(self._call, self._units[name].name)
             if not is_disabled(self._call, self._machine, self._units[name].name):
                 continue
             if name == profile.CORE:

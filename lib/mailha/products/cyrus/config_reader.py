@@ -75,7 +75,7 @@ def _load(machine: Machine, table: MountTable, path: str) -> bytes:
 
     try:
         return machine.files.read(paths.follow(table, path, accept, machine.files.link),
-                                  imapd.LARGEST)
+                                  imapd.MAX_FILE_SIZE)
     except FileNotFoundError:
         raise ConfigurationMissing(f"{path} does not exist",
                                    remedy="create it, or specify the right file") from None

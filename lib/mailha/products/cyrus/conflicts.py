@@ -59,8 +59,9 @@ def claims(configuration: Imapd, listeners: Iterable[CyrusListener]) -> list[Pat
     return paths
 
 
-def conflict(own_claims: Sequence[PathClaim], other_claims: Sequence[PathClaim], resource: str
-             ) -> ConfigurationUnusable | None:
+def find_shared_path(own_claims: Sequence[PathClaim], other_claims: Sequence[PathClaim],
+                     resource: str
+                     ) -> ConfigurationUnusable | None:
     """Return an error for the first of our paths that overlaps another instance's, or None.
 
     resource: the name of the other instance, for the message.
@@ -76,7 +77,7 @@ def conflict(own_claims: Sequence[PathClaim], other_claims: Sequence[PathClaim],
     return None
 
 
-def outside(own_claims: Sequence[PathClaim], root: str) -> list[PathClaim]:
+def claims_outside(own_claims: Sequence[PathClaim], root: str) -> list[PathClaim]:
     """Return the paths that are outside the instance's directory."""
     return [claim for claim in own_claims if not is_at_or_below(claim.path, root)]
 
@@ -102,7 +103,8 @@ def findings(entries: Sequence[MasterEntry], listeners: Sequence[CyrusListener],
                                     remedy="add a SERVICES section with the services")
 
 
-def partitions(entries: Sequence[MasterEntry], imapd: Imapd) -> Iterator[ConfigurationUnusable]:
+def default_partition_errors(entries: Sequence[MasterEntry],
+                             imapd: Imapd) -> Iterator[ConfigurationUnusable]:
     """Yield an error if defaultpartition is undefined: imapd and lmtpd then exit at once."""
     default = next((option for option in imapd.options if option.key == "defaultpartition"), None)
     if default and any(entry.program in ("imapd", "lmtpd") for entry in entries) \

@@ -21,7 +21,7 @@ from __future__ import annotations
 from typing import Iterable, Mapping, NamedTuple
 
 from mailha.common import errors
-from mailha.node.processes import configuration_of
+from mailha.node.processes import config_file_in_arguments
 from mailha.node.sockets import canonical
 from mailha.products.cyrus.imapd import (BYTE_ORDER_MARK, ConfigurationUnusable, combined,
                                          require_text)
@@ -102,7 +102,7 @@ class MasterEntry(NamedTuple):
     @property
     def configuration(self) -> str:
         """The imapd.conf that the command specifies with -C; "" if it specifies none."""
-        return configuration_of(self.command, "", "-C")
+        return config_file_in_arguments(self.command, "", "-C")
 
     @property
     def listen(self) -> str:
@@ -210,7 +210,8 @@ def _duplicate_names(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusab
             and first.setdefault(entry.name, entry) is not entry]
 
 
-def places(entries: Iterable[MasterEntry], ports: Mapping[str, int]) -> list[CyrusListener]:
+def parse_listeners(entries: Iterable[MasterEntry],
+                    ports: Mapping[str, int]) -> list[CyrusListener]:
     """Return where each service listens.
 
     ports: the port numbers by name, from /etc/services.

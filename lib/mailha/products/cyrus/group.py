@@ -143,7 +143,7 @@ class Configurations:
             config_reader.read_file(machine, instance.services, disk_timeout(self._call)),
             instance.services)
         self.warnings = [*self.imapd.warnings, *warnings]
-        self.places = cyrusconf.places(self.entries, self._ports())
+        self.places = cyrusconf.parse_listeners(self.entries, self._ports())
         return self.imapd
 
     def _ports(self) -> dict[str, int]:

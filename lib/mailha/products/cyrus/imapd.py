@@ -24,7 +24,7 @@ Load = Callable[[str], bytes]
 MAX_FILES = 64
 """Maximum number of files in one configuration. Cyrus itself only forbids reading one twice."""
 
-LARGEST = 1 << 20
+MAX_FILE_SIZE = 1 << 20
 """Maximum size of one file, in bytes. BlueMind's partition list uses about 200 bytes per domain."""
 
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"

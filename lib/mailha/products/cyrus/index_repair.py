@@ -120,14 +120,14 @@ class MailboxRepair:
 
     def _dropped(self, listed: Sequence[str]) -> dict[str, str]:
         """Return a message for each mailbox that an upgrade has dropped, by its name."""
-        dropped = upgrade.dropped(self._machine, self._list.imapd, listed)
+        dropped = upgrade.find_dropped(self._machine, self._list.imapd, listed)
         reasons = {name: f"{self._list.external(name)}: {upgrade.DROPPED}" for name in dropped}
         for reason in reasons.values():
             self._report(reason)
         try:
             # From now on, watch only for the dropped mailboxes. Otherwise a mailbox that a user
             # deletes later would also be reported as dropped.
-            upgrade.expect(self._machine, self._list.imapd, dropped)
+            upgrade.save_expected_mailboxes(self._machine, self._list.imapd, dropped)
         except errors.Failed as error:
             self._report(str(error))
         return reasons
@@ -298,7 +298,7 @@ def report_unusable(machine: Machine, mailbox_list: MailboxList, report: Callabl
     """
     listed = mailbox_list.listed()
     names = [mailbox_list.external(name) for name in listed]
-    dropped = upgrade.dropped(machine, mailbox_list.imapd, listed)
+    dropped = upgrade.find_dropped(machine, mailbox_list.imapd, listed)
     for name in dropped:
         report(f"{mailbox_list.external(name)}: {upgrade.DROPPED}")
     damaged, _ = damaged_mailboxes.find_damaged(machine, mailbox_list.indexes(names), timeout)
@@ -356,7 +356,7 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
          for directory in dict.fromkeys(damaged)],
         list(dict.fromkeys(copy.name for copy in saved_copies if not copy.begun)),
         [mailbox_list.external(name)
-         for name in upgrade.dropped(machine, mailbox_list.imapd, listed)])
+         for name in upgrade.find_dropped(machine, mailbox_list.imapd, listed)])
 
 
 def forget_dropped(machine: Machine, resource: str, mailbox_list: MailboxList) -> list[str]:
@@ -364,8 +364,8 @@ def forget_dropped(machine: Machine, resource: str, mailbox_list: MailboxList) -
 
     Raises errors.Failed.
     """
-    dropped = upgrade.dropped(machine, mailbox_list.imapd, mailbox_list.listed())
-    upgrade.expect(machine, mailbox_list.imapd, [])
+    dropped = upgrade.find_dropped(machine, mailbox_list.imapd, mailbox_list.listed())
+    upgrade.save_expected_mailboxes(machine, mailbox_list.imapd, [])
     unrepaired = damaged_mailboxes.read_unrepaired(machine, resource)
     if unrepaired:
         damaged_mailboxes.save_unrepaired(machine, resource, {

@@ -208,7 +208,7 @@ class Cyrus(MailServer):
                 return ""
         else:
             lines = managers.journal_lines(self.machine, service.unit, self.begin, "err")
-        messages = [text for text in map(managers.plain, lines) if text]
+        messages = [text for text in map(managers.printable_line, lines) if text]
         return "; ".join(dict.fromkeys(messages[-2:]))
 
     def _provide_logins(self) -> None:
@@ -225,7 +225,8 @@ class Cyrus(MailServer):
             call.log.warning(str(error))
             return
         if imapd.saslauthd:
-            saslauthd.provide(machine, imapd.saslauthd, min(saslauthd.START, call.time_left() / 4))
+            saslauthd.ensure_running(machine, imapd.saslauthd,
+                                     min(saslauthd.START_TIMEOUT, call.time_left() / 4))
 
     def _make_directories(self) -> None:
         """Create the missing directories for the master's sockets. Raises errors.Failed.

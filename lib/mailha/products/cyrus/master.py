@@ -14,7 +14,7 @@ from mailha.node import packages, paths
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.node.processes import Process, configuration_of
+from mailha.node.processes import Process, config_file_in_arguments
 from mailha.products.cyrus.profile import CONFIGURATION, MASTERS, PROGRAM_DIRECTORIES
 
 PACKAGES = ("cyrus-common", "cyrus-imapd")
@@ -110,8 +110,9 @@ def configuration_error(machine: Machine, program: str, configuration: str, time
         else ""
 
 
-def misspelt(machine: Machine, program: str, configuration: str, services: str, timeout: float
-             ) -> dict[str, str]:
+def find_misspelt_options(machine: Machine, program: str, configuration: str, services: str,
+                          timeout: float
+                          ) -> dict[str, str]:
     """Return the misspelt options in an imapd.conf, each with the name that was probably intended.
 
     'cyr_info conf-lint' lists the unknown options, but also some valid ones: options for another
@@ -185,7 +186,7 @@ def _uses_configuration(machine: Machine, process: Process, configuration: str,
     # A relative path is resolved against the master's working directory. That is still the
     # directory in which it was started, unless it runs as a daemon.
     process_configuration = posixpath.normpath(posixpath.join(
-        process.directory(), configuration_of(process.arguments, CONFIGURATION, "-C")))
+        process.directory(), config_file_in_arguments(process.arguments, CONFIGURATION, "-C")))
     if process_configuration == posixpath.normpath(configuration):
         return True
     try:

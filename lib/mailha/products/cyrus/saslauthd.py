@@ -16,7 +16,7 @@ UNIT = "saslauthd.service"
 CONNECT_TIMEOUT = 1.0
 """Timeout for connecting to saslauthd's socket, in seconds."""
 
-START = 5.0
+START_TIMEOUT = 5.0
 """Maximum time to wait for saslauthd when Cyrus is started, in seconds."""
 
 PAUSE = 0.1
@@ -33,7 +33,7 @@ def listens(machine: Machine, path: str) -> bool:
     return True
 
 
-def provide(machine: Machine, path: str, timeout: float) -> None:
+def ensure_running(machine: Machine, path: str, timeout: float) -> None:
     """Start saslauthd if no process is listening on its socket.
 
     timeout: the timeout for starting it, in seconds.

@@ -17,7 +17,7 @@ from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.state_file import StateFile
 from mailha.agent.values import Boolean, Choice, Devices, Path, Paths
 from mailha.common import errors
-from mailha.node.disks import REPAIR
+from mailha.node.disks import REPAIR_REMEDY
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskTimedOut
@@ -227,7 +227,7 @@ def _require_fit(call: Call, machine: Machine, requirements: Requirements
             break
     storage_check.check_existence(machine, verdicts, call.time_left() * READ_TIME_FRACTION)
     _raise_errors(verdicts)
-    reason, remedy = storage_check.unfit(verdicts)
+    reason, remedy = storage_check.describe_unfit(verdicts)
     if reason:
         raise errors.NotAllowedHere(reason, remedy=remedy)
     files.require_list_of_mailboxes(machine, imapd, call.time_left() * READ_TIME_FRACTION)
@@ -301,7 +301,7 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     # The running Cyrus does not depend on requirements that were added after the start, so those
     # must not fail the monitor.
     checked_at_start = [verdict for verdict in verdicts if marker.has(verdict.target)]
-    reason, remedy = storage_check.unfit(
+    reason, remedy = storage_check.describe_unfit(
         verdict for verdict in checked_at_start if not verdict.mild)
     if reason:
         raise errors.Failed(reason, remedy=remedy)
@@ -311,16 +311,17 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
         for warning in _probe_disks(call, machine, checked_at_start, errors.Failed):
             call.log.warning(warning)
         hang_timer.reset()
-        full_disk_finding = data.full_disk(call, machine, _mail_mount_points(checked_at_start),
-                                           call.time_left() * READ_TIME_FRACTION)
+        full_disk_finding = data.find_full_or_warn(call, machine,
+                                                   _mail_mount_points(checked_at_start),
+                                                   call.time_left() * READ_TIME_FRACTION)
         if full_disk_finding is not None:
             _report_degraded(call, full_disk_finding.reason, full_disk_finding.remedy)
-    reason, remedy = storage_check.unfit(verdicts)
+    reason, remedy = storage_check.describe_unfit(verdicts)
     filesystem_errors = next((verdict.damage for verdict in verdicts if verdict.damage), "")
     if reason:
         _report_degraded(call, f"{NEXT_START_REFUSED}: {reason}", remedy)
     elif filesystem_errors:
-        _report_degraded(call, filesystem_errors, REPAIR)
+        _report_degraded(call, filesystem_errors, REPAIR_REMEDY)
 
 
 def _current_targets(call: Call, survey: Survey, requirements: Requirements, marker: Marker
@@ -380,7 +381,7 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
             f"Cyrus (process {process.pid}) was started before its disk: put Filesystem and "
             f"{call.resource} before Cyrus in the group",
             remedy=f"then restart Cyrus, which does not see what is mounted at {disk.mount_point}")
-    reason, remedy = storage_check.unfit(unfit)
+    reason, remedy = storage_check.describe_unfit(unfit)
     raise errors.Failed(f"Cyrus (process {process.pid}) sees different mounts than this node: "
                         f"{reason}", remedy=remedy)
 

@@ -275,7 +275,7 @@ def _handle_missing_path(verdict: Verdict) -> None:
     verdict.remedy = "mount the mail disk, or, for a new server, create the directory"
 
 
-def unfit(verdicts: Iterable[Verdict]) -> tuple[str, str]:
+def describe_unfit(verdicts: Iterable[Verdict]) -> tuple[str, str]:
     """Return the reason and the remedy for the first unfit path; both "" if all are fit.
 
     The other unfit paths are only listed, because crm_mon shows just the beginning of a reason.
@@ -387,7 +387,7 @@ class _PathCheck:
         self.verdict.warnings.extend(chain.warnings)
         if chain.damage:
             self.verdict.damage = chain.damage
-            self.verdict.warnings.append(f"{chain.damage}; {disks.REPAIR}")
+            self.verdict.warnings.append(f"{chain.damage}; {disks.REPAIR_REMEDY}")
         for fault in chain.faults:
             return self._refuse(mount, fault.reason, fault.remedy, inside=inside)
         return True
@@ -401,7 +401,7 @@ class _PathCheck:
             else device
         number = ""
         if link.startswith("/"):
-            number = disks.number_of(self._survey.machine, link)
+            number = disks.device_number(self._survey.machine, link)
         if number and number in self._survey.chain(mount, self._rule).numbers:
             return True
         self.verdict.mild = True

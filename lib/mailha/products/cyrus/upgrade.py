@@ -152,7 +152,7 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
         mailboxes = [mailbox for mailbox in parse(output)
                      if not mailbox.name.rpartition("!")[2].startswith(deleted_prefix)]
         # Save the names first, so that they can be compared later even if the rest times out.
-        expect(machine, imapd, [mailbox.name for mailbox in mailboxes])
+        save_expected_mailboxes(machine, imapd, [mailbox.name for mailbox in mailboxes])
         lost: dict[str, str] = pickle.loads(
             paths.access_in_child(machine, path, check_mailboxes, timeout))
     except ChildFailed as error:
@@ -161,7 +161,7 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
         # The upgrade will not happen, so remove the names. Ignore a failure to do so, because the
         # caller only logs errors.Failed and would go on with the start.
         with contextlib.suppress(errors.Failed):
-            expect(machine, imapd, [])
+            save_expected_mailboxes(machine, imapd, [])
         names = list(lost)
         more = f" and {len(lost) - MAX_NAMES} more" if len(lost) > MAX_NAMES else ""
         raise errors.NotAllowedHere(
@@ -174,7 +174,7 @@ def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: 
 
 # The names from before the upgrade
 
-def expect(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
+def save_expected_mailboxes(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
     """Save which mailboxes must be in the list; [] removes the file. Raises errors.Failed."""
     path = f"{imapd.directory}/{EXPECTED_NAMES_FILE}"
 
@@ -192,7 +192,7 @@ def expect(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
                             remedy="check whether its disk is full or read-only") from None
 
 
-def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
+def find_dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
     """Return the expected mailboxes that are missing from the current names.
 
     Raises errors.Failed.

@@ -201,8 +201,8 @@ class CyrusValidation(Validation):
         instance = self.instance
         if not instance.program or self.configurations.imapd is None:
             return {}
-        return master.misspelt(self._machine, instance.program, instance.configuration,
-                               instance.services, disk_timeout(self._call))
+        return master.find_misspelt_options(self._machine, instance.program, instance.configuration,
+                                            instance.services, disk_timeout(self._call))
 
     def entries(self, imapd: Imapd) -> Iterator[ConfigurationUnusable]:
         """Find the errors that are evident from the text of the two parsed files."""
@@ -210,7 +210,7 @@ class CyrusValidation(Validation):
         yield from conflicts.findings(parsed.entries, parsed.places, path=instance.services,
                                       configuration=instance.configuration,
                                       address=self._call.parameters["ip"])
-        yield from conflicts.partitions(parsed.entries, imapd)
+        yield from conflicts.default_partition_errors(parsed.entries, imapd)
 
     def _missing_files(self, imapd: Imapd) -> Iterator[errors.MailhaError]:
         """Find configured programs, certificates and password files that are missing."""
@@ -257,14 +257,14 @@ class CyrusValidation(Validation):
                     f"'{resource}' is running on this node with the same {service.configuration}",
                     remedy="configure only one resource for each instance")
                 continue
-            finding = conflicts.conflict(own_claims, self._claims_of(service), resource)
+            finding = conflicts.find_shared_path(own_claims, self._claims_of(service), resource)
             if finding is not None:
                 yield finding
         if self.instance.root:
             name = self.instance.root.rpartition("/")[2]
             # Another instance may use the same path while it runs on another node. The conflict
             # would show only after a failover, so warn about paths that do not look unique.
-            for claim in conflicts.outside(own_claims, self.instance.root):
+            for claim in conflicts.claims_outside(own_claims, self.instance.root):
                 if name not in claim.path and self._call.resource not in claim.path:
                     self._call.log.warning(
                         f"{claim.place}: '{claim.path}' is not in {self.instance.root} and does "

@@ -19,7 +19,7 @@ from mailha.node.files import resource_path
 from mailha.node.machine import Machine
 from mailha.products.dovecot import doveconf, places, userdb
 from mailha.products.dovecot.profile import NAME, SERVICE
-from mailha.products.dovecot.validation import DovecotValidation, mounted
+from mailha.products.dovecot.validation import DovecotValidation, require_mail_disks
 from mailha.services import managers, records
 from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
@@ -153,7 +153,7 @@ class Dovecot(MailServer):
         """Return Dovecot's last fatal log message, or else its last log line."""
         lines = managers.journal_lines(self.machine, service.unit, self.begin)
         fatal = [line for line in lines if FATAL in line]
-        return next(filter(None, map(managers.plain, reversed(fatal or lines))), "")
+        return next(filter(None, map(managers.printable_line, reversed(fatal or lines))), "")
 
     def after_start(self, group: Group) -> None:
         """Raise NotMounted if the user database puts mail on a system disk.
@@ -163,7 +163,7 @@ class Dovecot(MailServer):
         settings = self._validation.settings
         users = self._users.values()
         try:
-            mount_points = mounted(
+            mount_points = require_mail_disks(
                 self.call, self.machine,
                 [path for user in users for path in places.of_user(settings, user)],
                 places.mailboxes(settings, users))

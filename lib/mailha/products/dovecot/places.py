@@ -26,8 +26,9 @@ _LOCATION_SETTINGS = ("mail_location", "location")
 "location" is a namespace setting.
 """
 
-SYSTEM = ("/", "/home", "/srv", "/mnt", "/var", "/var/lib", "/var/spool", "/opt", "/usr", "/etc",
-          "/root", "/run")
+SYSTEM_DIRECTORIES = ("/", "/home", "/srv", "/mnt", "/var", "/var/lib", "/var/spool", "/opt",
+                      "/usr", "/etc",
+                      "/root", "/run")
 """System directories, which contain more than mail."""
 
 _IN_MEMORY = ("VOLATILEDIR", "ITERINDEX")

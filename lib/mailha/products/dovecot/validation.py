@@ -119,14 +119,14 @@ class DovecotValidation(Validation):
     def data(self) -> Iterator[errors.MailhaError]:
         """Yield an error if a mail directory is on a system disk."""
         try:
-            self.mount_points = mounted(self._call, self._machine, [
+            self.mount_points = require_mail_disks(self._call, self._machine, [
                 *places.homes(self.settings), *places.of_settings(self.settings)])
         except errors.MailhaError as error:
             yield error
 
 
-def mounted(call: Call, machine: Machine, directories: Iterable[str],
-            mailboxes: Iterable[str] = ()) -> list[str]:
+def require_mail_disks(call: Call, machine: Machine, directories: Iterable[str],
+                       mailboxes: Iterable[str] = ()) -> list[str]:
     """Return the mount points of the disks that hold these mail directories.
 
     A directory that does not exist is normally ignored, because system accounts count as users but
@@ -141,7 +141,8 @@ def mounted(call: Call, machine: Machine, directories: Iterable[str],
     if not call.parameters["require_mount"]:
         return []
     resolved = places.resolve_paths(machine, [*directories, *mailboxes], disk_timeout(call))
-    resolved = [entry for entry in resolved if entry.exists or entry.real not in places.SYSTEM]
+    resolved = [entry for entry in resolved if entry.exists
+                or entry.real not in places.SYSTEM_DIRECTORIES]
     resolved = [entry for entry in resolved if entry.exists or entry.path in mailboxes] or resolved
     table = mounts.mounts(machine)
     mount_points: list[str] = []

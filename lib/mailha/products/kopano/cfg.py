@@ -16,7 +16,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
-LARGEST = 1 << 20
+MAX_FILE_SIZE = 1 << 20
 """The maximum file size in bytes. The largest file that Kopano ships is 30,000 bytes."""
 _INCLUDE_TIMEOUT = 5.0
 _MAX_FILES = 64
@@ -129,10 +129,10 @@ def _read_file(machine: Machine, path: str, included_from: str) -> bytes:
     """
     try:
         if not included_from:
-            return machine.files.read(path, LARGEST)
+            return machine.files.read(path, MAX_FILE_SIZE)
 
         def read_included() -> bytes:
-            return machine.files.read(path, LARGEST)
+            return machine.files.read(path, MAX_FILE_SIZE)
 
         return machine.children.bounded(read_included, timeout=_INCLUDE_TIMEOUT)
     except FileNotFoundError:

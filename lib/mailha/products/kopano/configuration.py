@@ -20,7 +20,7 @@ from mailha.products.kopano.profile import DATA_DIRECTORY
 from mailha.products.mariadb.database import DatabaseAddress
 
 _SECRETS = ("password", "secret", "_pass", "accesskey", "bindpw", "_passwd")
-_SOCKETS = {"statsd": ("statsd_listen", f"unix:{options.RUN}/statsd.sock")}
+_SOCKETS = {"statsd": ("statsd_listen", f"unix:{options.RUN_DIRECTORY}/statsd.sock")}
 _INDEX_PATH = f"{DATA_DIRECTORY}/search/"
 _ATTACHMENT_PATH = f"{DATA_DIRECTORY}/attachments"
 _SERVER_URL = r"(https?)://(\[[0-9A-Fa-f:.]+\]|[^:/\[]+)(?::([0-9]{1,5}))?(?:/|$)"
@@ -64,7 +64,7 @@ class ServiceConfiguration:
             for protocol, listener in listeners if not listener.path))
         self.pipes: tuple[str, ...] = tuple(dict.fromkeys(
             [listener.path for _, listener in listeners if listener.path] + self._pipes()))
-        self.pid_file = self.value("pid_file", f"{options.RUN}/{service}.pid") \
+        self.pid_file = self.value("pid_file", f"{options.RUN_DIRECTORY}/{service}.pid") \
             if options.has_pid_files(version) else ""
         self.run_as_user = self.value("run_as_user", "kopano")
         self.run_as_group = self.value("run_as_group", "kopano")
@@ -162,7 +162,7 @@ class ServiceConfiguration:
     def _reject_localhost(self, key: str, listeners: list[Listener]) -> None:
         """Reject "localhost", which only servers before 8.7 and the Python services resolve."""
         if any(listener.host == "localhost" for listener in listeners) \
-                and self.service not in options.IN_PYTHON \
+                and self.service not in options.PYTHON_SERVICES \
                 and not (self.service == "server" and options.has_bind(self.version)):
             raise self.key_error(key, f"kopano-{self.service} {self.version} accepts only numeric "
                                  "addresses and would not start",
@@ -192,7 +192,8 @@ class ServiceConfiguration:
         """
         built_in = "http://localhost:236/" if self.service in ("gateway", "ical") else "default:"
         configured = self.values.get("server_socket") or built_in
-        url = f"file://{options.RUN}/server.sock" if configured == "default:" else configured
+        url = f"file://{options.RUN_DIRECTORY}/server.sock" if configured == "default:" \
+            else configured
         if url.startswith("file://"):
             served = run_path(url[len("file://"):]) in map(run_path, server.pipes)
         else:
@@ -217,13 +218,13 @@ class ServiceConfiguration:
     def _pipes(self) -> list[str]:
         if self.service == "server":
             # Kopano opens the socket for priority clients regardless of server_pipe_enabled.
-            text = self.value("server_pipe_priority", f"{options.RUN}/prio.sock")
+            text = self.value("server_pipe_priority", f"{options.RUN_DIRECTORY}/prio.sock")
             if self.value("server_pipe_enabled", "yes").lower() in ("yes", "true", "1"):
                 name = "unix_socket" if "unix_socket" in self._assigned else "server_pipe_name"
-                text = f"{self.value(name, options.RUN + '/server.sock')} {text}"
+                text = f"{self.value(name, options.RUN_DIRECTORY + '/server.sock')} {text}"
             return text.split()
         if self.service == "search":
-            name = self.value("server_bind_name", f"file://{options.RUN}/search.sock")
+            name = self.value("server_bind_name", f"file://{options.RUN_DIRECTORY}/search.sock")
             return [name[len("file://"):]] if name.startswith("file://") else []
         return []
 
@@ -262,7 +263,7 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
     """
     path = f"{config_dir.rstrip('/')}/{service}.cfg"
     try:
-        settings = cfg.read(machine, path, indented_comments=service in options.IN_PYTHON)
+        settings = cfg.read(machine, path, indented_comments=service in options.PYTHON_SERVICES)
     except FileNotFoundError:
         return _built_in_configuration(service, path, version)
     warnings = [f"{file} line {number}: the line has no '=', so Kopano skips it"
@@ -273,7 +274,7 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
             remedy="restore it from a backup or from the other node")
     for file, number in settings.unnamed:
         problem = f"{file} line {number}: the text before '=' is not a valid option name"
-        if service not in options.IGNORING_UNKNOWN:
+        if service not in options.SERVICES_IGNORING_UNKNOWN_KEYS:
             raise errors.NotAllowedHere(
                 f"{problem}, and kopano-{service} does not start with an unknown option",
                 remedy="correct the line; a comment must begin with '#' in the first column")
@@ -301,7 +302,8 @@ def _built_in_configuration(service: str, path: str, version: Version) -> Servic
         raise errors.NotAllowedHere(
             f"{path} does not exist: {_DEFAULT_DATABASE}",
             remedy="copy it from the node where Kopano ran")
-    if not options.runs_without_file(version) and service not in options.IGNORING_UNKNOWN:
+    if not options.runs_without_file(version) \
+            and service not in options.SERVICES_IGNORING_UNKNOWN_KEYS:
         raise errors.NotAllowedHere(f"{path} does not exist, and kopano-{service} {version} does "
                                     "not start without it",
                                     remedy="copy it from the node where Kopano ran")
@@ -325,18 +327,18 @@ def _check_unknown_keys(service: str, settings: CfgSettings, version: Version) -
                          if not unknown[key] and options.is_in_no_release(service, key, version)]
     unknown = {key: reason for key, reason in unknown.items() if reason}
     if not unknown:
-        return unlisted_warnings if service not in options.IGNORING_UNKNOWN else []
+        return unlisted_warnings if service not in options.SERVICES_IGNORING_UNKNOWN_KEYS else []
     first = settings.assigned[next(iter(unknown))]
     values = settings.values()
     lines = dict.fromkeys(line for key, reason in unknown.items()
-                          for line in ([options.similar(service, key, version)]
+                          for line in ([options.find_similar_option(service, key, version)]
                                        if reason == options.NO_OPTION
                                        else options.replacement(service, key, values, version)))
     remedy = f"write {_join_with_and([repr(line) for line in lines])} instead" if lines \
         else "remove it" if len(unknown) == 1 else "remove them"
     where = f"{first.path} line {first.line}: {_join_with_and(list(unknown))}"
     reason = next(iter(unknown.values()))
-    if service not in options.IGNORING_UNKNOWN:
+    if service not in options.SERVICES_IGNORING_UNKNOWN_KEYS:
         raise errors.NotAllowedHere(f"{where}: {reason}, so {name} would not start", remedy=remedy)
     address_key = "lmtp_listen" if options.has_listen(service, version) else "server_bind"
     all_addresses_note = "" if address_key in settings.assigned else " and listens on every address"

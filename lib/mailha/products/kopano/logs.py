@@ -52,7 +52,8 @@ def last_message(machine: Machine, service: Service, *, since: float, log_file: 
     """
     # The log comes first and wins a tie, because it has more detail than standard error.
     sources = _sources(machine, service, since, log_file, output)
-    return max((choose(lines, since) for lines in sources), key=lambda ranked: ranked[0])[1]
+    return max((most_informative_line(lines, since) for lines in sources),
+               key=lambda ranked: ranked[0])[1]
 
 
 def user_plugin_message(machine: Machine, service: Service, *, since: float, log_file: str = "",
@@ -63,25 +64,25 @@ def user_plugin_message(machine: Machine, service: Service, *, since: float, log
     """
     return next((text for lines in _sources(machine, service, since, log_file, output)
                  for _, text in reversed(list(_lines_since(lines, since)))
-                 if plugin_missing(text) or text.startswith(_PLUGIN_FAILING)), "")
+                 if reports_missing_plugin(text) or text.startswith(_PLUGIN_FAILING)), "")
 
 
-def plugin_missing(message: str) -> bool:
+def reports_missing_plugin(message: str) -> bool:
     """Return True if the message reports that the user plugin is not installed."""
     return re.search(_PLUGIN_MISSING, message) is not None
 
 
-def newer_data(message: str) -> bool:
+def reports_newer_data(message: str) -> bool:
     """Return True if the message reports that the data is from a later version."""
     return NEWER_DATA in message
 
 
-def wrong_configuration(message: str) -> bool:
+def reports_wrong_configuration(message: str) -> bool:
     """Return True if the message reports an error in the configuration file."""
     return message.startswith("Config error")
 
 
-def choose(lines: list[str], since: float) -> tuple[int, str]:
+def most_informative_line(lines: list[str], since: float) -> tuple[int, str]:
     """Return the rank of the most informative line, and that line without time and level.
 
     The ranks are 3 for a line about newer data, 2 for the last error or warning, 1 for the last
@@ -93,7 +94,7 @@ def choose(lines: list[str], since: float) -> tuple[int, str]:
         if any(part in text for part in _UNINFORMATIVE):
             continue
         serious = level in _SERIOUS_LEVELS or text.startswith(("Config error", "Fatal"))
-        rank = 3 if newer_data(text) else 2 if serious else 1
+        rank = 3 if reports_newer_data(text) else 2 if serious else 1
         if rank >= best[0]:
             best = (rank, text)
     return best
@@ -108,7 +109,7 @@ def _lines_since(lines: list[str], since: float) -> Iterator[tuple[str, str]]:
         timestamp = _parse_time(match)
         if timestamp is not None:
             is_recent = timestamp >= int(since)
-        text = managers.plain(match["text"])
+        text = managers.printable_line(match["text"])
         if is_recent and text:
             yield match["level"] or "", text
 

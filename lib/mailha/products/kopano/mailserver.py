@@ -177,7 +177,7 @@ class Kopano(MailServer):
         except soap.UserPluginFailed as error:
             message = logs.user_plugin_message(self.machine, service,
                                                **self._log_arguments(service))
-            if logs.plugin_missing(message):
+            if logs.reports_missing_plugin(message):
                 raise errors.NotAllowedHere(
                     f"kopano-server cannot load its user plugin: {message}",
                     remedy="install its package, or correct user_plugin in server.cfg") from None
@@ -200,14 +200,14 @@ class Kopano(MailServer):
         """Return the last log message of a dead service, or raise a more specific error."""
         configuration = self._configurations.get(service.name)
         message = logs.last_message(self.machine, service, **self._log_arguments(service))
-        if logs.newer_data(message):
+        if logs.reports_newer_data(message):
             # As a daemon the server exits with status 0, so only its log shows this error.
             if release is not None:
                 release.retract()
             raise errors.NotAllowedHere(
                 f"{service.name} refuses data from a newer version: {message}",
                 remedy="update Kopano on this node to the version of the other node")
-        if logs.wrong_configuration(message) and configuration is not None:
+        if logs.reports_wrong_configuration(message) and configuration is not None:
             raise errors.NotAllowedHere(
                 f"{service.name} refuses its configuration {configuration.path}: {message}",
                 remedy="correct the file on every node")

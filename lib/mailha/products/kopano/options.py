@@ -13,10 +13,10 @@ from typing import Mapping, NamedTuple, Sequence
 
 from mailha.node.packages import Version
 
-RUN = "/var/run/kopano"
-IN_PYTHON = frozenset(("search", "presence", "spamd"))
+RUN_DIRECTORY = "/var/run/kopano"
+PYTHON_SERVICES = frozenset(("search", "presence", "spamd"))
 """Services written in Python, which use a different configuration parser."""
-IGNORING_UNKNOWN = frozenset(("dagent",)) | IN_PYTHON
+SERVICES_IGNORING_UNKNOWN_KEYS = frozenset(("dagent",)) | PYTHON_SERVICES
 """Services that start despite an unknown key. The dagent does so unless its file was specified with
 -c. If the unknown key was meant to set its address, the dagent listens on port 2003 on every
 address (measured).
@@ -224,7 +224,7 @@ def has_bind(version: Version) -> bool:
 
 def rereads_as_user(service: str, version: Version) -> bool:
     """Return True if the service rereads its files after changing to its user (ec_reexec)."""
-    return service not in IN_PYTHON and not has_bind(version)
+    return service not in PYTHON_SERVICES and not has_bind(version)
 
 
 def has_pid_files(version: Version) -> bool:
@@ -271,7 +271,7 @@ def why_missing(service: str, key: str, version: Version) -> str:
                 return f"unknown to Kopano before {since}"
             return f"unknown to Kopano since {until}" \
                 if until and not version.older(Version(until)) else ""
-    return NO_OPTION if similar(service, key, version) else ""
+    return NO_OPTION if find_similar_option(service, key, version) else ""
 
 
 def is_in_no_release(service: str, key: str, version: Version) -> bool:
@@ -280,7 +280,7 @@ def is_in_no_release(service: str, key: str, version: Version) -> bool:
         and not any(key in names.split() for _, _, names in OPTIONS[service])
 
 
-def similar(service: str, key: str, version: Version) -> str:
+def find_similar_option(service: str, key: str, version: Version) -> str:
     """Return this version's option that is spelt most like an unknown key, or "" if none is."""
     available = [name for since, until, names in OPTIONS.get(service, ())
                  if not (since and version.older(Version(since)))

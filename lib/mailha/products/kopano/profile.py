@@ -7,7 +7,7 @@ All services need the server, and reconnect when it is back. They do not need ea
 
 from __future__ import annotations
 
-from mailha.services.service import Service, with_leaves
+from mailha.services.service import Service, mark_individual_restarts
 
 CONFIGURATION_DIRECTORY = "/etc/kopano"
 PROGRAM_DIRECTORY = "/usr/sbin"
@@ -52,7 +52,7 @@ _UNIT_ONLY = (
     Service("konnect", "kopano-konnectd.service", _NEEDS_SERVER),
 )
 
-SERVICES = {service.name: service for service in with_leaves((
+SERVICES = {service.name: service for service in mark_individual_restarts((
     *(service._replace(program=f"{PROGRAM_DIRECTORY}/kopano-{service.name}",
                        arguments=service.arguments or ("-F",),
                        configuration=f"{CONFIGURATION_DIRECTORY}/{service.name}.cfg",

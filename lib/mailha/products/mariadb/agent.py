@@ -96,10 +96,11 @@ def _start(call: Call, machine: Machine) -> None:
 def _full_disk(call: Call, machine: Machine) -> errors.Degraded | None:
     """Return an error if the data disk is full, or None if it is not or that is unknown."""
     try:
-        directory = durability.configured(machine).get("datadir", durability.DATA)
+        directory = durability.read_configured_settings(machine).get(
+            "datadir", durability.DEFAULT_DATADIR)
     except errors.Failed:
         return None
-    return data.full_disk(call, machine, [directory])
+    return data.find_full_or_warn(call, machine, [directory])
 
 
 def _first_error(machine: Machine, unit: str, since: float) -> str:
@@ -138,7 +139,7 @@ def _stop(call: Call, machine: Machine) -> None:
 
 
 def _monitor(call: Call, machine: Machine) -> None:
-    updating.unless_announced(call, machine, lambda: _check(call, machine))
+    updating.monitor_unless_updating(call, machine, lambda: _check(call, machine))
 
 
 def _check(call: Call, machine: Machine) -> None:
@@ -215,7 +216,8 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     """
     dangers: list[Danger] = []
     try:
-        settings = durability.running(machine, _socket(call, machine), call.time_left() / 4)
+        settings = durability.query_running_settings(machine, _socket(call, machine),
+                                                     call.time_left() / 4)
         # Passing "/" accepts every directory, so this finds dangerous values without the CIB.
         dangers = durability.find_dangers(machine, settings, ["/"])
         if not dangers:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, addresses_of, canonical
+from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, canonical, resolve_host
 
 USER = b"mailha-probe"
 """The user name for the check. No such user exists; the name identifies the check in MySQL's log.
@@ -126,7 +126,7 @@ def _endpoints(machine: Machine, database: DatabaseAddress, timeout: float) -> l
     if canonical(database.host):
         return [(database.host, database.port)]
     try:
-        return [(address, database.port) for address in addresses_of(
+        return [(address, database.port) for address in resolve_host(
             machine.children, database.host, max(0.1, timeout / 2))]
     except errors.Failed as error:
         raise _unreachable_error(database, f"its host name cannot be resolved ({error.reason})",

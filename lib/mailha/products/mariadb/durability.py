@@ -20,7 +20,7 @@ from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 from mailha.services import contents
 
-DATA = "/var/lib/mysql"
+DEFAULT_DATADIR = "/var/lib/mysql"
 """The default of datadir."""
 
 DIRECTORY_SETTINGS = {"log_bin": "the binary log", "innodb_log_group_home_dir": "the redo log",
@@ -72,14 +72,14 @@ class Danger(NamedTuple):
 
 # Reading the settings. They are keyed by name; log_bin is the path of the binary log, or OFF.
 
-def configured(machine: Machine) -> dict[str, str]:
+def read_configured_settings(machine: Machine) -> dict[str, str]:
     """Return the server's settings from the configuration files. Raises errors.Failed."""
     output = machine.children.run(["my_print_defaults", "--mysqld"], timeout=TIMEOUT).stdout
     return dict(_parse_option(line[2:]) for line in output.decode("utf-8", "replace").splitlines()
                 if line.startswith("--"))
 
 
-def running(machine: Machine, socket: str, timeout: float) -> dict[str, str]:
+def query_running_settings(machine: Machine, socket: str, timeout: float) -> dict[str, str]:
     """Query the settings of the running server on this socket, as root. Raises errors.Failed."""
     client = "mariadb" if machine.files.exists(MARIADB_CLIENT) else "mysql"
     output = machine.children.run(
@@ -109,7 +109,7 @@ def find_dangers(machine: Machine, settings: Mapping[str, str],
 
     shared: the directories that fail over with the data. They need not be mounted here.
     """
-    data_directory = settings.get("datadir", DATA).rstrip("/")
+    data_directory = settings.get("datadir", DEFAULT_DATADIR).rstrip("/")
     dangers = []
     for name, content in DIRECTORY_SETTINGS.items():
         path = settings.get(name, "")
@@ -146,7 +146,7 @@ def outside_directories(machine: Machine, settings: Mapping[str, str]) -> list[s
                    else settings[name].rstrip("/")
                    for name in DIRECTORY_SETTINGS if settings.get(name, "").startswith("/")]
     return [directory for directory in dict.fromkeys(directories)
-            if not _is_in(machine, directory, [settings.get("datadir", DATA)])]
+            if not _is_in(machine, directory, [settings.get("datadir", DEFAULT_DATADIR)])]
 
 
 def tables_elsewhere(machine: Machine, data_directory: str) -> list[str]:

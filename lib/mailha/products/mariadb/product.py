@@ -30,7 +30,7 @@ class MariadbProduct(Product):
         Raises errors.Failed for settings that lose acknowledged mail and must be changed first.
         """
         settings = self._settings(machine)
-        directories = [settings.get("datadir", durability.DATA)]
+        directories = [settings.get("datadir", durability.DEFAULT_DATADIR)]
         outside = durability.outside_directories(machine, settings)
         if outside:
             # Take only directories that the database owns: /var/log/mysql, but not /var/log.
@@ -60,7 +60,7 @@ class MariadbProduct(Product):
     def _settings(machine: Machine) -> dict[str, str]:
         """Return the settings in the configuration files, or {} if MariaDB is not installed."""
         try:
-            return durability.configured(machine)
+            return durability.read_configured_settings(machine)
         except errors.MailhaError:
             return {}
 
@@ -68,5 +68,5 @@ class MariadbProduct(Product):
 PRODUCT = MariadbProduct(
     name="MariaDB", agent=AGENT, services={SERVICE.name: SERVICE},
     units=(SERVICE.unit, "mysql.service", "mysqld.service"), users=("mysql",),
-    files=("/etc/mysql/mariadb.conf.d/*.cnf",), directories=(durability.DATA,),
+    files=("/etc/mysql/mariadb.conf.d/*.cnf",), directories=(durability.DEFAULT_DATADIR,),
     resource="mysqld", package="mariadb-server", version_service=SERVICE.name, has_mailboxes=False)

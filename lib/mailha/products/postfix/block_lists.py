@@ -17,7 +17,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.postfix.settings import MAIN_CF
 
-SETTINGS = ("postconf", "-n", "-x")
+READ_SETTINGS = ("postconf", "-n", "-x")
 
 TIMEOUT = 2.0
 """Timeout for postconf, in seconds."""
@@ -47,14 +47,14 @@ class BlockList(NamedTuple):
     weight: int = 0
 
 
-def rejecting_all(machine: Machine) -> list[str]:
+def find_lists_rejecting_all(machine: Machine) -> list[str]:
     """Return the lists that would make Postfix on this node reject all mail.
 
     Raises ChildFailed if Postfix cannot read its own configuration.
     """
     if not machine.files.exists(MAIN_CF):
         return []
-    output = machine.children.run(SETTINGS, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
+    output = machine.children.run(READ_SETTINGS, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
     settings = {name.strip(): value.strip()
                 for name, _, value in (line.partition("=") for line in output.splitlines())}
     lists = [BlockList(name, _UNLISTED_ADDRESS if kind == "rbl" else _UNLISTED_DOMAIN, reply_filter)

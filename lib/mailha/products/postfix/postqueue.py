@@ -98,7 +98,7 @@ def _seconds(value: str) -> float:
     return int(time[1]) * _UNITS[time[2] or "s"] if time else 300.0
 
 
-def null_sender_delay(machine: Machine, timeout: float) -> str:
+def null_sender_delay_reason(machine: Machine, timeout: float) -> str:
     """Return why the last message with an empty sender is delayed, "" if that is unknown."""
     try:
         output = machine.children.run(["postqueue", "-j"], timeout=timeout).stdout

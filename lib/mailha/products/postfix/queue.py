@@ -156,7 +156,7 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     table = mounts.mounts(machine)
     units = []
     if _was_mounted_by_start(machine, table, shared, local, timeout):
-        units = listeners(machine, local)
+        units = units_listening_in_queue(machine, local)
         if units:
             machine.children.run(["systemctl", "stop", *units], timeout=timeout)
         # This also detaches the mounts below it. The unmount is lazy so that a shell whose working
@@ -211,7 +211,7 @@ def _restore_fstab_mounts(machine: Machine, paths: Sequence[str], timeout: float
                                  timeout=timeout)
 
 
-def listeners(machine: Machine, local: str) -> list[str]:
+def units_listening_in_queue(machine: Machine, local: str) -> list[str]:
     """Return the units of other services with sockets on the disk of the shared queue.
 
     These services started while the shared queue was mounted, and their socket directory is not
