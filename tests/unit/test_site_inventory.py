@@ -277,6 +277,14 @@ def test_check_reports_items_that_a_failover_would_miss(active, change, name, wo
     assert check_name == name and words in text
 
 
+def test_saslauthd_that_the_cyrus_agent_starts_is_not_reported_as_left_behind(active):
+    active.run("saslauthd", enabled=False)
+    assert [name for name, _ in findings(active)] == ["site-service"]
+    with_cyrus = cib.parse(configuration(
+        resources='<primitive id="imapd" class="ocf" provider="mailha" type="cyrus"/>'))
+    assert check.collect(active.machine, with_cyrus, "bob").units == []
+
+
 def test_check_reports_a_node_without_the_list(active):
     assert [name for name, _ in findings(active, alice=check.SiteFacts())] == ["site-differs"]
 

@@ -103,14 +103,18 @@ class CompanionFacts:
     takes_letters: bool = False
 
 
+def started_by_agents(cib: Cib) -> list[str]:
+    """Return the units that the cluster's agents start when they need them, such as saslauthd."""
+    return [unit for resource in all_resources(cib) for product in PRODUCTS
+            if resource.agent == product.type for unit in product.starts]
+
+
 def collect(machine: Machine, cib: Cib) -> dict[str, CompanionFacts]:
     """Return the companion services by unit name, or by path for cron jobs.
 
     Raises errors.Failed.
     """
-    on_demand_units = [unit for resource in all_resources(cib) for product in PRODUCTS
-                       if resource.agent == product.type for unit in product.starts]
-    companions = dict(_units(machine, _managed_units(cib), on_demand_units))
+    companions = dict(_units(machine, _managed_units(cib), started_by_agents(cib)))
     _add_listeners(machine, companions)
     companions.update(_cron(machine))
     return companions

@@ -15,7 +15,7 @@ import hashlib
 from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
-from mailha.check.companions import BY_SETUP
+from mailha.check.companions import BY_SETUP, started_by_agents
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common.errors import join_names
@@ -66,7 +66,8 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
     products = in_cluster(cib).values()
     listed_units = {*(unit.name for unit in site.units),
                     *(resource.type + suffix for resource in all_resources(cib)
-                      for suffix in ("", ".service"))}
+                      for suffix in ("", ".service")),
+                    *started_by_agents(cib)}
     # A unit is not a new service if a known timer or socket starts it, or if it has run only once.
     facts.units = [unit.name for unit in inventory.units if unit.name not in listed_units
                    and (unit.enabled or not unit.triggered and (
