@@ -3,7 +3,7 @@
 # it. It says in one sentence what stands against running here, and fetches missing packages.
 #
 #     program=lab/demo                  who speaks in messages
-#     must_be_root                      ends with 4 if we are not
+#     become_root "$@"                  runs the program again with sudo, or exits with 4
 #     must_be_debian                    ends with 1 elsewhere, with the command that works there
 #     nodes_can_run                     fails if a laboratory cannot run here
 #     fetch python3 iproute2 ...        installs what is missing, or ends with 1
@@ -26,11 +26,22 @@ say() {
     printf '%s: %s\n' "$program" "$*" >&2
 }
 
-must_be_root() {
-    if [ "$(id -u)" -ne 0 ]; then
-        say "only root can make machines and install packages: run sudo $program"
+# sudo removes these from the environment.
+SETTINGS='CI LAB_SUITE LAB_KERNEL MAILHA_UPGRADES POWER_CUTS http_proxy https_proxy no_proxy'
+
+become_root() {
+    [ "$(id -u)" -ne 0 ] || return 0
+    command -v sudo >/dev/null || {
+        say "only root can create machines and install packages, and sudo is not installed: run" \
+            "$program as root"
         exit 4
-    fi
+    }
+    say "only root can create machines and install packages: continuing with sudo"
+    kept=
+    for name in $SETTINGS; do
+        printenv "$name" >/dev/null && kept=${kept:+$kept,}$name
+    done
+    exec sudo ${kept:+--preserve-env="$kept"} -- "$(readlink -f "$0")" "$@"
 }
 
 # They could not remove them.

@@ -221,11 +221,22 @@ def test_an_interrupted_run_leaves_nothing(host: Host, number: int) -> None:
     assert host.left == []
 
 
-def test_somebody_who_is_not_root_is_told_what_to_do(host: Host) -> None:
+def test_root_needs_no_sudo(host: Host) -> None:
+    assert host.run(f"PATH={host.bin}; become_root; echo done").stdout == "done\n"
+
+
+def test_other_user_continues_with_sudo_and_keeps_settings_and_arguments(host: Host) -> None:
     host.program("id", "echo 1000")
-    done = host.run("must_be_root")
-    assert (done.returncode, done.stdout) == (
-        4, "lab/demo: only root can make machines and install packages: run sudo lab/demo\n")
+    host.program("sudo", 'printf "<%s>" "$@"')
+    done = host.run("unset $SETTINGS; export CI=yes LAB_SUITE=trixie; become_root 'a b' c; exit 9")
+    assert done.returncode == 0
+    assert re.search(r"<--preserve-env=CI,LAB_SUITE><--></\S+><a b><c>$", done.stdout)
+
+
+def test_other_user_without_sudo_gets_instructions(host: Host) -> None:
+    host.program("id", "echo 1000")
+    done = host.run(f"PATH={host.bin}; become_root")
+    assert done.returncode == 4 and done.stdout.endswith("run lab/demo as root\n")
     done = host.run("fetch mmdebstrap")
     assert (done.returncode, host.calls) == (1, [])
     assert done.stdout == ("lab/demo: packages are missing; install them with: apt-get install "
