@@ -28,6 +28,7 @@ PYTHON = /usr/bin/python3
 COMPILE = yes
 
 INSTALL = install
+version := $(shell sed -n 's/^__version__ = "\(.*\)"/\1/p' lib/mailha/__init__.py)
 agents := $(notdir $(wildcard agents/*))
 programs := $(wildcard fence/* bin/*)
 units := $(wildcard units/*.service units/*.timer)
@@ -49,18 +50,23 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/consol
 all:
 	@echo "There is nothing to build: sudo make install"
 
+# Monitors run during an update, so the order matters: the new modules, then the agents that import
+# them, then the removal of the old modules.
 install:
+	for module in $(modules); do \
+	    $(INSTALL) -D -m 0644 lib/$$module $(DESTDIR)$(OCF)/lib/$$module || exit 1; done
 	$(INSTALL) -d $(DESTDIR)$(AGENTDIR) $(DESTDIR)$(SBINDIR) $(DESTDIR)$(UNITDIR)
 	$(INSTALL) -m 0755 $(addprefix agents/,$(agents)) $(DESTDIR)$(AGENTDIR)
 	$(INSTALL) -m 0755 $(programs) $(DESTDIR)$(SBINDIR)
 	for unit in $(units); do $(INSTALL) -m 0644 $$unit $(DESTDIR)$(UNITDIR) || exit 1; done
 	$(INSTALL) -D -m 0644 completions/mailha $(DESTDIR)$(COMPLETIONDIR)/mailha
-	for module in $(modules); do \
-	    $(INSTALL) -D -m 0644 lib/$$module $(DESTDIR)$(OCF)/lib/$$module || exit 1; done
+	(cd $(DESTDIR)$(OCF)/lib && find mailha -type f) | while read -r module; do \
+	    [ -f lib/$$module ] || rm $(DESTDIR)$(OCF)/lib/$$module || exit 1; done
+	find $(DESTDIR)$(LIBDIR) -type d -empty -delete
 	for document in $(documents); do \
 	    mode=0644; if [ -x $$document ]; then mode=0755; fi; \
 	    $(INSTALL) -D -m $$mode $$document $(DESTDIR)$(DOCDIR)/$$document || exit 1; done
-	$(INSTALL) -m 0644 README.md CHANGELOG.md CONTRIBUTING.md $(DESTDIR)$(DOCDIR)
+	$(INSTALL) -m 0644 README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md $(DESTDIR)$(DOCDIR)
 	$(INSTALL) -d $(DESTDIR)$(MANDIR)/man7 $(DESTDIR)$(MANDIR)/man8
 	$(PYTHON) -I man/generate $(DESTDIR)$(MANDIR)/.pages
 	cd $(DESTDIR)$(MANDIR)/.pages && chmod 0644 * && mv *.7 ../man7 && mv *.8 ../man8
@@ -113,6 +119,8 @@ check:
 	tests/run lint unit
 
 metadata:
+	sed -i 's/^\(Version: *\).*/\1$(version)/' rpm/mailha.spec
+	grep -q '^mailha ($(version))' debian/changelog || { echo "add $(version) to debian/changelog" >&2; exit 1; }
 	rm -f lib/mailha/metadata/*.xml
 	for agent in $(agents); do \
 	    agents/$$agent meta-data > lib/mailha/metadata/$$agent.xml || exit 1; done

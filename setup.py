@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""For pip: lays the files below its prefix as `make install` lays them below /usr."""
+"""Add the agents, units and manuals to the wheel. pyproject.toml describes the package.
+
+pip installs them below its prefix, in the layout of /usr. `mailha install` copies them to /usr.
+"""
 
 import os
 import subprocess
@@ -11,24 +14,25 @@ from setuptools import setup
 PAGES = "build/man"
 
 
-def tree(pattern, place=""):
-    """Return the files below a folder with the folders to which they belong."""
-    files = [path for path in glob(pattern, recursive=True) if os.path.isfile(path)]
-    return [(os.path.join(place, folder), [each for each in files
-                                           if os.path.dirname(each) == folder])
-            for folder in sorted(set(map(os.path.dirname, files)))]
+def tree(pattern: str, destination: str) -> list[tuple[str, list[str]]]:
+    """Return the files that match a pattern, grouped by their directory below the destination."""
+    files = [path for path in sorted(glob(pattern, recursive=True)) if os.path.isfile(path)]
+    return [(os.path.join(destination, directory),
+             [path for path in files if os.path.dirname(path) == directory])
+            for directory in sorted(set(map(os.path.dirname, files)))]
 
 
 subprocess.run([sys.executable, "man/generate", PAGES], check=True)
 
 setup(
-    packages=[],
-    scripts=glob("bin/*") + glob("fence/*"),
-    # Executables and agents look for the library there, also where a link leads to them.
+    # Not in pyproject.toml: old and new versions of setuptools accept no common form there.
+    license="GPL-2.0-or-later",
+    # Up to 0.2, the manual had administrators link to these paths. They must not change.
     data_files=[("lib/ocf/resource.d/mailha", glob("agents/*")),
                 ("lib/systemd/system", glob("units/*")),
                 *tree("completions/*", "share/bash-completion"),
-                *tree("lib/mailha/**/*.py", "lib/ocf"), *tree("lib/mailha/**/*.xml", "lib/ocf"),
                 *tree("examples/**", "share/doc/mailha"), *tree("docs/**", "share/doc/mailha"),
                 ("share/doc/mailha", glob("*.md")),
-                *((f"share/man/man{section}", glob(f"{PAGES}/*.{section}")) for section in "78")])
+                *((f"share/man/man{section}", glob(f"{PAGES}/*.{section}")) for section in "78"),
+                # The programs for /usr/sbin. Unlike the entry points, they use the library in /usr.
+                ("libexec/mailha", glob("bin/*") + glob("fence/*"))])

@@ -31,7 +31,8 @@ from twonode.plan import DATA
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
-SOURCES = ("Makefile", "LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "setup.cfg",
+SOURCES = ("Makefile", "LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md",
+           "setup.cfg", "setup.py", "pyproject.toml", "MANIFEST.in",
            "agents", "bin", "fence", "lib/mailha", "units", "examples", "debian", "rpm", "man",
            "standalone", "docs", "cockpit", "completions")
 """What a package is made of; not the laboratory, the benches and the tests."""
@@ -101,7 +102,7 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
         if not kept.is_dir():
             _remove_unwanted()
             progress("building the package")
-            _build(_sources_of(commit) if commit else sources(), image.ensure(suite), tools, kept)
+            _build(sources_of(commit) if commit else sources(), image.ensure(suite), tools, kept)
         os.utime(kept)
         [found] = kept.glob("mailha_*.deb")
         return found
@@ -137,7 +138,7 @@ def _files(checkout: Path) -> Iterator[Path]:
             yield from (Path(directory) / each for each in sorted(names))
 
 
-def _sources_of(commit: str) -> bytes:
+def sources_of(commit: str) -> bytes:
     """Return the files of a commit as an archive like that of sources()."""
     # Root reads the checkout of another user.
     done = subprocess.run(

@@ -104,6 +104,11 @@ def run(name: str) -> None:
     runner.main(agent)
 
 
+def run_fence_agent() -> None:
+    """Run the fence agent that has the name of this program. pip's entry points call this."""
+    run(os.path.basename(os.path.realpath(sys.argv[0])))
+
+
 def _print_metadata(name: str) -> bool:
     """Print the pre-generated meta-data of an agent. Return False if it is not available."""
     try:

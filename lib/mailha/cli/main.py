@@ -42,6 +42,7 @@ GROUPS = {
         "mailboxes": "repair Cyrus mailboxes that a power cut has damaged",
         "sync": "compare, copy and restore the configuration of the nodes"},
     "setting up": {
+        "install": "copy an installation by pip to where Pacemaker finds it",
         "setup": "make two machines a pair, change its settings, or undo it",
         "witness": "prepare a third machine as the witness of a pair",
         "alert": "send a test alert from both nodes",

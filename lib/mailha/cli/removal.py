@@ -38,12 +38,17 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Prepare the node. Raises errors.MailhaError to refuse the removal."""
+    prepare(machine, terminal, force=options.force)
+
+
+def prepare(machine: Machine, terminal: Terminal, *, force: bool = False) -> None:
+    """Remove the guards and disable the timer, unless the cluster still needs mailha here."""
     for obstacle in removal.obstacles(machine):
-        if not options.force:
+        if not force:
             raise obstacle
         terminal.warn(f"{obstacle.reason}; continuing because of --force")
     if guard_files := guards.find_ours(machine):
-        remove_and_report(machine, terminal, guard_files, force=options.force)
+        remove_and_report(machine, terminal, guard_files, force=force)
     try:
         if removal.disable_timer(machine):
             terminal.say(f"{watch_settings.TIMER} is disabled: this node will no longer send "

@@ -29,7 +29,8 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
         missing = [TOOLS[program] for program in node.run(
             f"for program in {' '.join(TOOLS)}; do command -v $program >/dev/null || echo $program;"
             " done").split()]
-        if not node.test("/usr/bin/python3 -I -c 'import lxml.etree'"):
+        # The interpreter of mailha is that of a virtual environment if pip has installed it.
+        if not node.test("$(sed -n '1s/^#!//p' $(command -v mailha)) -c 'import lxml.etree'"):
             missing.append("python3-lxml")
         if missing:
             raise errors.Failed(f"{node.name} is missing {', '.join(missing)}",

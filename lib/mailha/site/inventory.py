@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import glob
 import os
+import sys
 import re
 from dataclasses import dataclass, field
 from typing import Any, Iterable, Sequence
@@ -99,7 +100,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
                              and not is_within(mount.mount_point, ["/run", "/proc", "/root"])})
-    programs = [os.path.realpath(loading.LIBRARY),
+    programs = [os.path.realpath(loading.LIBRARY), sys.executable,      # pip's environment stays
                 *(path for unit in result.staying for path in unit.programs)]
     result.kept = sorted({*(name.rstrip("/") for name in stays if name.startswith("/")),
                           *result.network, *_repositories(machine)})

@@ -37,6 +37,7 @@ _is_ignored = matcher("""
     /usr/share/info /usr/share/locale /usr/share/mime /usr/share/icons /usr/share/fonts
     /usr/share/keyrings /usr/share/glib-2.0 /usr/sbin/policy-rc.d /usr/sbin/mailha*
     /usr/sbin/fence_* /usr/lib/systemd/system/mailha-* /usr/share/cockpit
+    /usr/share/bash-completion/completions/mailha
 """.split())
 """Matches the machine's paths, generated caches, and mailha's files from `make install`."""
 
