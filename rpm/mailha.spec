@@ -8,11 +8,12 @@
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
-Version:        0.3.0
+Version:        1.0.0
 Release:        1%{?dist}
 Summary:        Pacemaker agents for highly available mail servers
 License:        GPL-2.0-or-later
 Group:          System Environment/Daemons
+Packager:       mailha maintainers <maintainers@mailha.invalid>
 Source0:        %{name}-%{version}.tar.gz
 BuildArch:      noarch
 BuildRequires:  make
@@ -126,3 +127,7 @@ fi
 %{_datadir}/pacemaker-prove
 %{_mandir}/man8/pacemaker-prove.8*
 %{_mandir}/man8/pacemaker-why.8*
+
+%changelog
+* Sat Dec 26 2026 mailha maintainers <maintainers@mailha.invalid> - 1.0.0-1
+- See CHANGELOG.md.

@@ -16,8 +16,10 @@ SUITE = os.environ.get("LAB_SUITE", "bookworm")
 
 TOOLS = layer.Recipe("packaging", ("lintian", "rpm", "cpio", "make", "dpkg-dev"))
 
+RPMLINT = layer.Recipe("rpmlint", ("rpmlint", "rpm", "cpio", "make"))
 
-def machine_with_tools() -> BareSandbox:
+
+def machine_with_tools(recipe: layer.Recipe = TOOLS) -> BareSandbox:
     """Return a machine, yet to be entered, with the tools of Debian's and of RPM's packagers."""
-    tools = layer.ensure(SUITE, TOOLS, lambda line: print(line, file=sys.stderr))
+    tools = layer.ensure(SUITE, recipe, lambda line: print(line, file=sys.stderr))
     return BareSandbox(image.ensure(SUITE), layers=[tools])

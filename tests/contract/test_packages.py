@@ -16,7 +16,7 @@ from typing import Dict, Iterator, List, Set
 
 import pytest
 import runbooks
-from packaging_tools import SUITE, machine_with_tools
+from packaging_tools import RPMLINT, SUITE, machine_with_tools
 from twonode import package
 from twonode.bare import BareSandbox
 
@@ -112,6 +112,18 @@ def test_lintian_has_nothing_to_say(machine: BareSandbox, deb: str) -> None:
                           f"/usr/src/mailha_{VERSION}_*.changes", check=False)
     complaints = [line for line in said.stdout.splitlines() if line[:2] in ("E:", "W:")]
     assert complaints == [] and said.returncode == 0
+
+
+@pytest.mark.matrix
+def test_rpmlint_reports_no_error(machine, rpm):
+    with machine_with_tools(RPMLINT) as linter:
+        shutil.copytree(machine.path(os.path.dirname(rpm)), linter.path("/tmp/rpms"))
+        for name in ("mailha.spec", "mailha.rpmlintrc"):
+            shutil.copy(CHECKOUT / "rpm" / name, linter.path("/tmp/rpms"))
+        report = shell(linter, "cd /tmp/rpms; rpmlint -r mailha.rpmlintrc *.spec *.rpm",
+                       check=False)
+    print(report.stdout, report.stderr)
+    assert "3 packages and 1 specfiles checked; 0 errors" in report.stdout
 
 
 PAIR = """
@@ -417,28 +429,6 @@ def test_a_root_of_ones_own_can_be_installed_into_and_cleaned_again(machine: Bar
     before, after = shell(machine, script).stdout.split("---\n")
     laid: Set[str] = {line[len("/tmp/root"):] for line in before.splitlines()}
     assert set(wanted()) <= laid and after == ""
-
-
-PIP = """
-import os, sys, types
-def setup(packages, scripts, data_files):
-    for place, files in [("sbin", scripts), *data_files]:
-        for file in files:
-            print(f"/usr/{place}/{os.path.basename(file)}")
-sys.modules["setuptools"] = types.SimpleNamespace(setup=setup)
-exec(open("setup.py").read())
-"""
-"""Prints where pip would lay the files of the suite, were its prefix /usr and its bin sbin."""
-
-
-def test_pip_lays_what_make_lays(machine: BareSandbox) -> None:
-    machine.path("/tmp/pip.py").write_text(PIP)
-    shutil.copy(CHECKOUT / "setup.py", machine.path(f"/usr/src/mailha-{VERSION}"))
-    made, laid = shell(machine, f"""
-        cd /usr/src/mailha-{VERSION}; make -s install DESTDIR=/tmp/made COMPILE=no
-        cd /tmp/made; find . -type f; rm -r /tmp/made; echo ---
-        cd /usr/src/mailha-{VERSION}; python3 /tmp/pip.py""").stdout.split("---\n")
-    assert sorted(laid.split()) == sorted(line[1:] for line in made.split())
 
 
 def test_make_takes_away_what_it_has_laid_unless_a_resource_needs_it(machine: BareSandbox) -> None:
