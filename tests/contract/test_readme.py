@@ -32,7 +32,7 @@ def node() -> Iterator[BareSandbox]:
                        "units"):
             shutil.copytree(CHECKOUT / folder, sandbox.path("/checkout") / folder,
                             ignore=shutil.ignore_patterns("__pycache__"))
-        for file in ("Makefile", "README.md", "CHANGELOG.md", "CONTRIBUTING.md"):
+        for file in ("Makefile", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"):
             shutil.copy(CHECKOUT / file, sandbox.path("/checkout") / file)
         yield sandbox
 
@@ -81,8 +81,9 @@ def test_every_command_is_there(command: str) -> None:
 
 
 def test_there_is_one_command_for_the_demonstration_and_one_for_the_tests() -> None:
-    lines = [line.strip() for line in README.splitlines() if line.startswith("    sudo ")]
-    assert lines == ["sudo lab/demo", "sudo tests/run"]
+    lines = [line.strip() for line in README.splitlines()
+             if re.match("    (sudo |lab/|tests/)", line)]
+    assert lines == ["lab/demo", "tests/run"]
 
 
 def test_continuous_integration_calls_the_test_command() -> None:
