@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-# Lays the suite where Pacemaker and people look for it; the packages of debian/ and rpm/ call this.
+# Installs mailha in the standard locations. The packages in debian/ and rpm/ use these targets.
 #
 #     sudo make install                 onto this machine
 #     make install DESTDIR=/tmp/root    into a directory, for a package
-#     sudo make uninstall               takes away what "install" has laid
+#     sudo make uninstall               removes the files of "install"
 #     sudo make install-cockpit         the page in Cockpit; uninstall-cockpit removes it
 #     make check                        types, style and unit tests
-#     make metadata                     records the public names, and writes what docs/ has of them
+#     make metadata                     records the public names, and updates their lists in docs/
 #
-# Nothing is enabled, started or stopped by any of them.
+# No target enables, starts or stops a service.
 
 DESTDIR =
 PREFIX = /usr
-# Pacemaker looks for agents in /usr/lib/ocf and /usr/sbin alone: another PREFIX is for trials.
+# Pacemaker finds agents only in /usr/lib/ocf and /usr/sbin, so use another PREFIX only for tests.
 OCF = $(PREFIX)/lib/ocf
 AGENTDIR = $(OCF)/resource.d/mailha
 LIBDIR = $(OCF)/lib/mailha
@@ -23,8 +23,8 @@ MANDIR = $(PREFIX)/share/man
 COCKPITDIR = $(PREFIX)/share/cockpit/mailha
 COMPLETIONDIR = $(PREFIX)/share/bash-completion/completions
 PYTHON = /usr/bin/python3
-# A monitor without compiled modules takes twice the time; Debian's packages compile on the node. The
-# modules carry the path at which they will lie (-d), which tracebacks show and debuggers look for.
+# Without compiled modules, a monitor takes twice as long. Debian's packages compile on the node.
+# Each module records its installed path (-d) for tracebacks and debuggers.
 COMPILE = yes
 
 INSTALL = install
@@ -36,7 +36,7 @@ modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.xml' | sort)
 documents := $(shell find examples docs -type f | sort)
 pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 
-# What "mailha prove" and "mailha why" need, for a package of their own.
+# The modules that "mailha prove" and "mailha why" need, for the package pacemaker-prove.
 PROVEDIR = $(PREFIX)/share/pacemaker-prove
 proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/console mailha/cli/__init__.py \
     mailha/cli/main.py mailha/cli/prove.py mailha/cli/why.py mailha/agent \
@@ -73,7 +73,7 @@ install:
 	rmdir $(DESTDIR)$(MANDIR)/.pages
 	if [ "$(COMPILE)" = yes ]; then \
 	    $(PYTHON) -m compileall -q -f -d $(LIBDIR) $(DESTDIR)$(LIBDIR); fi
-	@[ -n "$(DESTDIR)" ] || echo "mailha is installed. For a new cluster, install it on both machines and call 'mailha setup' on one."
+	@[ -n "$(DESTDIR)" ] || echo "mailha is installed. For a new cluster, install it on both machines and run 'mailha setup' on one."
 
 install-prove:
 	$(INSTALL) -D -m 0755 standalone/pacemaker-prove $(DESTDIR)$(PREFIX)/bin/pacemaker-prove
@@ -96,15 +96,15 @@ install-cockpit:
 
 uninstall-cockpit:
 	@if [ -z "$(DESTDIR)" ] && { dpkg -S $(COCKPITDIR) || rpm -qf $(COCKPITDIR); } >/dev/null 2>&1; \
-	then echo "a package has installed the page: remove it with 'apt remove mailha-cockpit' or 'dnf remove mailha-cockpit'" >&2; \
+	then echo "the page was installed from a package: remove it with 'apt remove mailha-cockpit' or 'dnf remove mailha-cockpit'" >&2; \
 	    exit 1; fi
 	rm -rf $(DESTDIR)$(COCKPITDIR)
 
-# As a package does: refused while a resource runs here, and takes the guards off. The files of a package
-# are left to whoever has installed it.
+# Like the removal of a package, this fails while a resource runs here, and removes the guards.
+# It does not remove files that belong to a package.
 uninstall:
 	@if [ -z "$(DESTDIR)" ] && { dpkg -S $(SBINDIR)/mailha || rpm -qf $(SBINDIR)/mailha; } >/dev/null 2>&1; \
-	then echo "a package has installed mailha: remove that, with 'apt remove mailha' or 'dnf remove mailha'" >&2; \
+	then echo "mailha was installed from a package: remove it with 'apt remove mailha' or 'dnf remove mailha'" >&2; \
 	    exit 1; fi
 	if [ -z "$(DESTDIR)" ] && [ -x $(SBINDIR)/mailha ]; then $(SBINDIR)/mailha removal; fi
 	if [ -z "$(DESTDIR)" ]; then rm -rf /run/mailha; fi

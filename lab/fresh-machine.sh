@@ -1,26 +1,25 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-# What the commands of this project need from a fresh Debian, for sh; lab/demo and tests/run source
-# it. It says in one sentence what stands against running here, and fetches missing packages.
+# Shell functions that prepare a fresh Debian for lab/demo and tests/run, which source this file.
+# They install missing packages, and report in one sentence why a command cannot run here.
 #
-#     program=lab/demo                  who speaks in messages
+#     program=lab/demo                  the prefix of all messages
 #     become_root "$@"                  runs the program again with sudo, or exits with 4
-#     must_be_debian                    ends with 1 elsewhere, with the command that works there
-#     nodes_can_run                     fails if a laboratory cannot run here
-#     fetch python3 iproute2 ...        installs what is missing, or ends with 1
-#     nodes_need                        the packages that a laboratory needs on the host
-#     leave_no_files_of_root DIRECTORY  keeps python3 from leaving some in somebody's checkout
+#     must_be_debian                    on other systems, prints a container command and exits with 1
+#     nodes_can_run                     fails if a lab cannot run here
+#     fetch python3 iproute2 ...        installs missing packages, or exits with 1
+#     nodes_need                        the packages that a lab needs on the host
+#     avoid_root_owned_pyc DIRECTORY    stops python3 from writing into another user's checkout
 #
-# Nothing is started and nothing is enabled on this machine, and no file of it is changed but by its
-# own package manager.
+# No service is started or enabled on this machine. Only its package manager makes lasting changes.
 
 nodes_need='python3 iproute2 e2fsprogs openssh-client mmdebstrap debian-archive-keyring'
 
 DEBIAN=/etc/debian_version
 
-PATH=$PATH:/usr/sbin:/sbin      # which su leaves out, and dpkg insists on
+PATH=$PATH:/usr/sbin:/sbin      # su omits these directories, and dpkg needs them
 
-LOCK_PATIENCE=600       # seconds that another package manager may take
-ASK_AGAIN_AFTER=3       # seconds
+LOCK_TIMEOUT=600        # seconds to wait for another package manager
+RETRY_INTERVAL=3        # seconds
 
 say() {
     printf '%s: %s\n' "$program" "$*" >&2
@@ -37,20 +36,20 @@ become_root() {
         exit 4
     }
     say "only root can create machines and install packages: continuing with sudo"
-    kept=
+    preserved=
     for name in $SETTINGS; do
-        printenv "$name" >/dev/null && kept=${kept:+$kept,}$name
+        printenv "$name" >/dev/null && preserved=${preserved:+$preserved,}$name
     done
-    exec sudo ${kept:+--preserve-env="$kept"} -- "$(readlink -f "$0")" "$@"
+    exec sudo ${preserved:+--preserve-env="$preserved"} -- "$(readlink -f "$0")" "$@"
 }
 
-# They could not remove them.
-leave_no_files_of_root() {
+# The owner of the checkout could not remove root's __pycache__ directories.
+avoid_root_owned_pyc() {
     [ "$(stat -c %u "$1")" -eq "$(id -u)" ] || export PYTHONDONTWRITEBYTECODE=1
 }
 
-# What runs this program wherever there are containers: on the host, in the checkout.
-in_a_container() {
+# Prints the command that runs this program in a container. Run it in the checkout on the host.
+container_command() {
     if command -v podman >/dev/null && ! command -v docker >/dev/null; then
         engine='sudo podman'
     fi
@@ -59,12 +58,12 @@ in_a_container() {
 
 must_be_debian() {
     [ -e "$DEBIAN" ] || {
-        say "this needs Debian or Ubuntu; everywhere else: $(in_a_container)"
+        say "this needs Debian or Ubuntu; on other systems, run: $(container_command)"
         exit 1
     }
 }
 
-# Needs $nodes_need. $why is what stands against it.
+# Needs the packages in $nodes_need. On failure, $why contains the reason.
 nodes_can_run() {
     why=$(/usr/bin/python3 "$lab/lab" check)
 }
@@ -87,94 +86,95 @@ fetch() {
     [ -z "$missing" ] || fetch_missing $missing
 }
 
-# Installs what fetch found missing; everything of ours is gone at the end, whatever the end is.
+# Installs the packages. Temporary files are removed in every case, also after a signal.
 fetch_missing() {
     [ "$(id -u)" -eq 0 ] || {
         say "packages are missing; install them with: apt-get install --no-install-recommends $*"
         exit 1
     }
-    said=$(mktemp) || exit 1
-    trap end_of_fetching EXIT
+    apt_log=$(mktemp) || exit 1
+    trap clean_up_after_fetch EXIT
     trap 'exit 129' HUP
     trap 'exit 130' INT
     trap 'exit 143' TERM
     forbid_starting
     say "fetching $*"
-    # The lists may be old, or not there yet: then they are fetched, and it is tried once more.
+    # The package lists may be old or missing. In that case, update them and try once more.
     if ! apt_get install "$@"; then
-        say "fetching the lists of packages"
-        # It succeeds although an archive cannot be reached; what it said is looked at later.
+        say "updating the package lists"
+        # The update succeeds even if an archive is unreachable, so keep its output for later.
         apt_get update || fetching_failed
-        cp "$said" "$said.lists"
+        cp "$apt_log" "$apt_log.lists"
         say "fetching $*"
         apt_get install "$@" || fetching_failed
     fi
-    end_of_fetching
+    clean_up_after_fetch
     trap - EXIT HUP INT TERM
 }
 
-# apt_get COMMAND...: with the host's own configuration, as soon as nobody else uses it. What it
-# says is kept in the file $said. needrestart, where it is installed, restarts nothing meanwhile.
+# apt_get COMMAND...: runs apt-get with the host's configuration, as soon as the lock is free. The
+# output goes to the file $apt_log. If needrestart is installed, it restarts no service.
 apt_get() {
     waited=0
     while :; do
         if LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
                 apt-get --quiet --yes --no-install-recommends \
                 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold \
-                -o Dpkg::Use-Pty=0 "$@" </dev/null >"$said" 2>&1; then
+                -o Dpkg::Use-Pty=0 "$@" </dev/null >"$apt_log" 2>&1; then
             return 0
         fi
-        somebody_else_has_the_lock || return 1
-        [ "$waited" -lt "$LOCK_PATIENCE" ] || return 1
-        holder=$(sed -n 's/.*held by process \([0-9]* ([^)]*)\).*/ (process \1)/p' "$said")
+        apt_is_locked || return 1
+        [ "$waited" -lt "$LOCK_TIMEOUT" ] || return 1
+        holder=$(sed -n 's/.*held by process \([0-9]* ([^)]*)\).*/ (process \1)/p' "$apt_log")
         [ $((waited % 15)) -ne 0 ] ||
-            say "another package manager is at work$(echo "$holder" | head -n 1); waiting for it," \
-                "$waited s so far"
-        sleep "$ASK_AGAIN_AFTER"
-        waited=$((waited + ASK_AGAIN_AFTER))
+            say "another package manager is running$(echo "$holder" | head -n 1); waiting for it" \
+                "($waited s so far)"
+        sleep "$RETRY_INTERVAL"
+        waited=$((waited + RETRY_INTERVAL))
     done
 }
 
-somebody_else_has_the_lock() {
-    grep -q 'Could not get lock\|Unable to acquire the dpkg frontend lock' "$said"
+apt_is_locked() {
+    grep -q 'Could not get lock\|Unable to acquire the dpkg frontend lock' "$apt_log"
 }
 
-# What apt says of an archive that it does not reach, as words between bars.
+# A regular expression for apt's messages about an unreachable archive.
 UNREACHABLE='Could not resolve|Temporary failure|Could not connect|Connection failed|timed out'
 UNREACHABLE="$UNREACHABLE|Network is unreachable|Cannot initiate the connection"
 
-# Ends with the sentence that fits what apt said last.
+# Explains the last error of apt in one sentence, and exits with 1.
 fetching_failed() {
-    touch "$said.lists"
-    if somebody_else_has_the_lock; then
-        say "another package manager is at work for more than $LOCK_PATIENCE s: try again when it" \
-            "has ended"
-    elif grep -q 'dpkg was interrupted' "$said"; then
+    touch "$apt_log.lists"
+    if apt_is_locked; then
+        say "another package manager is still running after $LOCK_TIMEOUT s: try again when it" \
+            "has finished"
+    elif grep -q 'dpkg was interrupted' "$apt_log"; then
         say "an earlier installation was interrupted: run dpkg --configure -a first"
-    elif grep -q "don't have enough free space\|No space left" "$said"; then
-        say "the disk is too full to install packages: make room on /var"
-    elif grep -qE "$UNREACHABLE" "$said" "$said.lists"; then
+    elif grep -q "don't have enough free space\|No space left" "$apt_log"; then
+        say "the disk is too full to install packages: free some space on /var"
+    elif grep -qE "$UNREACHABLE" "$apt_log" "$apt_log.lists"; then
         say "the package archive cannot be reached: connect this machine to its network, or correct" \
-            "the sources and the proxy in /etc/apt ($(unreached))"
-    elif grep -q 'Unable to locate package\|has no installation candidate' "$said"; then
-        say "apt does not know a package that is needed: this wants Debian 12 or later with its" \
-            "main archive in /etc/apt ($(last_error))"
+            "the sources and the proxy in /etc/apt ($(network_error))"
+    elif grep -q 'Unable to locate package\|has no installation candidate' "$apt_log"; then
+        say "apt cannot find a required package: use Debian 12 or later, with its main archive" \
+            "in /etc/apt ($(last_error))"
     else
         say "packages could not be installed: $(last_error)"
     fi
     exit 1
 }
 
-unreached() {
-    grep -hE "$UNREACHABLE" "$said" "$said.lists" | head -n 1 | sed 's/^[EW]: //; s/^ *//' | cut -c 1-150
+network_error() {
+    grep -hE "$UNREACHABLE" "$apt_log" "$apt_log.lists" | head -n 1 |
+        sed 's/^[EW]: //; s/^ *//' | cut -c 1-150
 }
 
 last_error() {
-    sed -n 's/^E: //p' "$said" | head -n 1
+    sed -n 's/^E: //p' "$apt_log" | head -n 1
 }
 
-# While we install, no package may start its services (policy-rc.d of invoke-rc.d(8)). A policy of
-# the host's own is left alone. Ours is void as soon as we are gone, even if we were killed.
+# No package may start its services during the installation (policy-rc.d, see invoke-rc.d(8)). An
+# existing policy of the host stays. Ours has no effect after this process ends, even by SIGKILL.
 POLICY=/usr/sbin/policy-rc.d
 
 forbid_starting() {
@@ -183,7 +183,7 @@ forbid_starting() {
     fi
     {
         echo '#!/bin/sh'
-        echo "# Made by mailha's fresh-machine.sh while it installs packages, and void after that."
+        echo "# Made by mailha's fresh-machine.sh while it installs packages; no effect afterwards."
         echo "[ -d /proc/$$ ] || exit 0"
         echo 'exit 101'
     } >"$POLICY.$$"
@@ -192,8 +192,8 @@ forbid_starting() {
     our_policy=yes
 }
 
-end_of_fetching() {
-    rm -f "$said" "$said.lists" "$POLICY.$$"
+clean_up_after_fetch() {
+    rm -f "$apt_log" "$apt_log.lists" "$POLICY.$$"
     [ -z "${our_policy:-}" ] || rm -f "$POLICY"
     our_policy=
 }

@@ -4,7 +4,7 @@
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 %{!?__python3: %global __python3 /usr/bin/python3}
 %global ocf %{_prefix}/lib/ocf
-# The agents' first line is what they are to run with; nothing may rewrite it.
+# The agents need the exact options in their shebang lines, so rpmbuild must not rewrite them.
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
@@ -29,13 +29,14 @@ Recommends:     python3-pexpect
 
 %description
 Resource agents and fence agents that keep a mail server available on two or
-more nodes: when one dies, another takes over, and no mail that was
-acknowledged is lost or damaged. They are made for Dovecot, Cyrus, Kopano and
-BlueMind. "mailha setup", which needs python3-lxml, moves a whole site with
-these or any other mail server into a cluster.
+more nodes. If one node fails, another takes over, and no acknowledged mail is
+lost or damaged. The agents support Dovecot, Cyrus, Kopano and BlueMind.
+"mailha setup" moves a whole site with these or any other mail server into a
+cluster. It needs python3-lxml.
 
-Nothing starts without fencing that works, over a disk that is not mounted, on
-storage that ruins mail, or with software that is older than the data.
+The mail server does not start if fencing does not work, the disk is not
+mounted, the storage is unsafe for mail, or the software is older than the
+data.
 
 %package cockpit
 Summary:        Cockpit page for mailha clusters
@@ -44,12 +45,12 @@ Requires:       cockpit-bridge
 Suggests:       cockpit
 
 %description cockpit
-Shows in Cockpit, the web console, where the mail is, whether it flows and
-whether the other node can take over, with findings, remedies and the last
-incidents. The page changes nothing.
+This page for the Cockpit web console shows the active node, whether mail
+flows, and whether the standby can take over. It also lists findings, remedies
+and recent incidents. The page is read-only.
 
-This package does not install or enable Cockpit's web server, which admits
-every user with a system password.
+This package does not install or enable Cockpit's web server, which lets
+every user with a system password log in.
 
 %package -n pacemaker-prove
 Summary:        Find what a fault would break in a Pacemaker cluster
@@ -59,13 +60,13 @@ Requires:       pacemaker-cli
 %description -n pacemaker-prove
 Simulates every single and double fault of a Pacemaker cluster before its
 configuration is loaded: nodes, power, network, fence devices, resources. It
-says whether data are ever active on two nodes, what does not come back by
-itself, and which change of the configuration helps.
+reports whether data can become active on two nodes, which resources do not
+recover automatically, and which configuration change helps.
 
-It works for any cluster, from a CIB, a file for crmsh or a script of pcs
-commands, and needs neither a running cluster nor resource agents.
+It reads the configuration of any cluster from a CIB, a crmsh file or a pcs
+script. It needs neither a running cluster nor resource agents.
 
-pacemaker-why says what happened in a cluster, what caused it, and what is
+pacemaker-why reports what happened in a cluster, what caused it, and what is
 left to do.
 
 %prep
@@ -74,7 +75,7 @@ left to do.
 %build
 
 %install
-# Fedora 42 has no sbin of its own any more, and only the macros know what a distribution thinks.
+# Use the distribution's macros: Fedora 42, for example, has no separate sbin.
 make install DESTDIR=%{buildroot} PREFIX=%{_prefix} SBINDIR=%{_sbindir} MANDIR=%{_mandir} \
     UNITDIR=%{_unitdir} DOCDIR=%{_docdir}/%{name} PYTHON=%{__python3}
 
@@ -83,7 +84,7 @@ make install-cockpit DESTDIR=%{buildroot} PREFIX=%{_prefix}
 make install-prove DESTDIR=%{buildroot} PREFIX=%{_prefix} MANDIR=%{_mandir} PYTHON=%{__python3}
 
 %preun
-# 0: a removal; 1: an upgrade, which touches nothing.
+# $1 is 0 for a removal, and 1 for an upgrade. An upgrade needs no action.
 if [ "$1" = 0 ]; then
     %{_sbindir}/mailha removal
 fi

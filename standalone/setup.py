@@ -13,11 +13,11 @@ sys.path.insert(0, "../lib")
 
 import mailha  # noqa: E402
 
-BUILT = "build/files"
+BUILD_DIRECTORY = "build/files"
 
-shutil.rmtree(BUILT, ignore_errors=True)
+shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)
 subprocess.run(["make", "-s", "-C", "..", "install-prove", "PREFIX=",
-                f"DESTDIR={os.path.abspath(BUILT)}"], check=True)
+                f"DESTDIR={os.path.abspath(BUILD_DIRECTORY)}"], check=True)
 
 setup(
     name="pacemaker-prove",
@@ -26,5 +26,6 @@ setup(
     license="GPL-2.0-or-later",
     python_requires=">=3.9",
     packages=[],
-    data_files=[(os.path.relpath(folder, BUILT), [os.path.join(folder, name) for name in names])
-                for folder, _, names in os.walk(BUILT) if names])
+    data_files=[(os.path.relpath(folder, BUILD_DIRECTORY),
+                 [os.path.join(folder, name) for name in names])
+                for folder, _, names in os.walk(BUILD_DIRECTORY) if names])

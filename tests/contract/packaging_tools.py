@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A machine with what packages are made and judged with, and without the suite.
+"""A machine with the tools that build and check packages, and without mailha.
 
-The Debian package is the one that the nodes of the lab get, made with tools of its own.
+The Debian package is not built here. The tests use the package that the lab builds for its nodes.
 """
 
 from __future__ import annotations
@@ -20,6 +20,6 @@ RPMLINT = layer.Recipe("rpmlint", ("rpmlint", "rpm", "cpio", "make"))
 
 
 def machine_with_tools(recipe: layer.Recipe = TOOLS) -> BareSandbox:
-    """Return a machine, yet to be entered, with the tools of Debian's and of RPM's packagers."""
+    """Return a sandbox, not started yet, with the packaging tools for Debian and RPM."""
     tools = layer.ensure(SUITE, recipe, lambda line: print(line, file=sys.stderr))
     return BareSandbox(image.ensure(SUITE), layers=[tools])

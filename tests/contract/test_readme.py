@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The README and docs/: what people copy out of them works, and each link leads somewhere."""
+"""The commands in the README and in docs/ work, and no link is broken."""
 
 from __future__ import annotations
 
@@ -42,45 +42,46 @@ def installed(node: BareSandbox) -> BareSandbox:
     """The machine after the commands of the README's chapter "Install"."""
     block = re.search(r"```sh\n(.*?)```", README, re.DOTALL)
     assert block is not None
-    done = node.run(["sh", "-e", "-c", f"cd /checkout\n{block.group(1)}\nrm -r /checkout"],
-                    timeout=LIMIT, check=True)
-    assert "'mailha setup'" in done.stdout.splitlines()[-1], "the next step is not named"
+    result = node.run(["sh", "-e", "-c", f"cd /checkout\n{block.group(1)}\nrm -r /checkout"],
+                      timeout=LIMIT, check=True)
+    assert "'mailha setup'" in result.stdout.splitlines()[-1], "the next step is not named"
     return node
 
 
 @pytest.mark.parametrize("agent", sorted(path.name for path in (CHECKOUT / "agents").iterdir()))
-def test_the_cluster_finds_every_agent_after_the_installation(
+def test_pacemaker_finds_installed_resource_agent(
         installed: BareSandbox, agent: str) -> None:
-    done = installed.run(["crm_resource", "--show-metadata", f"ocf:mailha:{agent}"], timeout=LIMIT)
-    assert done.returncode == 0, done.stderr
-    assert f'<resource-agent name="{agent}"' in done.stdout
+    result = installed.run(["crm_resource", "--show-metadata", f"ocf:mailha:{agent}"],
+                           timeout=LIMIT)
+    assert result.returncode == 0, result.stderr
+    assert f'<resource-agent name="{agent}"' in result.stdout
 
 
 @pytest.mark.parametrize("agent", sorted(path.name for path in (CHECKOUT / "fence").iterdir()))
-def test_the_cluster_finds_every_fence_agent_after_the_installation(
+def test_pacemaker_finds_installed_fence_agent(
         installed: BareSandbox, agent: str) -> None:
-    done = installed.run(["stonith_admin", "--metadata", "--agent", agent], timeout=LIMIT)
-    assert done.returncode == 0, done.stderr
-    assert f'<resource-agent name="{agent}"' in done.stdout
+    result = installed.run(["stonith_admin", "--metadata", "--agent", agent], timeout=LIMIT)
+    assert result.returncode == 0, result.stderr
+    assert f'<resource-agent name="{agent}"' in result.stdout
 
 
-def test_the_library_is_compiled_after_the_installation(installed: BareSandbox) -> None:
+def test_installed_library_is_compiled(installed: BareSandbox) -> None:
     library = installed.path("/usr/lib/ocf/lib/mailha")
     sources = list(library.rglob("*.py"))
     assert len(sources) == len(list(library.rglob("*.pyc"))) > 10
 
 
-def test_the_tool_finds_the_library_after_the_installation(installed: BareSandbox) -> None:
-    done = installed.run(["mailha", "--version"], timeout=LIMIT)
-    assert (done.returncode, done.stderr) == (0, "")
+def test_installed_tool_finds_library(installed: BareSandbox) -> None:
+    result = installed.run(["mailha", "--version"], timeout=LIMIT)
+    assert (result.returncode, result.stderr) == (0, "")
 
 
 @pytest.mark.parametrize("command", ["lab/demo", "tests/run", "lab/lab", ".ci/run"])
-def test_every_command_is_there(command: str) -> None:
+def test_command_is_executable(command: str) -> None:
     assert os.access(CHECKOUT / command, os.X_OK)
 
 
-def test_there_is_one_command_for_the_demonstration_and_one_for_the_tests() -> None:
+def test_readme_has_one_command_each_for_demo_and_tests() -> None:
     lines = [line.strip() for line in README.splitlines()
              if re.match("    (sudo |lab/|tests/)", line)]
     assert lines == ["lab/demo", "tests/run"]
@@ -98,14 +99,14 @@ def anchors(page: Path) -> Set[str]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: str(path.relative_to(CHECKOUT)))
-def test_every_link_leads_somewhere(page: Path) -> None:
+def test_no_link_is_broken(page: Path) -> None:
     for target, anchor in re.findall(r"\]\(([^)#:]*)(?:#([^)]*))?\)", page.read_text()):
-        there = page.parent / target if target else page
-        assert there.exists(), target
-        assert not anchor or anchor in anchors(there), f"{target}#{anchor}"
+        path = page.parent / target if target else page
+        assert path.exists(), target
+        assert not anchor or anchor in anchors(path), f"{target}#{anchor}"
 
 
-def test_every_page_is_named_in_the_readme() -> None:
+def test_readme_links_to_every_page() -> None:
     assert [page.name for page in CHECKOUT.glob("docs/*.md")
             if f"(docs/{page.name})" not in README] == []
 
@@ -113,7 +114,7 @@ def test_every_page_is_named_in_the_readme() -> None:
 BY_HAND = (CHECKOUT / "docs/by-hand.md").read_text()
 
 
-def test_the_configurations_to_begin_with_are_installed(installed: BareSandbox) -> None:
+def test_example_configurations_are_installed(installed: BareSandbox) -> None:
     folders = re.findall(r"`([a-z]+-(?:shared-storage|drbd|buddies))`", BY_HAND)
     copy = re.search(r"^    (cp -r \S+ \.) && cd examples/", BY_HAND, re.MULTILINE)
     assert copy is not None and len(folders) == 6
