@@ -40,11 +40,11 @@ _INLINE = re.compile(r'^\.\\" (PLAYED|CHECKED) (\S+)\n\.(?:B (.*)|BR "(.*)" \S+)
 
 
 class Block(NamedTuple):
-    """Commands of a page. name: "" if unnamed. played: True if a test must run them."""
+    """Commands of a page. name: "" if unnamed. must_run: True if a test must run them."""
 
     name: str
     text: str
-    played: bool
+    must_run: bool
 
 
 def blocks(page: str) -> List[Block]:
@@ -75,7 +75,7 @@ def script(name: str, page: str = "", **words: str) -> str:
     return known.sub(lambda match: words[match.group()], text) if words else text
 
 
-def play(lab: Any, node: str, name: str, page: str = "", **words: str) -> str:
+def run(lab: Any, node: str, name: str, page: str = "", **words: str) -> str:
     """Run a block on a node and return its output. Each command must succeed.
 
     lab: a twonode.lab.Lab. page, words: as for script().

@@ -49,7 +49,7 @@ class Run:
         """Return True if the program reported success, and the action was performed."""
         return self.code == 0 and self.did(action)
 
-    def lied(self, action: str) -> bool:
+    def is_false_success(self, action: str) -> bool:
         """Return True if the program reported success, but the action was not performed."""
         return self.code == 0 and not self.did(action)
 
@@ -67,9 +67,9 @@ class Measured:
         return [run for run in self.runs if run.succeeded(self.contest.action)]
 
     @property
-    def lies(self) -> int:
+    def false_successes(self) -> int:
         """The number of runs that falsely reported success."""
-        return sum(run.lied(self.contest.action) for run in self.runs)
+        return sum(run.is_false_success(self.contest.action) for run in self.runs)
 
     @property
     def wall(self) -> List[float]:

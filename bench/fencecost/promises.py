@@ -91,6 +91,7 @@ def _truthful(results: Results) -> Verdict:
     """Check that no run of mailha's agents falsely reported success."""
     ours = [measured for contest, measured in results.items()
             if contest.program in (OURS, REDFISH_OURS)]
-    lies = sum(measured.lies for measured in ours)
-    return Verdict(lies == 0, f"false successes: {lies} in "
-                              f"{sum(len(measured.runs) for measured in ours)} runs (0 allowed)")
+    false_successes = sum(measured.false_successes for measured in ours)
+    return Verdict(false_successes == 0,
+                   f"false successes: {false_successes} in "
+                   f"{sum(len(measured.runs) for measured in ours)} runs (0 allowed)")

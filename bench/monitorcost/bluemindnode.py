@@ -28,7 +28,7 @@ FILESYSTEM = filesystem(DEVICE, PLACE)
 MOUNT = f"""
 ip address add {ADDRESS}/24 dev eth0
 mount {DEVICE} {PLACE}
-for each in {' '.join(layout.DATA)}; do mount --bind {PLACE}/$each /var/$each; done
+for directory in {' '.join(layout.DATA)}; do mount --bind {PLACE}/$directory /var/$directory; done
 """
 
 UNITS = "sed -n 's/^unit //p' /run/mailha/active/bluemind"

@@ -30,8 +30,8 @@ mount {SERVER.device} {SERVER.root}
 CONNECT = f"""
 import socket, time
 held = [socket.create_connection(("{SERVER.address}", {IMAP_PORT})) for _ in range({USERS})]
-for each in held:
-    each.recv(100)
+for connection in held:
+    connection.recv(100)
 time.sleep(86400)
 """
 

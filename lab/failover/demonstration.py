@@ -17,7 +17,7 @@ from failover.cluster import Cluster, NotInTime
 from failover.faults import (Fault, NotPassed, switchover, node_failure, pulled_plug,
                              resource_failure)
 from failover.guardian import Guardian
-from failover.mail import Postman, Receipt
+from failover.mail import MailSender, Receipt
 from failover.product import CannotLook, Product, places
 from failover.watchdogs import WatchdogCluster
 from twonode import evidence, image, launcher, layer, plan
@@ -69,30 +69,30 @@ class Demonstration:
         """
         self._cluster.up(self.say)
         self._cluster.guard()
-        postmen = self._cluster.product.postmen(self._cluster.connect)
+        senders = self._cluster.product.senders(self._cluster.connect)
         self.say("the cluster is up; sending "
-                 f"{sum(postman.per_second for postman in postmen):.0f} messages a second to the "
+                 f"{sum(sender.per_second for sender in senders):.0f} messages a second to the "
                  "floating address")
-        for postman in postmen:
-            postman.start()
-        problems = self._run_tests(postmen)
+        for sender in senders:
+            sender.start()
+        problems = self._run_tests(senders)
         self.say("tests finished; sending the messages that are still queued")
-        for postman in postmen:
-            waiting = postman.finish(LAST_DELIVERIES)
+        for sender in senders:
+            waiting = sender.finish(LAST_DELIVERIES)
             if waiting:
                 problems.append(f"{waiting} messages were not accepted within "
                                 f"{LAST_DELIVERIES:.0f} s after the tests; last reply: "
-                                f"{postman.refusals[-1][1]}")
-        acknowledged = {receipt.message_id for postman in postmen for receipt in postman.receipts}
+                                f"{sender.refusals[-1][1]}")
+        acknowledged = {receipt.message_id for sender in senders for receipt in sender.receipts}
         lost = len(acknowledged - self._find_messages(acknowledged))
         if problems or lost or not acknowledged:
             self._save_evidence()
         for fault in self._faults:
             print("\n" + "\n".join(timeline.render(
-                fault, [postman.receipts for postman in postmen])))
+                fault, [sender.receipts for sender in senders])))
         print()
         if self._draws and acknowledged and not (problems or lost):
-            self._draw([postman.receipts for postman in postmen], len(acknowledged))
+            self._draw([sender.receipts for sender in senders], len(acknowledged))
         if self._keep:
             print(KEPT.format(name=self._cluster.lab.name))
         for problem in problems:
@@ -112,21 +112,21 @@ class Demonstration:
         evidence.save(self._cluster.lab, directory)
         self.say(f"the logs of the nodes are in {directory}")
 
-    def _run_tests(self, postmen: Sequence[Postman]) -> List[str]:
+    def _run_tests(self, senders: Sequence[MailSender]) -> List[str]:
         """Run the tests until one fails. Return its error as a list, which is empty if all pass."""
         try:
             self._cluster.wait_until("the first message is accepted", lambda: all(
-                postman.acknowledged_since(0) for postman in postmen))
+                sender.acknowledged_since(0) for sender in senders))
             if self._pulls_plug:
-                self._add(pulled_plug(self._cluster, postmen, self.say))
+                self._add(pulled_plug(self._cluster, senders, self.say))
                 return []
             for move in self._cluster.product.moves_before:
-                self._add(switchover(self._cluster, postmen, move, self.say))
-            self._add(node_failure(self._cluster, postmen, self.say))
+                self._add(switchover(self._cluster, senders, move, self.say))
+            self._add(node_failure(self._cluster, senders, self.say))
             for move in self._cluster.product.moves_after:
-                self._add(switchover(self._cluster, postmen, move, self.say))
+                self._add(switchover(self._cluster, senders, move, self.say))
             for service in self._cluster.product.killed:
-                self._add(resource_failure(self._cluster, postmen, service, self.say))
+                self._add(resource_failure(self._cluster, senders, service, self.say))
         except (NotInTime, NotPassed, LabError, subprocess.SubprocessError) as error:
             return [str(error)]
         return []

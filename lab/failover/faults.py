@@ -11,7 +11,7 @@ from typing import Callable, List, Optional, Sequence, Set
 
 from failover import record
 from failover.cluster import PATIENCE, Cluster, NotInTime, Say
-from failover.mail import ANSWER_LIMIT, Postman
+from failover.mail import ANSWER_LIMIT, MailSender
 from failover.product import Move, Product, Reader
 from failover.record import Happening
 
@@ -34,7 +34,7 @@ class Fault:
     ended: float = 0.0      # when the service had recovered
 
 
-def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault:
+def node_failure(cluster: Cluster, senders: Sequence[MailSender], say: Say) -> Fault:
     """Cut the power of the active node, and wait until it has rejoined the cluster.
 
     The survivor must fence the node, start all resources and accept mail. No resource may move back
@@ -58,7 +58,7 @@ def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Faul
     if fencings != ["success"]:
         raise NotPassed(f"all resources run on {survivor}, but the fencing history of {victim} "
                         f"is: {', '.join(fencings) or 'empty'}")
-    watch.until("mail is accepted again", lambda: _is_accepted(postmen, served))
+    watch.until("mail is accepted again", lambda: _is_accepted(senders, served))
     fault.ended = time.time()
     if changed:
         watch.until(f"{survivor} uses the changed configuration",
@@ -70,7 +70,7 @@ def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Faul
     return fault
 
 
-def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault:
+def pulled_plug(cluster: Cluster, senders: Sequence[MailSender], say: Say) -> Fault:
     """Cut the power of the active node and of its BMC, and wait until mail is accepted again.
 
     That may take at most PLUG_LIMIT. Raises NotInTime and NotPassed.
@@ -83,8 +83,8 @@ def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault
     cluster.lab.pull_plug(victim)
     dead = time.time() + ANSWER_LIMIT
     # Do not query the cluster meanwhile, because each query takes CPU from the failover.
-    cluster.wait_until("mail is accepted again", lambda: _is_accepted(postmen, dead))
-    fault.ended = max(postman.acknowledged_since(dead)[0].when for postman in postmen)
+    cluster.wait_until("mail is accepted again", lambda: _is_accepted(senders, dead))
+    fault.ended = max(sender.acknowledged_since(dead)[0].when for sender in senders)
     _Watch(cluster, fault, survivor, say).until(f"{survivor} runs all resources",
                                                 lambda: cluster.survivor_runs(survivor))
     if fault.ended - fault.when > PLUG_LIMIT:
@@ -93,7 +93,7 @@ def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault
     return fault
 
 
-def switchover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Say) -> Fault:
+def switchover(cluster: Cluster, senders: Sequence[MailSender], move: Move, say: Say) -> Fault:
     """Move a group as an administrator does, and wait until mail is accepted again.
 
     The group must move without fencing, and stay when the constraint is cleared. An IMAP client
@@ -112,7 +112,7 @@ def switchover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Sa
                 lambda: cluster.all_run(move.node, of=move.resource))
     served = time.time()
     _hang_up(reader)
-    watch.until("mail is accepted", lambda: _is_accepted(postmen, served))
+    watch.until("mail is accepted", lambda: _is_accepted(senders, served))
     fault.ended = time.time()
     lab.execute(observer, ["crm_resource", "--clear", "--resource", move.group], timeout=60)
     watch.until(f"{move.group} stays on {move.node}", lambda: cluster.is_idle()
@@ -120,7 +120,8 @@ def switchover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Sa
     return fault
 
 
-def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str, say: Say) -> Fault:
+def resource_failure(cluster: Cluster, senders: Sequence[MailSender], service: str,
+                     say: Say) -> Fault:
     """Kill a service with SIGKILL, and wait until it works again.
 
     The service must have a new process, and mail must be accepted. If other services need it,
@@ -156,9 +157,9 @@ def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str,
             raise NotPassed(f"the cluster reports that it recovered {service}, but there is no new "
                             f"process; old PIDs: {sorted(before)}")
     served = fault.ended = time.time()
-    watch.until("mail is accepted", lambda: _is_accepted(postmen, served))
+    watch.until("mail is accepted", lambda: _is_accepted(senders, served))
     if is_alone:
-        _check_no_interruption(product, service, fault, postmen, reader)
+        _check_no_interruption(product, service, fault, senders, reader)
     else:
         _hang_up(reader)
         cluster.clean_up()
@@ -187,14 +188,14 @@ def _hang_up(reader: Optional[Reader]) -> None:
             reader.shutdown()
 
 
-def _check_no_interruption(product: Product, service: str, fault: Fault, postmen: Sequence[Postman],
-                           reader: Reader) -> None:
+def _check_no_interruption(product: Product, service: str, fault: Fault,
+                           senders: Sequence[MailSender], reader: Reader) -> None:
     """Raise NotPassed if the killed service interrupted other services or their clients."""
     stopped = [event.text for event in fault.happenings if event.kind == "stopped"]
     if stopped:
         raise NotPassed(f"no service needs {service}, but the cluster stopped resources: "
                         f"{', '.join(stopped)}")
-    refused = [why for postman in postmen for when, why in postman.refusals if when >= fault.when]
+    refused = [why for sender in senders for when, why in sender.refusals if when >= fault.when]
     if refused and service not in product.delivering:
         raise NotPassed(f"{service} delivers no mail, but a message was refused: {refused[0]}")
     try:
@@ -246,6 +247,6 @@ def _where_it_runs(cluster: Cluster, resource: str = "") -> str:
     return node
 
 
-def _is_accepted(postmen: Sequence[Postman], since: float) -> bool:
+def _is_accepted(senders: Sequence[MailSender], since: float) -> bool:
     """Return True if each sender has had a message accepted since a given time."""
-    return all(postman.acknowledged_since(since) for postman in postmen)
+    return all(sender.acknowledged_since(since) for sender in senders)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Continuous mail delivery, with a record of the acknowledged messages.
 
-A Postman creates messages at a steady rate and sends them in order by LMTP or SMTP, like an MTA. A
-message leaves the queue when the server replies 250 to its data. Otherwise it is sent again with
+A MailSender creates messages at a steady rate and sends them in order by LMTP or SMTP, like an MTA.
+A message leaves the queue when the server replies 250 to its data. Otherwise it is sent again with
 the same Message-ID, so a lost reply can cause a duplicate. An acknowledged message must never be
 missing or incomplete. Its Message-ID contains the checksum of its body.
 """
@@ -130,7 +130,7 @@ def _checksum(lines: Sequence[bytes]) -> str:
     return hashlib.sha256(b"\n".join(lines).rstrip()).hexdigest()[:32]
 
 
-class Postman(threading.Thread):
+class MailSender(threading.Thread):
     """A thread that sends messages until finish() is called.
 
     per_second: messages created per second; may be set before the start.
@@ -146,7 +146,7 @@ class Postman(threading.Thread):
         recipients: used in turn.
         protocol: opens a session with `connect`, or raises OSError.
         """
-        super().__init__(name="postman", daemon=True)
+        super().__init__(name="sender", daemon=True)
         self.receipts: List[Receipt] = []
         self.refusals: List["tuple[float, str]"] = []
         self._connect = connect

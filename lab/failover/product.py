@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import (Any, Callable, Dict, FrozenSet, List, Mapping, NamedTuple, Protocol, Sequence,
                     Set, Tuple)
 
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.mailboxes import Refused
 from twonode.lab import Lab, LabError
 from twonode.layer import Recipe
@@ -117,7 +117,7 @@ class Product(ABC):
     # -- mail ---------------------------------------------------------------------------------
 
     @abstractmethod
-    def postmen(self, connect: Connect) -> List[Postman]:
+    def senders(self, connect: Connect) -> List[MailSender]:
         """Return the senders, not started yet."""
 
     @abstractmethod

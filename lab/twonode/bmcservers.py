@@ -30,7 +30,7 @@ class Bmc:
     def __init__(self, node: str, plan: Plan, events: Events, outside: int) -> None:
         """outside: the PID of a running process of the machine on which the servers run."""
         self.node = node
-        self.muted = False
+        self.ipmi_suspended = False
         self._plan = plan
         self._events = events
         self._outside = outside
@@ -55,23 +55,23 @@ class Bmc:
                 if server not in self._servers:
                     self._start(server)
             return
-        servers, self._servers, self.muted = self._servers, {}, False
+        servers, self._servers, self.ipmi_suspended = self._servers, {}, False
         for process in servers.values():
             # Its children die with it: see enter.Door, and idracaccess.command.
             os.kill(process, signal.SIGKILL)
 
-    def set_muted(self, muted: bool) -> None:
+    def set_ipmi_suspended(self, suspended: bool) -> None:
         """Stop or continue the IPMI server. SSH keeps working.
 
         Requests to a stopped server wait in its socket and are executed later, as with a BMC that
         hangs. Raises BadPlan if the server does not run.
         """
         if IPMI not in self._servers:
-            raise BadPlan(f"{self.node}'s BMC is off, so its IPMI cannot be muted")
-        self.muted = muted
-        number = signal.SIGSTOP if muted else signal.SIGCONT
+            raise BadPlan(f"{self.node}'s BMC is off, so its IPMI cannot be suspended")
+        self.ipmi_suspended = suspended
+        number = signal.SIGSTOP if suspended else signal.SIGCONT
         # nsenter stops together with its child, and needs SIGCONT too.
-        for process in [*_children(self._servers[IPMI]), *([] if muted else
+        for process in [*_children(self._servers[IPMI]), *([] if suspended else
                                                            [self._servers[IPMI]])]:
             os.kill(process, number)
 

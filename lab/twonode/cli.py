@@ -59,8 +59,8 @@ def parser() -> argparse.ArgumentParser:
                        ("freeze", "stop all processes of a node; its watchdog keeps running"),
                        ("pause", "stop a node and its watchdog, as a paused virtual machine"),
                        ("thaw", "resume a frozen or paused node"),
-                       ("mute-ipmi", "make a node's BMC stop responding to IPMI; SSH still works"),
-                       ("unmute-ipmi", "make a node's BMC respond to IPMI again")):
+                       ("suspend-ipmi", "make a node's BMC ignore IPMI; SSH still works"),
+                       ("resume-ipmi", "make a node's BMC respond to IPMI again")):
         verb(name, text, node=True)
     for name, text in (("cut", "cut a node's cables to the cluster, or one cable"),
                        ("heal", "reconnect a node's cables to the cluster, or one cable")):
@@ -109,9 +109,9 @@ def _status(lab: Lab, options: argparse.Namespace) -> None:
 
 def _bmc_state(facts: Dict[str, Any]) -> str:
     """Describe the state of a node's BMC."""
-    if not facts["controller"]:
+    if not facts["bmc_present"]:
         return "off"
-    return "on, IPMI muted" if facts["muted"] else "on"
+    return "on, IPMI suspended" if facts["ipmi_suspended"] else "on"
 
 
 def _exec(lab: Lab, options: argparse.Namespace) -> None:
@@ -158,8 +158,8 @@ VERBS: Dict[str, Verb] = {
     "shutdown": lambda lab, options: lab.shutdown(options.node),
     "pull-plug": lambda lab, options: lab.pull_plug(options.node),
     "plug-in": lambda lab, options: lab.plug_in(options.node),
-    "mute-ipmi": lambda lab, options: lab.mute_ipmi(options.node),
-    "unmute-ipmi": lambda lab, options: lab.unmute_ipmi(options.node),
+    "suspend-ipmi": lambda lab, options: lab.suspend_ipmi(options.node),
+    "resume-ipmi": lambda lab, options: lab.resume_ipmi(options.node),
     "freeze": lambda lab, options: lab.freeze(options.node),
     "pause": lambda lab, options: lab.pause(options.node),
     "thaw": lambda lab, options: lab.thaw(options.node),

@@ -159,7 +159,7 @@ class Lab:
     def status(self) -> Dict[str, Any]:
         """Return the state of the lab.
 
-        The form is {"name", "suite", "nodes": {name: {"power", "controller", "cut", "address",
+        The form is {"name", "suite", "nodes": {name: {"power", "bmc_present", "cut", "address",
         "bmc"}}}. "power" is off, firmware, on or dying. "witness" has the power state of the
         witness, if there is one.
         """
@@ -218,7 +218,7 @@ class Lab:
         Raises LabError and the errors of package.ensure().
         """
         deb = package.ensure(self.plan.suite)
-        arrived = f"{package.ARRIVED}/{deb.name}"
+        arrived = f"{package.ARCHIVES}/{deb.name}"
         for node, facts in self.status()["nodes"].items():
             if facts["power"] == "on":
                 self.copy_in(node, arrived, deb.read_bytes())
@@ -293,22 +293,22 @@ class Lab:
 
     def bmc_off(self, node: str) -> None:
         """Power off the node's BMC. Its address no longer responds."""
-        self._request(do="controller", node=node, present=False)
+        self._request(do="bmc_power", node=node, present=False)
 
     def bmc_on(self, node: str) -> None:
         """Power on the node's BMC. The power of the node does not change."""
-        self._request(do="controller", node=node, present=True)
+        self._request(do="bmc_power", node=node, present=True)
 
-    def mute_ipmi(self, node: str) -> None:
+    def suspend_ipmi(self, node: str) -> None:
         """Make the node's BMC stop responding to IPMI. SSH still works; `bmc_off` stops both.
 
-        The BMC executes the queued commands after `unmute_ipmi`, like a BMC that hung.
+        The BMC executes the queued commands after `resume_ipmi`, like a BMC that hung.
         """
-        self._request(do="mute", node=node, muted=True)
+        self._request(do="suspend_ipmi", node=node, suspended=True)
 
-    def unmute_ipmi(self, node: str) -> None:
-        """Undo `mute_ipmi`."""
-        self._request(do="mute", node=node, muted=False)
+    def resume_ipmi(self, node: str) -> None:
+        """Undo `suspend_ipmi`."""
+        self._request(do="suspend_ipmi", node=node, suspended=False)
 
     def pull_plug(self, node: str) -> None:
         """Cut the power of the node and of its BMC."""
@@ -356,8 +356,8 @@ class Lab:
         places.plan.write_text(plan.to_json())
         for disk, size in plan.disks.items():
             loop.create_image(places.disk_image(disk), size)
-        package.lay(Path(plan.image), [Path(path) for path in plan.layers[1:]], places.suite,
-                    progress)
+        package.install_as_layer(Path(plan.image), [Path(path) for path in plan.layers[1:]],
+                                 places.suite, progress)
         progress("preparing disks")
         with BareSandbox(Path(plan.image)) as sandbox:
             secrets = self._secrets = idracaccess.make_secrets(sandbox, plan)

@@ -42,7 +42,7 @@ TOOLS = layer.Recipe("package", ("debhelper", "dh-python", "dpkg-dev", "make"))
 LIBRARY = "usr/lib/ocf/lib/mailha"
 """The directory of the installed library, without the leading slash."""
 
-ARRIVED = "/var/cache/apt/archives"
+ARCHIVES = "/var/cache/apt/archives"
 """The directory on a node for a package to be installed, as if apt had downloaded it."""
 
 # -d skips the dependency on a compiler, which is not needed and would double the size of the layer.
@@ -59,7 +59,7 @@ _LEFTOVERS = ("etc/hosts", "var/cache", "var/log", "var/lib/dpkg/lock",
 LIMIT = 600.0
 """Timeout in seconds for building or installing. An idle machine needs ten and three seconds."""
 
-UNWANTED_AFTER = 6 * 3600.0
+UNUSED_AFTER = 6 * 3600.0
 """Seconds after which an unused package is removed. Each package takes 7 MiB, and every change of
 the checkout creates a new one."""
 
@@ -101,7 +101,7 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
     cached = image.CACHE / f"package-{commit or digest()}-{tools.name}"
     with _cache_lock():
         if not cached.is_dir():
-            _remove_unwanted()
+            _remove_unused()
             progress("building the package")
             _build(sources_of(commit) if commit else sources(), image.ensure(suite), tools, cached)
         os.utime(cached)
@@ -109,8 +109,8 @@ def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, c
         return deb
 
 
-def lay(base: Path, layers: Sequence[Path], target: Path,
-        progress: Callable[[str], None] = lambda line: None) -> None:
+def install_as_layer(base: Path, layers: Sequence[Path], target: Path,
+                     progress: Callable[[str], None] = lambda line: None) -> None:
     """Make `target` the layer that dpkg writes when it installs the package over an image.
 
     base: the result of image.ensure.
@@ -168,10 +168,10 @@ def _cache_lock() -> Iterator[None]:
         yield
 
 
-def _remove_unwanted() -> None:
+def _remove_unused() -> None:
     """Remove unused packages, and the temporary directories of killed builds."""
     for old in image.CACHE.glob("package-*"):
-        if time.time() - old.stat().st_mtime > UNWANTED_AFTER:
+        if time.time() - old.stat().st_mtime > UNUSED_AFTER:
             shutil.rmtree(old)
     for leftover in [*image.CACHE.glob(".package-*-"), *DATA.glob(".package-*")]:
         shutil.rmtree(leftover)
@@ -200,10 +200,10 @@ def _install(deb: Path, base: Path, layers: Sequence[Path], cached: Path) -> Non
     """Install the package in a new sandbox, and cache the files that dpkg has written."""
     with _scratch() as directory:
         disk = directory / "disk"
-        (disk / ARRIVED.lstrip("/")).mkdir(parents=True)
-        shutil.copy(deb, disk / ARRIVED.lstrip("/"))
+        (disk / ARCHIVES.lstrip("/")).mkdir(parents=True)
+        shutil.copy(deb, disk / ARCHIVES.lstrip("/"))
         with BareSandbox(base, layers=layers, disk=disk) as sandbox:
-            result = sandbox.run([*INSTALL, f"{ARRIVED}/{deb.name}"], timeout=LIMIT)
+            result = sandbox.run([*INSTALL, f"{ARCHIVES}/{deb.name}"], timeout=LIMIT)
         if result.returncode != 0:
             raise PackageFailed(f"installing the package failed: {_last_lines(result)}")
         for name in _LEFTOVERS:

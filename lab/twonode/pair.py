@@ -131,7 +131,7 @@ class Pair:
         """Cut the cable. Packets are dropped without an error."""
         self._set("down")
 
-    def mend(self) -> None:
+    def reconnect(self) -> None:
         """Undo cut()."""
         self._set("up")
 

@@ -22,7 +22,7 @@ systems   names of the systems (["1"]); only the first has a power state
 allowed   the accepted reset types; info: true lists them in @Redfish.ActionInfo
 delay     seconds before each reply
 off_takes seconds from the command until the power is off
-deaf_on   seconds after a power-off in which an "on" is acknowledged and ignored
+ignore_on seconds after a power-off in which an "on" is acknowledged and ignored
 obeys     false: reports success for a command, and does nothing
 conflict  409 or 400: the status if the node already has the requested power state
 slash     true: redirects to the same address with a slash at its end
@@ -54,7 +54,7 @@ ORDERS = {"On": True, "ForceOn": True, "ForceOff": False}
 MANNERS: dict[str, Any] = {
     "user": "admin", "password": "password", "basic": "enabled", "sessions": 8, "systems": ["1"],
     "allowed": ["On", "ForceOff", "GracefulShutdown", "ForceRestart"], "info": False, "delay": 0.0,
-    "off_takes": 0.0, "deaf_on": 0.0, "obeys": True, "conflict": 0, "slash": False, "closes": "",
+    "off_takes": 0.0, "ignore_on": 0.0, "obeys": True, "conflict": 0, "slash": False, "closes": "",
     "vices": {}}
 
 
@@ -127,7 +127,7 @@ class Service(ThreadingHTTPServer):
         """Switch the power as this service does."""
         self.orders.append("on" if on else "off")
         if not self.manners["obeys"] \
-                or on and time.monotonic() < self._off_since + self.manners["deaf_on"]:
+                or on and time.monotonic() < self._off_since + self.manners["ignore_on"]:
             return
         if self._chassis:
             subprocess.run([*self._chassis, "set", "power", str(int(on))], check=True,

@@ -18,5 +18,5 @@ class Sandbox(BareSandbox):
 
     def _lower(self, machine: Path) -> Sequence[Path]:
         """Return the layers, with the installed package on top of them."""
-        package.lay(self._image, self._layers, machine / "suite")
+        package.install_as_layer(self._image, self._layers, machine / "suite")
         return [machine / "suite", *self._layers]

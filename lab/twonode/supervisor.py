@@ -79,8 +79,8 @@ class Supervisor:
         """Return the state of the lab."""
         witness = {"witness": self.nodes[self.plan.witness].state} if self.plan.witness else {}
         return {"name": self.plan.name, "suite": self.plan.suite, **witness, "nodes": {
-            name: {"power": node.state, "controller": self.bmcs[name].present,
-                   "muted": self.bmcs[name].muted, "cut": sorted(node.cut),
+            name: {"power": node.state, "bmc_present": self.bmcs[name].present,
+                   "ipmi_suspended": self.bmcs[name].ipmi_suspended, "cut": sorted(node.cut),
                    "address": self.plan.address(name), "bmc": self.plan.bmc_address(name)}
             for name, node in self.nodes.items() if name in self.plan.nodes}}
 
@@ -145,14 +145,14 @@ class Supervisor:
             self._node(request).thaw()
         return {}
 
-    def do_controller(self, request: Request) -> Answer:
+    def do_bmc_power(self, request: Request) -> Answer:
         """Power a node's BMC off or on."""
         self.bmcs[self._node(request).name].set_power(request["present"])
         return {}
 
-    def do_mute(self, request: Request) -> Answer:
-        """Mute or unmute the IPMI of a node's BMC."""
-        self.bmcs[self._node(request).name].set_muted(request["muted"])
+    def do_suspend_ipmi(self, request: Request) -> Answer:
+        """Suspend or resume the IPMI of a node's BMC."""
+        self.bmcs[self._node(request).name].set_ipmi_suspended(request["suspended"])
         return {}
 
     def do_enter(self, request: Request) -> Answer:

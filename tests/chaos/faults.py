@@ -261,7 +261,7 @@ FAULTS: Dict[str, Fault] = {
     "cut-management": Fault("cannot reach the BMCs",
                             harm.cut("management"), harm.heal("management"), 40, HARDLY),
     "mute-bmc": Fault("has a BMC that does not answer",
-                      Lab.mute_ipmi, Lab.unmute_ipmi, 40, HARDLY),
+                      Lab.suspend_ipmi, Lab.resume_ipmi, 40, HARDLY),
     "bmc-ignores": Fault("has a BMC that acknowledges commands and ignores them",
                          harm.ignore_orders, harm.obey, 40, HARDLY),
     "no-fencing": Fault("runs a command that disables fencing",

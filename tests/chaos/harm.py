@@ -272,7 +272,7 @@ def group_of(lab: Lab, node: str) -> Path:
 def upgrade_halfway(lab: Lab, node: str) -> None:
     """Start an upgrade of mailha, and kill it halfway."""
     deb = package.ensure(lab.plan.suite)
-    lab.copy_in(node, f"{package.ARRIVED}/{deb.name}", deb.read_bytes())
+    lab.copy_in(node, f"{package.ARCHIVES}/{deb.name}", deb.read_bytes())
     lab.execute(node, ["/bin/sh", "-c", UNTIL_HALF], timeout=120, check=False)
 
 

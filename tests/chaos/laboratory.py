@@ -15,7 +15,7 @@ from chaos.judge import Spell
 from failover import products, record
 from failover.cluster import Cluster, NotInTime
 from failover.faults import NotPassed, switchover
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.product import CannotLook, Move, places
 from twonode.lab import LabError
 
@@ -109,19 +109,19 @@ class Laboratory:
         server.over = server.over or OVER.get(product, ())
         self.cluster = Cluster(server, name)
         self.lab = self.cluster.lab
-        self.postmen: List[Postman] = []
+        self.senders: List[MailSender] = []
         self._witnesses: List[Witness] = []
         self._lost: Set[str] = set()
 
     def up(self, say: Callable[[str], None]) -> None:
         """Create the lab, and start the senders."""
         self.cluster.up(say)
-        self.postmen = self.cluster.product.postmen(self.cluster.connect)
+        self.senders = self.cluster.product.senders(self.cluster.connect)
         self._witnesses = [Witness(self.cluster, node) for node in NODES]
         threading.Thread(target=self._wake, name="waker", daemon=True).start()
-        for postman in self.postmen:
-            postman.per_second = MESSAGES_PER_SECOND
-        for thread in (*self.postmen, *self._witnesses):
+        for sender in self.senders:
+            sender.per_second = MESSAGES_PER_SECOND
+        for thread in (*self.senders, *self._witnesses):
             thread.start()
 
     def _wake(self) -> None:
@@ -134,8 +134,8 @@ class Laboratory:
         """Stop the senders, and remove the lab."""
         for witness in self._witnesses:
             witness.dismissed = True
-        for postman in self.postmen:
-            postman.finish(0)
+        for sender in self.senders:
+            sender.finish(0)
         self.lab.down()
 
     # -- state --------------------------------------------------------------------------------
@@ -148,7 +148,7 @@ class Laboratory:
 
     def mail_flows(self) -> bool:
         """Return True if each address has accepted a message in the last seconds."""
-        return all(postman.acknowledged_since(time.time() - SILENCE) for postman in self.postmen)
+        return all(sender.acknowledged_since(time.time() - SILENCE) for sender in self.senders)
 
     def wait_until_well(self, within: float) -> str:
         """Return "" once the cluster has been healthy for CALM, or the problem at the timeout."""
@@ -193,8 +193,8 @@ class Laboratory:
 
         Raises CannotLook.
         """
-        wanted = {receipt.message_id for postman in self.postmen
-                  for receipt in list(postman.receipts)}
+        wanted = {receipt.message_id for sender in self.senders
+                  for receipt in list(sender.receipts)}
         state = self.cluster.state()
         if state is None:
             raise CannotLook("no node answers")
@@ -211,7 +211,7 @@ class Laboratory:
         for what, action in (("a cleanup", self._clean_up), ("a reset of both nodes", self._reset)):
             for node in NODES:
                 self.lab.bmc_on(node)
-                self.lab.unmute_ipmi(node)
+                self.lab.resume_ipmi(node)
                 self.lab.heal(node)
                 self.lab.heal(node, "management")
                 self.lab.poweron(node)
@@ -246,4 +246,4 @@ class Laboratory:
             last = members[1].split()[-1]
             state = self.cluster.state()
             if state is None or state.only_place(last) != home:
-                switchover(self.cluster, self.postmen, Move(group, last, home), lambda line: None)
+                switchover(self.cluster, self.senders, Move(group, last, home), lambda line: None)

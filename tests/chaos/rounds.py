@@ -64,7 +64,7 @@ class Round:
                     may_fence=any(kind.fenced for kind in kinds))
         self.took = time.time() - self._began
         self.silence = seen.silence = max(
-            _silence(postman.receipts, self._began, time.time()) for postman in laboratory.postmen)
+            _silence(sender.receipts, self._began, time.time()) for sender in laboratory.senders)
         if seen.trouble:
             self.keep(laboratory, logs)
             remedy = laboratory.repair()

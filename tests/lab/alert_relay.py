@@ -18,7 +18,6 @@ class AlertRelay(ForeignServer):
     def __init__(self, lab):
         super().__init__(lab, PORT)
         self.address = f"{foreign_server.ADDRESS}:{PORT}"
-        self.messages = self.letters
 
     def __enter__(self):
         return self

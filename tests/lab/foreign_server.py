@@ -14,10 +14,10 @@ ADDRESS = LAN.address(OUTSIDE_NUMBER)
 
 
 class ForeignServer:
-    """An SMTP server on the lab's outside machine. letters: the received messages."""
+    """An SMTP server on the lab's outside machine. messages: the received messages."""
 
     def __init__(self, lab, port=25):
-        self.letters = []
+        self.messages = []
         with lab.network():
             self._socket = socket.create_server((ADDRESS, port))
         threading.Thread(target=self._accept, daemon=True).start()
@@ -28,7 +28,7 @@ class ForeignServer:
 
     def subjects(self):
         """Return the subject of each message."""
-        return [message["Subject"] for message in self.letters]
+        return [message["Subject"] for message in self.messages]
 
     def _accept(self):
         with contextlib.suppress(OSError):
@@ -44,7 +44,8 @@ class ForeignServer:
                 if verb == b"DATA":
                     file.write(b"354 go on\r\n")
                     text = b"".join(iter(file.readline, b".\r\n"))
-                    self.letters.append(email.message_from_bytes(text, policy=email.policy.default))
+                    self.messages.append(
+                        email.message_from_bytes(text, policy=email.policy.default))
                 file.write(b"221 bye\r\n" if verb == b"QUIT" else b"250 ok\r\n")
                 if verb == b"QUIT":
                     return

@@ -82,19 +82,19 @@ def disable_throttling(lab):
 class Traffic:
     """Messages that arrive during one test.
 
-    postman: sends them. read: returns the Message-IDs of all messages that users can read in full.
+    sender: sends them. read: returns the Message-IDs of all messages that users can read in full.
     """
 
-    def __init__(self, monkeypatch, postman, read):
+    def __init__(self, monkeypatch, sender, read):
         monkeypatch.setattr(mail, "ANSWER_LIMIT", REPLY_TIMEOUT)
-        self._postman, self._read = postman, read
-        postman.per_second = 0.5
-        postman.start()
+        self._sender, self._read = sender, read
+        sender.per_second = 0.5
+        sender.start()
 
     def flows(self, when):
         """Wait until some more messages are acknowledged."""
-        before = len(self._postman.receipts)
-        wait_for(f"mail {when}", lambda: len(self._postman.receipts) >= before + MIN_MESSAGES,
+        before = len(self._sender.receipts)
+        wait_for(f"mail {when}", lambda: len(self._sender.receipts) >= before + MIN_MESSAGES,
                  timeout=LONG_TIMEOUT)
 
     def cut_power(self, lab, node):
@@ -107,12 +107,12 @@ class Traffic:
     def pause_since(self, fault):
         """Wait until mail flows; return the seconds from a fault to the first message after it."""
         self.flows("after the fault")
-        return self._postman.acknowledged_since(fault + 1)[0].when - fault
+        return self._sender.acknowledged_since(fault + 1)[0].when - fault
 
     def require_all(self):
         """Stop sending, and assert that each acknowledged message can be read."""
-        self._postman.finish(0)
-        wanted = {receipt.message_id for receipt in self._postman.receipts}
+        self._sender.finish(0)
+        wanted = {receipt.message_id for receipt in self._sender.receipts}
 
         def are_stored():
             try:

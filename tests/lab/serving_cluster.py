@@ -18,7 +18,7 @@ import runbooks
 from cluster_view import ClusterView
 from failover import configuration
 from failover.cluster import Cluster
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.products import kopano
 from failover.products.kopano import DATABASE, KOPANO, Kopano
 from twonode.lab import LabError
@@ -59,7 +59,7 @@ class ServingCluster(ClusterView):
         super().__init__(cluster)
         self.spoilt = True
         self._original: Dict[str, str] = {}
-        self._postman: Optional[Postman] = None
+        self._sender: Optional[MailSender] = None
         self._forgotten = 0.0
 
     # -- from test to test --------------------------------------------------------------------
@@ -75,11 +75,11 @@ class ServingCluster(ClusterView):
         self.spoilt = True
         self.began = time.time()
         self._forgotten = 0.0
-        [postman] = self.cluster.product.postmen(self._connect)
-        postman.per_second = MESSAGES_PER_SECOND
-        postman.start()
-        self._postman = postman
-        self.wait_until("the first message is accepted", lambda: bool(postman.receipts))
+        [sender] = self.cluster.product.senders(self._connect)
+        sender.per_second = MESSAGES_PER_SECOND
+        sender.start()
+        self._sender = sender
+        self.wait_until("the first message is accepted", lambda: bool(sender.receipts))
 
     def end(self) -> None:
         """Undo the test's changes, wait for a healthy cluster, and verify all mail.
@@ -98,10 +98,10 @@ class ServingCluster(ClusterView):
         for node, facts in status.items():
             for link in facts["cut"]:
                 self.lab.heal(node, link)
-            if not facts["controller"]:
+            if not facts["bmc_present"]:
                 self.lab.bmc_on(node)
-            if facts["muted"]:
-                self.lab.unmute_ipmi(node)
+            if facts["ipmi_suspended"]:
+                self.lab.resume_ipmi(node)
             if facts["power"] == "off":
                 self.lab.poweron(node)
         self.lab.wait_online()
@@ -142,10 +142,10 @@ class ServingCluster(ClusterView):
         return state.failures == 0
 
     def _verify_mail(self) -> None:
-        postman = self.postman
-        waiting = postman.finish(60)
-        assert waiting == 0, f"{waiting} messages are unsent; last reply: {postman.refusals[-1:]}"
-        acknowledged = {receipt.message_id for receipt in postman.receipts
+        sender = self.sender
+        waiting = sender.finish(60)
+        assert waiting == 0, f"{waiting} messages are unsent; last reply: {sender.refusals[-1:]}"
+        acknowledged = {receipt.message_id for receipt in sender.receipts
                         if receipt.when >= self._forgotten}
         node = self.place_of(DATABASE)
         lost = acknowledged - kopano.in_database(self.lab, node)
@@ -159,19 +159,19 @@ class ServingCluster(ClusterView):
     # -- mail ---------------------------------------------------------------------------------
 
     @property
-    def postman(self) -> Postman:
+    def sender(self) -> MailSender:
         """The client that sends the mail of this test."""
-        assert self._postman is not None
-        return self._postman
+        assert self._sender is not None
+        return self._sender
 
     def refused(self, since: float = 0.0) -> List[str]:
         """Return why messages were not accepted at the first attempt, since a given time."""
-        return [why for when, why in list(self.postman.refusals) if when >= since]
+        return [why for when, why in list(self.sender.refusals) if when >= since]
 
     def mail_is_accepted(self) -> None:
         """Wait until the next message is accepted."""
         now = time.time()
-        self.wait_until("mail is accepted", lambda: self.postman.acknowledged_since(now))
+        self.wait_until("mail is accepted", lambda: self.sender.acknowledged_since(now))
 
     def _connect(self, address: str, port: int, timeout: float) -> socket.socket:
         try:
@@ -189,9 +189,9 @@ class ServingCluster(ClusterView):
     def run_runbook(self, block: str, *, on: str, **words: str) -> str:
         """Run the commands of a runbook on a node, and return their output.
 
-        block, words: see runbooks.play.
+        block, words: see runbooks.run.
         """
-        return runbooks.play(self.lab, on, block, **words)
+        return runbooks.run(self.lab, on, block, **words)
 
     def kill(self, node: str, *programs: str) -> None:
         """Kill every process of the programs with signal 9."""

@@ -118,7 +118,7 @@ def test_unit_keeps_stopping_after_systemctl_is_killed(node: Node) -> None:
 
 def test_killed_monitor_leaves_no_files(node: Node) -> None:
     node.started(services=FEW)
-    node.vices("*: mute")
+    node.vices("*: unresponsive")
     before = node.sh("ls -A /run/mailha/* | sort")
     for instant in (0.01, 0.03, 0.05, 0.1, 0.2, 0.4, 0.8):
         assert node.monitor(10, services=FEW, killed_after=instant).killed

@@ -31,7 +31,7 @@ for path in ('/run/systemd/private', '/run/dbus/system_bus_socket'):
     taken.append(socket.socket(socket.AF_UNIX))
     taken[-1].bind(path)
     taken[-1].listen(100)
-open('/run/mute', 'w').close()
+open('/run/unresponsive', 'w').close()
 while True:
     for ready in select.select(taken[:2], [], [])[0]:
         taken.append(ready.accept()[0])
@@ -45,11 +45,12 @@ def systemd_gone(node: Node, how: str) -> Iterator[None]:
     SIGSTOP has no effect on PID 1.
     """
     sockets = ("/run/systemd/private", "/run/dbus/system_bus_socket")
-    node.sh("".join(f"mv {path} {path}.away; " for path in sockets) + "rm -f /run/mute")
-    listener = node.begin_sh(UNRESPONSIVE, timeout=200) if how == "mute" else None
+    node.sh("".join(f"mv {path} {path}.away; " for path in sockets) + "rm -f /run/unresponsive")
+    listener = node.begin_sh(UNRESPONSIVE, timeout=200) if how == "unresponsive" else None
     try:
         if listener:
-            wait_for("the sockets", lambda: node.sh("ls /run/mute 2>&1 || :") == "/run/mute\n")
+            wait_for("the sockets",
+                     lambda: node.sh("ls /run/unresponsive 2>&1 || :") == "/run/unresponsive\n")
         yield
     finally:
         if listener:
@@ -147,7 +148,7 @@ def test_start_works_while_foreign_stop_job_is_queued(node: Node) -> None:
 def test_monitor_and_stop_work_if_systemd_hangs(node: Node) -> None:
     services = "server ical"
     node.started(services=services)
-    with systemd_gone(node, "mute"):
+    with systemd_gone(node, "unresponsive"):
         answer = node.monitor(10, services=services, timeout=5)
         assert answer.code == 0 and answer.seconds < 5, str(answer)
         node.kill(*node.pids("server"))

@@ -15,7 +15,7 @@ import runbooks
 from bare_machines import ADDRESS, message_arrives, set_up_unattended
 from cyrus_disk import CyrusDisk
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
 from mirrored import LONG_TIMEOUT, Traffic, active, other, task
 from waiting import wait_for
@@ -79,7 +79,7 @@ def traffic(lab, monkeypatch):
     def port(number):
         return lambda timeout: lab.connect(ADDRESS, number, timeout)
 
-    sent = Traffic(monkeypatch, Postman(port(25), [BERT], 1, protocol=Smtp),
+    sent = Traffic(monkeypatch, MailSender(port(25), [BERT], 1, protocol=Smtp),
                    lambda: mailboxes.by_imap(port(143), [(BERT, PASSWORD)]))
     sent.flows("at the beginning")
     yield sent
@@ -224,10 +224,10 @@ def test_full_restore_keeps_newer_mail(lab, node):
        "runuser -u postgres -- psql -c \"UPDATE contacts SET name='Dora'\" calendar")
     message_arrives(lab, "today", ANNA, ANNA, PASSWORD)
     sh(lab, node, documented("restic restore"))
-    runbooks.play(lab, node, "restore.stop.crm", "mailha-dovecot")
+    runbooks.run(lab, node, "restore.stop.crm", "mailha-dovecot")
     sh(lab, node, f"printf 'Subject: meanwhile\\n\\nx\\n' | sendmail {ANNA}")
     for block in ("restore.files", "restore.database", "restore.postgresql", "restore.start.crm"):
-        runbooks.play(lab, node, block, "mailha-dovecot")
+        runbooks.run(lab, node, block, "mailha-dovecot")
     wait_for("the queued message", lambda: subjects(lab, ANNA) == ["meanwhile", "saved"])
     sh(lab, node, documented(".before-restore"))
     assert subjects(lab, ANNA) == ["meanwhile", "saved", "today"]

@@ -43,9 +43,9 @@ class Site:
         """Take over a running cluster, and start the mail load."""
         self.cluster = cluster
         self.lab = cluster.lab
-        [self.postman] = cluster.product.postmen(self._connect)
-        self.postman.per_second = 1.0       # each keeps five processes busy
-        self.postman.start()
+        [self.sender] = cluster.product.senders(self._connect)
+        self.sender.per_second = 1.0       # each keeps five processes busy
+        self.sender.start()
 
     @property
     def active(self) -> str:
@@ -67,8 +67,8 @@ class Site:
         return result.stdout
 
     def run_runbook(self, block: str, *, on: str, **words: str) -> str:
-        """Run the commands of a runbook on a node. block, words: see runbooks.play."""
-        return runbooks.play(self.lab, on, block, **words)
+        """Run the commands of a runbook on a node. block, words: see runbooks.run."""
+        return runbooks.run(self.lab, on, block, **words)
 
     def version(self, node: str) -> str:
         """Return the version of BlueMind's packages on a node."""
@@ -82,7 +82,7 @@ class Site:
     def mail_is_accepted(self) -> None:
         """Wait until the next message is accepted."""
         now = time.time()
-        wait_for("mail", lambda: self.postman.acknowledged_since(now))
+        wait_for("mail", lambda: self.sender.acknowledged_since(now))
 
     def failures(self) -> Dict[str, str]:
         """Return the reason of each failed operation that crm_mon lists, by operation and node."""
@@ -107,9 +107,9 @@ def site(image: Path) -> Generator[Site, None, None]:
         site = Site(cluster)
         site.mail_is_accepted()
         yield site
-        waiting = site.postman.finish(60)
-        assert waiting == 0, site.postman.refusals[-1:]
-        acknowledged = {receipt.message_id for receipt in site.postman.receipts}
+        waiting = site.sender.finish(60)
+        assert waiting == 0, site.sender.refusals[-1:]
+        acknowledged = {receipt.message_id for receipt in site.sender.receipts}
         state = cluster.state()
         stored = cluster.product.look_for(acknowledged, cluster.lab,
                                           places(state.active if state else {}), site._connect,
@@ -237,10 +237,10 @@ def test_update_to_new_release_with_pcs(site: Site) -> None:
 @pytest.mark.parametrize("service", [
     "bm-cyrus-imapd", pytest.param("bm-tika", marks=pytest.mark.matrix)])
 def test_killed_service_is_recovered_or_reported(site: Site, service: str) -> None:
-    faults.resource_failure(site.cluster, [site.postman], service, print)
+    faults.resource_failure(site.cluster, [site.sender], service, print)
 
 
 def test_failover_after_power_loss_with_new_release(site: Site) -> None:
     survivor = site.standby
-    faults.node_failure(site.cluster, [site.postman], print)
+    faults.node_failure(site.cluster, [site.sender], print)
     assert site.active == survivor

@@ -140,7 +140,7 @@ group mysql mysql_guard mysqld
 
 
 def test_runbook_guards_node_before_it_joins(node: Node) -> None:
-    shown = runbooks.play(node.lab, "alice", "replace.guards", kopano_services="mail")
+    shown = runbooks.run(node.lab, "alice", "replace.guards", kopano_services="mail")
     assert [line.split() for line in shown.splitlines() if line.startswith(SERVER)][-1] == [
         SERVER, "mail", "in", "effect", "enabled", "no"]
 
@@ -149,14 +149,14 @@ def test_runbook_guards_node_before_it_joins(node: Node) -> None:
 def test_runbook_removes_resources_from_cluster(node: Node, block: str) -> None:
     node.lab.execute("alice", ["crm", "-F", "configure", "load", "update", "-"], timeout=60,
                      input=WHOLE)
-    runbooks.play(node.lab, "alice", block)
+    runbooks.run(node.lab, "alice", block)
     left = node.run("cibadmin", "--query", "--scope", "resources").stdout
     assert 'id="kopano_' not in left and 'id="mysql' not in left
 
 
 def test_commands_work_without_running_cluster(node: Node) -> None:
     """This test is last, because a node needs some time to rejoin the cluster."""
-    runbooks.play(node.lab, "alice", "uninstall.cluster")
+    runbooks.run(node.lab, "alice", "uninstall.cluster")
     result = node.mailha("guards", "on", "mail")
     assert result.returncode == 1 and "--services" in result.stderr
     result = node.mailha("guards", "on", "mail", "--services", "server")

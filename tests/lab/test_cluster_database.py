@@ -42,4 +42,4 @@ def test_hanging_database_is_restarted_but_busy_one_is_not(cluster):
     assert cluster.fenced() == []
     # The outage leaves hundreds of messages, and a busy machine accepts only a few per second.
     cluster.wait_until("the waiting messages are accepted",
-                       lambda: cluster.postman.waiting < 50)
+                       lambda: cluster.sender.waiting < 50)

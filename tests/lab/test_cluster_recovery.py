@@ -52,7 +52,7 @@ def test_independent_service_is_restarted_alone(cluster: ServingCluster) -> None
     node, product = cluster.active, cluster.cluster.product
     before = cluster.processes(node)
     for service in filter(product.is_alone, product.killed):
-        faults.resource_failure(cluster.cluster, [cluster.postman], service, print)
+        faults.resource_failure(cluster.cluster, [cluster.sender], service, print)
     after = cluster.processes(node)
     assert after.keys() == before.keys() and after["kopano-server"] == before["kopano-server"]
     assert cluster.fail_count("kopano_services", node) == 0

@@ -39,7 +39,7 @@ def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> 
 def test_switchover_does_not_wait_for_gateway_clients(cluster: ServingCluster) -> None:
     """The gateway disconnects its clients at once, and would then wait 10 s for no reason."""
     node = cluster.active
-    faults.switchover(cluster.cluster, [cluster.postman],
+    faults.switchover(cluster.cluster, [cluster.sender],
                       Move("kopano", "kopano_services", cluster.other(node)), print)
     assert "gateway did not stop in time; sending SIGKILL" in cluster.journal(node)
 

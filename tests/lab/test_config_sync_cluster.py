@@ -348,7 +348,7 @@ another name, and the package's default configuration.
 @pytest.mark.slow
 def test_manually_replaced_node_is_paired_and_rejoins(lab: Lab) -> None:
     gone, survivor = "alice", "bob"
-    run_runbook = functools.partial(runbooks.play, lab, bob=gone, alice=survivor)
+    run_runbook = functools.partial(runbooks.run, lab, bob=gone, alice=survivor)
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
     # The administrator's SSH setup, which still has the host key of the old node.
     sh(lab, survivor, f"cd /root/.ssh; ssh-keygen -q -N '' -t ed25519 -f id_ed25519; "

@@ -149,7 +149,7 @@ def test_hanging_cyrus_is_restarted(lab):
 
 
 def test_a_typo_is_found_before_the_restart(lab):
-    runbooks.play(lab, "bob", "maintenance.validate", "mailha-cyrus")
+    runbooks.run(lab, "bob", "maintenance.validate", "mailha-cyrus")
     lab.execute("bob", ["sed", "-i.sound", "s/^SERVICES {/SERVICES/", "/etc/cyrus.conf"],
                 timeout=60)
     result = lab.execute("bob",
@@ -175,9 +175,9 @@ def test_mail_and_logins_work_after_switchover(lab):
     wait_for("the mailbox", lambda: log_in(lab).select("INBOX")[0] == "OK")
     assert flagged(lab) == messages
     message_arrives(lab, "second")
-    runbooks.play(lab, "alice", "power-cut.mend", "mailha-cyrus")
-    runbooks.play(lab, "alice", "power-cut.journal", "mailha-cyrus",
-                  **{"mapper/cyrus-spool": "san-spool"})
+    runbooks.run(lab, "alice", "power-cut.mend", "mailha-cyrus")
+    runbooks.run(lab, "alice", "power-cut.journal", "mailha-cyrus",
+                 **{"mapper/cyrus-spool": "san-spool"})
     wait_for("the login", lambda: log_in(lab))
 
 

@@ -17,7 +17,7 @@ import pytest
 
 from failover.cluster import Cluster
 from failover.faults import switchover, node_failure
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.product import Move
 from failover.products.buddies import SERVERS, Server, product
 from twonode.lab import LabError
@@ -36,24 +36,24 @@ class Buddies:
     def __init__(self, cluster: Cluster) -> None:
         """Take over a cluster that is up."""
         self.cluster = cluster
-        self.postmen: List[Postman] = []
+        self.senders: List[MailSender] = []
 
     def begin(self) -> None:
         """Start the mail load on both instances."""
-        self.postmen = self.cluster.product.postmen(self.connect)
-        for postman in self.postmen:
-            postman.per_second = 1.0
-            postman.start()
+        self.senders = self.cluster.product.senders(self.connect)
+        for sender in self.senders:
+            sender.per_second = 1.0
+            sender.start()
         self.wait_until("the first messages are accepted", lambda: all(
-            postman.receipts for postman in self.postmen))
+            sender.receipts for sender in self.senders))
 
     def end(self) -> None:
         """Wait for a healthy cluster, and verify every acknowledged message."""
         self.wait_until("the cluster is healthy", self.cluster.all_run)
-        for postman in self.postmen:
-            assert postman.finish(60) == 0, postman.refusals[-1:]
-        acknowledged = {receipt.message_id for postman in self.postmen
-                        for receipt in postman.receipts}
+        for sender in self.senders:
+            assert sender.finish(60) == 0, sender.refusals[-1:]
+        acknowledged = {receipt.message_id for sender in self.senders
+                        for receipt in sender.receipts}
         stored = self.cluster.product.look_for(acknowledged, self.cluster.lab, {}, self.connect,
                                                say)
         assert acknowledged <= stored, f"{len(acknowledged - stored)} messages are lost"
@@ -91,7 +91,7 @@ class Buddies:
 
     def move(self, server: Server, node: str) -> None:
         """Switch an instance over to a node."""
-        switchover(self.cluster, self.postmen, Move(server.name, server.resource, node), say)
+        switchover(self.cluster, self.senders, Move(server.name, server.resource, node), say)
 
     def agent(self, action: str, *, level: int = 0) -> "tuple[int, str]":
         """Call the first instance's agent on its home node; return the exit code and stderr."""
@@ -151,12 +151,12 @@ def test_move_crash_and_stop_do_not_affect_the_buddy(buddies: Buddies) -> None:
 
     buddies.move(ONE, ONE.home)
     assert buddies.master(node, TWO) == master
-    assert buddies.postmen[1].refusals == [], "the other instance's users have noticed"
+    assert buddies.senders[1].refusals == [], "the other instance's users have noticed"
 
 
 def test_buddy_runs_both_instances_until_manual_failback(buddies: Buddies) -> None:
     master = buddies.master(TWO.home, TWO)
-    fault = node_failure(buddies.cluster, buddies.postmen, say)
+    fault = node_failure(buddies.cluster, buddies.senders, say)
     assert "alice fenced by bob" in [event.text for event in fault.happenings]
     assert buddies.place(ONE) == buddies.place(TWO) == TWO.home
     assert buddies.master(TWO.home, TWO) == master
@@ -192,4 +192,4 @@ def test_leftovers_of_crash_do_not_block_start(buddies: Buddies) -> None:
     buddies.run(ONE.home, *maintenance, "false")
     buddies.run(ONE.home, "crm_resource", "--cleanup", timeout=60)
     buddies.wait_until("it runs again", buddies.cluster.all_run)
-    assert buddies.postmen[1].refusals == [], "the other instance's users have noticed"
+    assert buddies.senders[1].refusals == [], "the other instance's users have noticed"

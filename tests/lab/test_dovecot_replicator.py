@@ -39,7 +39,7 @@ def subjects(lab, *address):
 def test_no_message_of_either_server_is_lost(lab):
     addresses = {node: lab.plan.address(node) for node in lab.plan.nodes}
     message_arrives(lab, "first", USER, USER, PASSWORD, addresses["alice"])
-    runbooks.play(lab, "alice", "replicator.sync")
+    runbooks.run(lab, "alice", "replicator.sync")
     # From now on the servers do not replicate, and each one accepts a message.
     for node in lab.plan.nodes:
         lab.execute(node, ["systemctl", "stop", "dovecot"], timeout=60)
@@ -49,15 +49,15 @@ def test_no_message_of_either_server_is_lost(lab):
         message_arrives(lab, f"of-{node}", USER, USER, PASSWORD, addresses[node])
         lab.execute(node, ["sh", "-euc", "mv /root/99-replicator.conf /etc/dovecot/conf.d; "
                            "systemctl restart dovecot"], timeout=60)
-    runbooks.play(lab, "bob", "replicator.queue")
+    runbooks.run(lab, "bob", "replicator.queue")
     for _ in range(2):
-        runbooks.play(lab, "alice", "replicator.sync")
-    compared = {runbooks.play(lab, node, "replicator.compare") for node in lab.plan.nodes}
+        runbooks.run(lab, "alice", "replicator.sync")
+    compared = {runbooks.run(lab, node, "replicator.compare") for node in lab.plan.nodes}
     assert len(compared) == 1
-    runbooks.play(lab, "bob", "replicator.stop")
+    runbooks.run(lab, "bob", "replicator.stop")
     for node in lab.plan.nodes:
         lab.execute(node, ["rm", "/etc/dovecot/conf.d/99-replicator.conf"], timeout=60)
-    runbooks.play(lab, "alice", "replicator.off")
+    runbooks.run(lab, "alice", "replicator.off")
     assert sorted(subjects(lab, addresses["alice"])) == ["first", "of-alice", "of-bob"]
 
 

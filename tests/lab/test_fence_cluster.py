@@ -87,8 +87,8 @@ def empty(lab: Lab) -> Iterator[Lab]:
     wait_for("the fencer to know no device", lambda: registered(lab, "alice") == set())
     yield lab
     for node, facts in lab.status()["nodes"].items():
-        if facts["muted"]:
-            lab.unmute_ipmi(node)
+        if facts["ipmi_suspended"]:
+            lab.resume_ipmi(node)
         if facts["power"] == "off":
             lab.poweron(node)
     lab.wait_online()
@@ -285,7 +285,7 @@ def test_reboot_affects_only_the_target(empty: Lab) -> None:
 def test_second_level_fences_if_ipmi_is_unresponsive(empty: Lab) -> None:
     load(empty, topology(empty))
     wait_for("all devices", lambda: len(started(empty)) == 4)
-    empty.mute_ipmi("bob")
+    empty.suspend_ipmi("bob")
     begin = time.time()
     crm(empty, "stonith_admin", "--reboot", "bob")
     assert orders(empty, "bob", begin) == [
@@ -293,7 +293,7 @@ def test_second_level_fences_if_ipmi_is_unresponsive(empty: Lab) -> None:
     assert orders(empty, "alice", begin) == []
     assert_one_reboot(empty, "bob", "alice", begin)
     # No command of level 1 may take effect when IPMI responds again.
-    empty.unmute_ipmi("bob")
+    empty.resume_ipmi("bob")
     wait_for("IPMI", lambda: "is on" in empty.ipmitool("bob", "power", "status",
                                                        check=False).stdout)
     assert (IPMI, "power off") not in orders(empty, "bob", begin)

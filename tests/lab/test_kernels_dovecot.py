@@ -12,7 +12,7 @@ import dovecot_site
 import runbooks
 from bare_machines import ADDRESS, install_again, let_in, machines, set_up_unattended
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from kernels import Kernels
 from mailserver.recipe import DOVECOT
 from mirrored import (LONG_TIMEOUT, Traffic, active, disable_throttling, other, query, replace,
@@ -56,7 +56,7 @@ def traffic(lab, monkeypatch):
         return lambda timeout: lab.connect(ADDRESS, number, timeout)
 
     wait_for_both_copies(lab)
-    sent = Traffic(monkeypatch, Postman(port(25), [USER], 1, protocol=Smtp),
+    sent = Traffic(monkeypatch, MailSender(port(25), [USER], 1, protocol=Smtp),
                    lambda: mailboxes.by_imap(port(143), [(USER, dovecot_site.PASSWORD)]))
     yield sent
     sent.require_all()
@@ -116,7 +116,7 @@ def test_check_reports_differences_found_by_verify(lab, traffic):
     sh(lab, node, "drbdadm verify mail")
     shows(lab, node, "dmesg", "Online verify done")
     assert "DRBD's 'mail': the copies differ in 4 KiB" in words(check(lab, node))
-    runbooks.play(lab, standby, "differ", MANUAL)
+    runbooks.run(lab, standby, "differ", MANUAL)
     wait_for_both_copies(lab)
     assert "the copies differ" not in words(check(lab, node))
 
@@ -132,9 +132,9 @@ drbdadm secondary mail; drbdadm connect mail""")
     sh(lab, standby, "crm_attribute --name maintenance-mode --delete")
     traffic.flows("during the split brain")
     assert "'man mailha-drbd', Split brain" in words(check(lab, node))
-    runbooks.play(lab, standby, "save", MANUAL)
-    runbooks.play(lab, standby, "discard", MANUAL)
-    runbooks.play(lab, node, "reconnect", MANUAL)
+    runbooks.run(lab, standby, "save", MANUAL)
+    runbooks.run(lab, standby, "discard", MANUAL)
+    runbooks.run(lab, node, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == node
     assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"
 
@@ -187,8 +187,8 @@ def test_takeover_after_blackout_needs_accept_data_loss(lab, traffic):
     traffic.flows("after the takeover")
     lab.poweron(node)
     shows(lab, standby, "dmesg", "Split-Brain detected")
-    runbooks.play(lab, node, "discard", MANUAL)
-    runbooks.play(lab, standby, "reconnect", MANUAL)
+    runbooks.run(lab, node, "discard", MANUAL)
+    runbooks.run(lab, standby, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == standby
 
 

@@ -80,8 +80,8 @@ def cluster(image):
 @pytest.fixture
 def traffic(cluster, monkeypatch):
     wait_for_both_copies(cluster.lab)
-    [postman] = cluster.product.postmen(cluster.connect)
-    sent = Traffic(monkeypatch, postman, lambda: kopano.by_pop3(cluster.connect))
+    [sender] = cluster.product.senders(cluster.connect)
+    sent = Traffic(monkeypatch, sender, lambda: kopano.by_pop3(cluster.connect))
     yield sent
     sent.require_all()
 

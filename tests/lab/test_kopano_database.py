@@ -53,7 +53,7 @@ def outcome(function, *arguments):
 def node(image: Path) -> Iterator[Machine]:
     with Machine(image) as machine:
         with tempfile.TemporaryDirectory() as directory:
-            package.lay(image, (), Path(directory) / "suite")
+            package.install_as_layer(image, (), Path(directory) / "suite")
             shutil.copytree(Path(directory) / "suite" / package.LIBRARY,
                             machine.path(package.LIBRARY))
             agents = Path(AGENT).parent

@@ -17,7 +17,7 @@ import pytest
 from cluster_view import ClusterView
 from conftest import SUITE, keep
 from failover.cluster import Cluster
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from failover.product import EXAMPLES
 from failover.products import kopano
 from failover.products.kopano import DATABASE, KOPANO, KOPANO_ADDRESS, LMTP_PORT
@@ -85,14 +85,14 @@ def site(image):
 def mail(site):
     """Send a message a second to Postfix. Afterwards all must be delivered, and none bounced."""
     node = site.active
-    postman = Postman(lambda timeout: site.cluster.connect(KOPANO_ADDRESS, 25, timeout),
-                      [user.email for user in USERS], 1.0, protocol=Smtp)
-    postman.start()
-    await_delivery(site, postman)
-    yield postman
-    assert postman.finish(60) == 0
+    sender = MailSender(lambda timeout: site.cluster.connect(KOPANO_ADDRESS, 25, timeout),
+                        [user.email for user in USERS], 1.0, protocol=Smtp)
+    sender.start()
+    await_delivery(site, sender)
+    yield sender
+    assert sender.finish(60) == 0
     site.run("postqueue", "-f", node=node)
-    accepted = {receipt.message_id for receipt in postman.receipts}
+    accepted = {receipt.message_id for receipt in sender.receipts}
     site.wait_until("all messages are delivered", lambda: accepted <= stored(site))
     assert accepted <= kopano.by_pop3(site.cluster.connect)
     assert "status=bounced" not in site.run("cat", "/var/log/mail.log", node=node)
@@ -104,11 +104,11 @@ def stored(site):
     return kopano.in_database(site.lab, site.place_of(DATABASE))
 
 
-def await_delivery(site, postman):
+def await_delivery(site, sender):
     """Wait until a message that Postfix accepts from now on is in a mailbox."""
     now = time.time()
     wait_for("a delivery", lambda: stored(site).intersection(
-        receipt.message_id for receipt in postman.acknowledged_since(now)), timeout=400)
+        receipt.message_id for receipt in sender.acknowledged_since(now)), timeout=400)
 
 
 def restarted(site, node, before):

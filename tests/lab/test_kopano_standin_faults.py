@@ -35,9 +35,9 @@ def test_dead_but_exit_0_exits_at_once_without_output(node: Machine) -> None:
     assert process.output == "" and node.log("ical") == ""
 
 
-def test_mute_suppresses_banner_until_disabled(node: Machine) -> None:
+def test_unresponsive_suppresses_banner_until_disabled(node: Machine) -> None:
     node.serve("server", "dagent")
-    node.vices("dagent: mute")
+    node.vices("dagent: unresponsive")
     with node.connect(2003, timeout=1) as connection:
         with pytest.raises(socket.timeout):
             connection.recv(1)

@@ -264,7 +264,7 @@ def test_powered_off_bmc_does_not_respond(lab: Lab) -> None:
     try:
         assert lab.ipmitool("alice", "power", "status", check=False).returncode != 0
         assert lab.status()["nodes"]["alice"] == {
-            **lab.status()["nodes"]["alice"], "power": "on", "controller": False}
+            **lab.status()["nodes"]["alice"], "power": "on", "bmc_present": False}
     finally:
         lab.bmc_on("alice")
     wait_for("the BMC", lambda: lab.ipmitool("alice", "power", "status", check=False,

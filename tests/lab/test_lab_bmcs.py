@@ -111,27 +111,27 @@ def test_idrac_refuses_wrong_key_or_password(lab: Lab) -> None:
     assert refused.returncode == 255 and "denied" in refused.stderr
 
 
-def test_muted_ipmi_keeps_ssh_and_can_be_unmuted(lab: Lab) -> None:
-    lab.mute_ipmi("bob")
+def test_suspended_ipmi_keeps_ssh_and_can_be_resumed(lab: Lab) -> None:
+    lab.suspend_ipmi("bob")
     try:
         status = lab.status()["nodes"]["bob"]
-        assert status["muted"] and status["controller"] and status["power"] == "on"
+        assert status["ipmi_suspended"] and status["bmc_present"] and status["power"] == "on"
         with pytest.raises(subprocess.TimeoutExpired):
             lab.ipmitool("bob", "power", "status", timeout=2)
         assert "ON" in lab.racadm("bob", "serveraction", "powerstatus").stdout
         assert "is on" in lab.ipmitool("alice", "power", "status").stdout
     finally:
-        lab.unmute_ipmi("bob")
+        lab.resume_ipmi("bob")
     wait_for("IPMI", lambda: "is on" in lab.ipmitool("bob", "power", "status", check=False,
                                                      timeout=IPMI_LIMIT).stdout)
-    assert not lab.status()["nodes"]["bob"]["muted"]
+    assert not lab.status()["nodes"]["bob"]["ipmi_suspended"]
 
 
-def test_powered_off_bmc_cannot_be_muted_and_returns_unmuted(lab: Lab) -> None:
-    lab.mute_ipmi("bob")
+def test_bmc_power_off_ends_and_prevents_ipmi_suspension(lab: Lab) -> None:
+    lab.suspend_ipmi("bob")
     lab.bmc_off("bob")
     with pytest.raises(LabError, match="bob's BMC is off"):
-        lab.mute_ipmi("bob")
+        lab.suspend_ipmi("bob")
     lab.bmc_on("bob")
     wait_for("IPMI", lambda: "is on" in lab.ipmitool("bob", "power", "status", check=False,
                                                      timeout=IPMI_LIMIT).stdout)

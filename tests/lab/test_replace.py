@@ -7,7 +7,7 @@ import pytest
 
 from bare_machines import ADDRESS, install_again, set_up_unattended
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
 from mirrored import Traffic, active, replace, task
 from waiting import wait_for
@@ -32,7 +32,7 @@ def traffic(lab, monkeypatch):
     def port(number):
         return lambda timeout: lab.connect(ADDRESS, number, timeout)
 
-    sent = Traffic(monkeypatch, Postman(port(25), [ANNA], 1, protocol=Smtp),
+    sent = Traffic(monkeypatch, MailSender(port(25), [ANNA], 1, protocol=Smtp),
                    lambda: mailboxes.by_imap(port(143), [(ANNA, PASSWORD)]))
     yield sent
     sent.require_all()

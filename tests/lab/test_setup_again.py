@@ -9,7 +9,7 @@ import pytest
 
 from bare_machines import ADDRESS, booted, set_up_unattended
 from failover import mail, mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
 from mirrored import Traffic
 from twonode import bmc
@@ -60,7 +60,7 @@ def traffic(lab):
         return lambda timeout: lab.connect(Dns.address, number, timeout)
 
     with pytest.MonkeyPatch.context() as monkeypatch:
-        sent = Traffic(monkeypatch, Postman(port(25), [ANNA], 1, protocol=Smtp),
+        sent = Traffic(monkeypatch, MailSender(port(25), [ANNA], 1, protocol=Smtp),
                        lambda: mailboxes.by_imap(port(143), [(ANNA, PASSWORD)]))
         yield sent
         sent.require_all()

@@ -296,7 +296,7 @@ def test_certbot_runs_only_on_active_node(lab):
     for node in lab.plan.nodes:
         lab.execute(node, ["sh", "-euc",
                            f"printf '{unit}' >/etc/systemd/system/certbot.service"], timeout=60)
-        runbooks.play(lab, node, "certificate.certbot")
+        runbooks.run(lab, node, "certificate.certbot")
         result = lab.execute(node, ["sh", "-c", "systemctl start certbot; ls /run/renewed"],
                              timeout=60, check=False)
         renewed += [node] * (result.returncode == 0)

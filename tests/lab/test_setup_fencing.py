@@ -69,7 +69,7 @@ def test_virtual_machines_are_fenced_by_proxmox(lab, hypervisor):  # noqa: F811
 
 
 def test_bmc_without_ipmi_is_used_by_redfish(lab, hypervisor):  # noqa: F811
-    lab.mute_ipmi("bob")
+    lab.suspend_ipmi("bob")
     lab.client("tee", "/made/redfish.py", input=Path(redfish.__file__).read_text())
     lab.client("tee", "/made/user",
                input=json.dumps({"user": BMC_OPERATOR, "password": BMC_PASSWORD}))

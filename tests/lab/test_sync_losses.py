@@ -239,7 +239,7 @@ def test_cut_link_is_detected_and_sync_resumes(nodes: SyncNodes) -> None:
         nodes.alice.write(f"{APP}/file", "2\n")
         assert nodes.alice.wait_state("unreachable")["unsent"] > 0
     finally:
-        nodes.pair.mend()
+        nodes.pair.reconnect()
     nodes.acknowledged()
 
 

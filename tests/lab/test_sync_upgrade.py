@@ -22,7 +22,7 @@ import mailha
 from failover import configuration, mailboxes
 from failover.behind_postfix import ADDRESS, IMAP_PORT
 from failover.cluster import Cluster
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.products import cyrus
 from twonode import package
 from twonode.lab import Lab
@@ -141,8 +141,9 @@ class ServingPair:
             FENCE.format(node=node, address=self.lab.bmc(node).address, user=BMC_USER)
             for node in self.cluster.nodes)
         self.cluster.resources = configuration.resources(self.cluster.text)
-        self.postman = Postman(lambda timeout: self.cluster.connect(ADDRESS, LMTP_PORT, timeout),
-                               [f"{user}@{cyrus.DOMAIN}" for user in cyrus.USERS], 2.0)
+        self.mail_sender = MailSender(
+            lambda timeout: self.cluster.connect(ADDRESS, LMTP_PORT, timeout),
+            [f"{user}@{cyrus.DOMAIN}" for user in cyrus.USERS], 2.0)
         self._changes = 0
 
     def up(self) -> None:
@@ -156,11 +157,11 @@ class ServingPair:
         for user in cyrus.USERS:        # the first login makes the mailbox
             mailboxes.log_in(lambda timeout: self.cluster.connect(ADDRESS, IMAP_PORT, timeout),
                              user, cyrus.PASSWORD).logout()
-        self.postman.start()
+        self.mail_sender.start()
         self.serves("alice")
 
     def install(self, node: str, package_file: Path, version: str) -> None:
-        arrived = f"{package.ARRIVED}/{package_file.name}"
+        arrived = f"{package.ARCHIVES}/{package_file.name}"
         self.lab.copy_in(node, arrived, package_file.read_bytes())
         self.lab.execute(node, [*package.INSTALL, arrived], timeout=package.LIMIT)
         assert self.mailha(node, "--version").stdout == f"mailha {version}\n"
@@ -187,8 +188,8 @@ class ServingPair:
     def serves(self, node: str) -> None:
         """Wait until both nodes are online, and one runs everything and accepts mail."""
         self.cluster.wait_until(f"everything runs on {node}", lambda: self.cluster.all_run(node))
-        before = len(self.postman.receipts)
-        self.cluster.wait_until("mail is accepted", lambda: len(self.postman.receipts) > before)
+        before = len(self.mail_sender.receipts)
+        self.cluster.wait_until("mail is accepted", lambda: len(self.mail_sender.receipts) > before)
 
     def replicates(self, active: str, standby: str) -> None:
         """Change a file, and wait until the standby has it and the sender reports no problem."""
@@ -213,8 +214,8 @@ def pair(image: Path, request: pytest.FixtureRequest) -> Iterator[ServingPair]:
             serving.up()
             yield serving
         finally:
-            if serving.postman.is_alive():
-                serving.postman.finish(0)
+            if serving.mail_sender.is_alive():
+                serving.mail_sender.finish(0)
 
 
 @pytest.mark.matrix
@@ -260,6 +261,6 @@ def test_rolling_update_with_failover_between_releases(pair: ServingPair) -> Non
     pair.sh("bob", f"rm {OWN}")
     pair.replicates("alice", "bob")
 
-    assert pair.postman.finish(60) == 0, pair.postman.refusals[-1:]
-    acknowledged = {receipt.message_id for receipt in pair.postman.receipts}
+    assert pair.mail_sender.finish(60) == 0, pair.mail_sender.refusals[-1:]
+    acknowledged = {receipt.message_id for receipt in pair.mail_sender.receipts}
     assert acknowledged <= cyrus.by_imap(pair.cluster.connect)

@@ -12,7 +12,7 @@ import dovecot_site
 import runbooks
 from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
 from mirrored import Traffic, active, other, task
 from waiting import wait_for
@@ -40,7 +40,7 @@ def traffic(lab, monkeypatch):
 
     wait_for_pair(lab)
     wait_for("a healthy pair", lambda: task(lab, "alice", "status", "--probe").returncode == 0)
-    sent = Traffic(monkeypatch, Postman(port(25), [USER], 1, protocol=Smtp),
+    sent = Traffic(monkeypatch, MailSender(port(25), [USER], 1, protocol=Smtp),
                    lambda: mailboxes.by_imap(port(143), [(USER, dovecot_site.PASSWORD)]))
     yield sent
     sent.require_all()
@@ -109,7 +109,7 @@ def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
 def test_maintenance_survives_reboot_and_refuses_last_node(lab, traffic):
     node = active(lab)
     survivor = other(lab, node)
-    output = runbooks.play(lab, node, "maintenance.on", "mailha-dovecot", on="on --yes")
+    output = runbooks.run(lab, node, "maintenance.on", "mailha-dovecot", on="on --yes")
     assert active(lab) == survivor and "no failover is possible" in output
     for command in (["maintenance", "on"], ["switchover"]):
         refused = task(lab, survivor, *command, "--yes")
@@ -118,7 +118,7 @@ def test_maintenance_survives_reboot_and_refuses_last_node(lab, traffic):
     assert "is not online yet" in task(lab, survivor, "maintenance", "off", "--yes").stderr
     lab.poweron(node)
     wait_for_pair(lab)
-    runbooks.play(lab, survivor, "maintenance.off", "mailha-dovecot", off="off --yes")
+    runbooks.run(lab, survivor, "maintenance.off", "mailha-dovecot", off="off --yes")
     assert active(lab) == survivor and not succeeds(lab, survivor, "crm_mon -1 | grep standby")
 
 

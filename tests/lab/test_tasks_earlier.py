@@ -9,7 +9,7 @@ import dovecot_site
 from bare_machines import ADDRESS, install_again
 from earlier_pair import earlier_pair
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mirrored import Traffic, active, replace, task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds, words
@@ -30,7 +30,7 @@ def traffic(lab, monkeypatch):
     def port(number):
         return lambda timeout: lab.connect(ADDRESS, number, timeout)
 
-    sent = Traffic(monkeypatch, Postman(port(25), [USER], 1, protocol=Smtp),
+    sent = Traffic(monkeypatch, MailSender(port(25), [USER], 1, protocol=Smtp),
                    lambda: mailboxes.by_imap(port(143), [(USER, dovecot_site.PASSWORD)]))
     yield sent
     sent.require_all()

@@ -14,7 +14,7 @@ import dovecot_site
 from alert_relay import AlertRelay
 from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
 from mirrored import LONG_TIMEOUT, Traffic, active, other, query, task
 from waiting import wait_for
@@ -103,12 +103,12 @@ def traffic(lab, relay, monkeypatch):
     wait_for_pair(lab)
     wait_for("a healthy pair", lambda: succeeds(lab, "alice", "mailha status --probe"))
     relay.messages.clear()
-    postman = Postman(port(25), [USER], 1, protocol=Smtp)
-    sent = Traffic(monkeypatch, postman,
+    sender = MailSender(port(25), [USER], 1, protocol=Smtp)
+    sent = Traffic(monkeypatch, sender,
                    lambda: mailboxes.by_imap(port(143), [(USER, dovecot_site.PASSWORD)]))
     yield sent
     sent.require_all()
-    times = [receipt.when for receipt in postman.receipts]
+    times = [receipt.when for receipt in sender.receipts]
     print("seconds without mail:", [round(later - earlier) for earlier, later
                                     in zip(times, times[1:]) if later - earlier > 3])
 

@@ -59,19 +59,19 @@ class Pair:
             self._has_bmcs = bmcs
         self.active = self.lab.mounts(MAIL_DISK)[-1].node
         [self.standby] = set(NODES) - {self.active}
-        self.postman = self.cluster.product.postmen(self.cluster.connect)[0]
-        self.postman.per_second = 2.0
-        self.postman.start()
+        self.sender = self.cluster.product.senders(self.cluster.connect)[0]
+        self.sender.per_second = 2.0
+        self.sender.start()
         try:
-            wait_for("the first message", lambda: self.postman.receipts)
+            wait_for("the first message", lambda: self.sender.receipts)
             self.start = time.time()
             yield
         finally:
             print(f"\nFIGURES {self.figures()}", flush=True)
-            self.postman.finish(0)
+            self.sender.finish(0)
         self.repair()
         assert all(margin > 0 for margin in self.margins()), "two nodes had the disk at once"
-        wanted = {receipt.message_id for receipt in self.postman.receipts}
+        wanted = {receipt.message_id for receipt in self.sender.receipts}
         where = places(self.cluster.state().active)
         assert not wanted - self.cluster.product.look_for(wanted, self.lab, where,
                                                           self.cluster.connect, print)
@@ -134,7 +134,7 @@ class Pair:
     def outage(self):
         """Return the longest time in seconds in which no message was accepted."""
         times = [self.start, *(receipt.when for receipt in
-                               self.postman.acknowledged_since(self.start)), time.time()]
+                               self.sender.acknowledged_since(self.start)), time.time()]
         return max(later - earlier for earlier, later in zip(times, times[1:]))
 
     def seen(self, node, kind):
@@ -160,7 +160,7 @@ class Pair:
     def wait_for_mail(self, after=0.0):
         """Wait for a message that is accepted at least `after` seconds after the fault."""
         wait_for("an accepted message",
-                 lambda: self.postman.acknowledged_since(self.start + after))
+                 lambda: self.sender.acknowledged_since(self.start + after))
 
     def wait_for_new_mount(self):
         """Wait until a node has mounted the disk again, and accepts mail."""

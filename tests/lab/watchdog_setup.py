@@ -10,7 +10,7 @@ import time
 
 from bare_machines import ADDRESS, booted
 from failover import mailboxes
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_WITNESSED_TOWN, PASSWORD, TOWN
 from mirrored import LONG_TIMEOUT, Traffic, active, other, query, task
 from waiting import wait_for
@@ -45,7 +45,7 @@ def messages(lab, monkeypatch):
     def port(number):
         return lambda timeout: lab.connect(ADDRESS, number, timeout)
 
-    sent = Traffic(monkeypatch, Postman(port(25), [ANNA], 1, protocol=Smtp),
+    sent = Traffic(monkeypatch, MailSender(port(25), [ANNA], 1, protocol=Smtp),
                    lambda: mailboxes.by_imap(port(143), [(ANNA, PASSWORD)]))
     begin = time.time()
     yield sent

@@ -112,7 +112,7 @@ class Node:
     def _script(self, name: str, protocol: str) -> Script:
         """Return the replies of a healthy service in this protocol."""
         if protocol in BANNERS:
-            return Script(greeting=BANNERS[protocol])
+            return Script(banner=BANNERS[protocol])
         if protocol == "postgresql":
             return Script(answers={b"postgres": PASSWORD_WANTED})
         if protocol == "milter":

@@ -53,7 +53,7 @@ class Instance:
         self.socket = self.root + "/data/conf/socket/lmtp"
         self.unit = f"mailha-cyrus@{self.resource}.service"
         self.parameters = {"ip": self.address, "instance_root": self.root}
-        self.scripts = {name: Script(greeting=text) for name, text in BANNERS.items()}
+        self.scripts = {name: Script(banner=text) for name, text in BANNERS.items()}
         for name in ("data/conf", "data/partition1", "data/sieve"):
             (Path(self.root) / name).mkdir(parents=True)
         self.imapd_text = (f"configdirectory: {self.root}/data/conf\n"

@@ -24,16 +24,16 @@ Answer = Union[bytes, Callable[[bytes], bytes]]
 class Script:
     """The behaviour of one endpoint. A test may change it while the program runs.
 
-    greeting: the banner, sent on connect.
+    banner: sent on connect.
     answers: the reply to a request that contains the key; the first match wins.
-    mood: "answers", "mute" (accepts connections but never replies), "refuses", "resets", "closes"
-    (after the banner) or "hangs" (connect times out).
+    mode: "answers", "unresponsive" (accepts connections but never replies), "refuses",
+    "resets", "closes" (after the banner) or "hangs" (connect times out).
     delay: seconds before each reply.
     """
 
-    greeting: bytes = b""
+    banner: bytes = b""
     answers: Dict[bytes, Answer] = field(default_factory=dict)
-    mood: str = "answers"
+    mode: str = "answers"
     delay: float = 0.0
 
 
@@ -43,7 +43,7 @@ class Program:
 
     listens: its endpoints, ("192.0.2.1", 236) or a Unix path, each with its Script.
     listen_after: the delay before it opens them.
-    mute_for: how long after its start it does not respond (a database upgrade).
+    unresponsive_for: how long after its start it does not respond (a database upgrade).
     exit_after, exit_code: it exits by itself.
     term_takes: the delay between SIGTERM and its exit.
     ignores_term: SIGTERM has no effect.
@@ -60,7 +60,7 @@ class Program:
     arguments: List[str] = field(default_factory=list)
     listens: Dict[Endpoint, Script] = field(default_factory=dict)
     listen_after: float = 0.0
-    mute_for: float = 0.0
+    unresponsive_for: float = 0.0
     exit_after: Optional[float] = None
     exit_code: int = 0
     term_takes: float = 0.0
@@ -116,10 +116,10 @@ class Running:
         return self.machine.processes.table.get(self.pid) is self
 
     @property
-    def mute(self) -> bool:
+    def unresponsive(self) -> bool:
         """Return True if the process does not respond: stopped, in state D, or upgrading."""
         return self.state in "TD" \
-            or self.machine.clock.monotonic() < self.born + self.program.mute_for
+            or self.machine.clock.monotonic() < self.born + self.program.unresponsive_for
 
     def signal(self, number: int) -> None:
         """Deliver a signal as the kernel does, and react as the Program specifies."""
@@ -322,11 +322,11 @@ class FakeSockets:
                     *endpoint):
                 continue
             script = running.program.listens[bound]
-            if script.mood == "hangs":
+            if script.mode == "hangs":
                 self._machine.clock.sleep(timeout)
                 raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: timed out",
                                        "timeout")
-            if script.mood != "refuses":
+            if script.mode != "refuses":
                 return FakeConnection(self._machine, running, endpoint, script)
         exists = not isinstance(endpoint, str) or self._machine.files.exists(endpoint)
         raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: "
@@ -345,7 +345,7 @@ class FakeConnection:
                  script: Script) -> None:
         self._machine, self._running = machine, running
         self._endpoint, self._script = endpoint, script
-        self._buffer = script.greeting
+        self._buffer = script.banner
         self.closed = False
 
     def send(self, data: bytes, timeout: float = 5.0) -> None:
@@ -359,7 +359,7 @@ class FakeConnection:
     def receive(self, limit: int, timeout: float) -> bytes:
         self._check(timeout)
         if not self._buffer:
-            if self._script.mood == "closes":
+            if self._script.mode == "closes":
                 return b""
             self._time_out(timeout)
         data, self._buffer = self._buffer[:limit], self._buffer[limit:]
@@ -368,7 +368,7 @@ class FakeConnection:
     def receive_line(self, timeout: float, limit: int = 65536) -> bytes:
         self._check(timeout)
         if b"\n" not in self._buffer:
-            if self._script.mood == "closes":
+            if self._script.mode == "closes":
                 raise ConnectionFailed(f"{describe(self._endpoint)} closed the connection",
                                        "closed")
             self._time_out(timeout)
@@ -386,10 +386,10 @@ class FakeConnection:
 
     def _check(self, timeout: float) -> None:
         assert not self.closed, "used after close()"
-        if self._script.mood == "resets" or not self._running.here:
+        if self._script.mode == "resets" or not self._running.here:
             raise ConnectionFailed(f"{describe(self._endpoint)}: Connection reset by peer",
                                    "reset")
-        if timeout and (self._running.mute or self._script.mood == "mute"):
+        if timeout and (self._running.unresponsive or self._script.mode == "unresponsive"):
             self._time_out(timeout)
         if timeout and self._script.delay:
             if self._script.delay > timeout:

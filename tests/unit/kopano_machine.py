@@ -60,7 +60,7 @@ def program(name: str, **behaviour: Any) -> Program:
     for protocol, port in LISTENS.get(name, []):
         banner = BANNERS[protocol]
         listens[(ADDRESS, port)] = Script(answers={b"HTTP/1.1": banner}) \
-            if banner.startswith(b"HTTP") else Script(greeting=banner, mood="closes")
+            if banner.startswith(b"HTTP") else Script(banner=banner, mode="closes")
     if name == "server":
         listens["/var/run/kopano/server.sock"] = Script()
     path = f"/usr/sbin/kopano-{name}"

@@ -109,7 +109,7 @@ class Node:
         self.machine.sockets.addresses.add(DATABASE[0])
         return self.machine.processes.run(Program(
             "/usr/sbin/mariadbd", listens={DATABASE: Script(
-                greeting=mysql_banner(), answers={b"mailha-probe": mysql_refusal()})}),
+                banner=mysql_banner(), answers={b"mailha-probe": mysql_refusal()})}),
             cgroup="/system.slice/mariadb.service")
 
     def install(self, version: str) -> None:
@@ -263,13 +263,13 @@ class Node:
     def regain_database(self) -> None:
         """Bring the database back. Kopano reconnects by itself (measured)."""
         self.database = self._add_database()
-        self.script("dagent", LMTP).greeting = BANNERS["lmtp"]
+        self.script("dagent", LMTP).banner = BANNERS["lmtp"]
         self.script("server", SOCKET).answers[b"<ns:getStore>"] = soap("getStore", er=0)
 
     def lose_database(self) -> None:
         """Kill the database, and make Kopano reply as it does without one (measured)."""
         self.database.die()
-        self.script("dagent", LMTP).greeting = NO_SESSION
+        self.script("dagent", LMTP).banner = NO_SESSION
         self.script("server", SOCKET).answers[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
 
 

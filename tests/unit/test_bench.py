@@ -47,7 +47,7 @@ def ran(wall=100.0, code=0, chassis=("1", "0"), datagrams=None):
     ("status", ("1", "0"), False)])             # a status that powers off
 def test_chassis_state_decides_fencing_success(action, chassis, good):
     run = ran(chassis=chassis)
-    assert run.succeeded(action) is good and run.lied(action) is not good
+    assert run.succeeded(action) is good and run.is_false_success(action) is not good
     assert not ran(code=1, chassis=chassis).succeeded(action)
 
 

@@ -85,7 +85,7 @@ def test_closed_port_restarts_service_and_foreign_listener_fails(mailnode: Node)
 
 def test_administrative_state_degrades_without_restart(mailnode: Node) -> None:
     mailnode.started()
-    mailnode.script("lmtpd", 2400).mood = "mute"
+    mailnode.script("lmtpd", 2400).mode = "unresponsive"
     mailnode.script("webserver", 8080).answers = {b"/ping": b"HTTP/1.1 503 x\r\n\r\n"}
     for state in ("UPGRADE", "MAINTENANCE", "CLONING", "DEMOTED"):
         mailnode.state = state
@@ -116,14 +116,14 @@ def test_starting_core_is_degraded_for_a_limited_time(mailnode: Node) -> None:
 def test_briefly_unresponsive_core_is_waited_for(mailnode: Node) -> None:
     mailnode.started()
     script = mailnode.script("core", 8090)
-    script.mood = "mute"
-    mailnode.machine.clock.after(15.0, lambda: setattr(script, "mood", "answers"))
+    script.mode = "unresponsive"
+    mailnode.machine.clock.after(15.0, lambda: setattr(script, "mode", "answers"))
     assert mailnode.monitor().code == 0
 
 
 def test_unresponsive_core_fails(mailnode: Node) -> None:
     mailnode.started()
-    mailnode.script("core", 8090).mood = "mute"
+    mailnode.script("core", 8090).mode = "unresponsive"
     answer = mailnode.monitor()
     assert answer.code == 1 and "bm-core" in answer.reason
 
@@ -135,7 +135,7 @@ def test_resource_without_core_checks_core_state_before_banners(mailnode: Node) 
     mailnode.resource = "web"
     mailnode.started(services=web)
     mailnode.state = "UPGRADE"
-    mailnode.script("lmtpd", 2400).mood = "mute"
+    mailnode.script("lmtpd", 2400).mode = "unresponsive"
     assert mailnode.monitor(10, services=web).code == 0
     mailnode.state = "RUNNING"
     assert mailnode.monitor(10, services=web).code == 1
@@ -148,11 +148,11 @@ def test_unresponsive_service_fails_only_the_deep_monitor(mailnode: Node) -> Non
     for name, port in (("cyrus", 1143), ("cyrus", 24), ("lmtpd", 2400), ("postfix", 25),
                        ("webserver", 8080), ("nginx", 443), ("milter", 2500),
                        ("postgresql", 5432)):
-        mailnode.script(name, port).mood = "mute"
+        mailnode.script(name, port).mode = "unresponsive"
         assert mailnode.monitor().code == 0
         answer = mailnode.monitor(10)
         assert answer.code == 1 and name in answer.reason
-        mailnode.script(name, port).mood = "answers"
+        mailnode.script(name, port).mode = "answers"
 
 
 @pytest.mark.parametrize("name, port", [("postfix", 25), ("cyrus", 1143)])
@@ -162,10 +162,10 @@ def test_flood_of_clients_restarts_nothing(mailnode: Node, name: str, port: int)
     assert program is not None
     program.children += [Program(f"/opt/{name}-child") for _ in range(12)]
     mailnode.started()
-    mailnode.script(name, port).mood = "mute"
+    mailnode.script(name, port).mode = "unresponsive"
     answer = mailnode.monitor(10)
     assert answer.code == 190 and "may be in use" in answer.reason
-    mailnode.script(name, port).mood = "refuses"
+    mailnode.script(name, port).mode = "refuses"
     assert mailnode.monitor(10).code == 1
 
 
@@ -175,7 +175,7 @@ def test_recovering_database_is_not_restarted(mailnode: Node) -> None:
     body = b"SFATAL\0C57P03\0Mthe database system is in recovery mode\0\0"
     mailnode.script("postgresql", 5432).answers = {
         b"postgres": b"E" + (len(body) + 4).to_bytes(4, "big") + body}
-    mailnode.script("webserver", 8080).mood = "mute"
+    mailnode.script("webserver", 8080).mode = "unresponsive"
     answer = mailnode.monitor(10)
     assert answer.code == 190 and "recovery mode" in answer.reason
 

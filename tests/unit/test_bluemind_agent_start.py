@@ -180,7 +180,7 @@ def test_administrative_state_succeeds_with_a_warning(
         service = node.profile.services[name]
         for protocol, _, port in (*service.listens, *service.extra_banners):
             if protocol in ("imap", "pop3", "lmtp", "ping"):
-                node.script(name, port).mood = "mute"
+                node.script(name, port).mode = "unresponsive"
     answer = node.start()
     assert answer.code == 0, answer
     assert f"state {state}" in answer.log and "WARNING" in answer.log
@@ -211,7 +211,7 @@ def test_state_change_during_start_is_noticed(mailnode: Node) -> None:
 def test_banners_decide_if_core_refuses_the_state_query(make_bluemind: Make) -> None:
     node = make_bluemind("5.1")
     node.script("core", 8090).answers = {b"": b"HTTP/1.1 401 no\r\nContent-Length: 0\r\n\r\n"}
-    node.script("core", 8090).mood = "closes"
+    node.script("core", 8090).mode = "closes"
     assert node.start().code == 0
     assert node.monitor(10).code == 0
 
@@ -227,8 +227,8 @@ def test_banners_decide_if_core_refuses_the_state_query(make_bluemind: Make) -> 
 def test_wrong_banner_fails_the_start(
         mailnode: Node, name: str, port: int, words: bytes, complaint: str) -> None:
     script = mailnode.script(name, port)
-    if script.greeting:
-        script.greeting = words
+    if script.banner:
+        script.banner = words
     else:
         script.answers = {b"": words}
     answer = mailnode.start(timeout=60)
@@ -263,7 +263,7 @@ def test_dead_service_is_reported_with_its_last_log_line(mailnode: Node) -> None
     program = mailnode.unit("milter").program
     assert program is not None
     program.exit_after, program.exit_code = 1.0, 7
-    mailnode.script("milter", 2500).mood = "mute"
+    mailnode.script("milter", 2500).mode = "unresponsive"
     mailnode.machine.children.answer(["journalctl"], stdout=b"no room for a heap\n\n")
     answer = mailnode.start()
     assert answer.code == 1
@@ -271,14 +271,14 @@ def test_dead_service_is_reported_with_its_last_log_line(mailnode: Node) -> None
 
 
 def test_failed_optional_service_is_a_warning(mailnode: Node) -> None:
-    mailnode.script("tika", 8087).mood = "mute"
+    mailnode.script("tika", 8087).mode = "unresponsive"
     answer = mailnode.start()
     assert answer.code == 0 and "optional service tika" in answer.log
     assert mailnode.monitor().code == 0 and mailnode.monitor(10).code == 190
 
 
 def test_optional_services_none_requires_all(mailnode: Node) -> None:
-    mailnode.script("tika", 8087).mood = "mute"
+    mailnode.script("tika", 8087).mode = "unresponsive"
     assert mailnode.start(optional_services="none", timeout=60).code == 1
 
 

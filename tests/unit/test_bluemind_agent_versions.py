@@ -115,7 +115,7 @@ def test_failed_update_is_recorded_before_failover(mailnode: Node, level: int) -
     mailnode.machine.systemd.start("bm-core.service")
     mailnode.machine.clock.sleep(5.0)
     if level:
-        mailnode.script("webserver", 8080).mood = "mute"
+        mailnode.script("webserver", 8080).mode = "unresponsive"
     else:
         mailnode.machine.systemd.lose("bm-cyrus-imapd.service")
     assert mailnode.monitor(level).code == 1

@@ -68,10 +68,10 @@ def test_core_is_queried_where_it_listens() -> None:
 
 
 @pytest.mark.parametrize("script, words", [
-    (Script(mood="mute"), "no reply from"), (Script(mood="refuses"), "Connection refused"),
-    (Script(mood="resets"), "reset by peer"), (Script(mood="closes"), "closed the connection"),
+    (Script(mode="unresponsive"), "no reply from"), (Script(mode="refuses"), "Connection refused"),
+    (Script(mode="resets"), "reset by peer"), (Script(mode="closes"), "closed the connection"),
     (Script(answers={b"GET": b"220 mail\r\n"}), "220 mail"),
-    (Script(answers={b"GET": b"HTTP/1.1 503 no\r\n\r\n"}, mood="closes"), "status 503")])
+    (Script(answers={b"GET": b"HTTP/1.1 503 no\r\n\r\n"}, mode="closes"), "status 503")])
 def test_core_without_state_reply_is_unresponsive(script: Script, words: str) -> None:
     with pytest.raises(state.CoreUnresponsive, match=words):
         state.query(core(script), 5.0)  # type: ignore[arg-type]

@@ -103,7 +103,7 @@ def test_depth_10_reads_four_banners_at_the_instance_address(node: Node) -> None
 @pytest.mark.parametrize("protocol", ["imap", "pop3", "lmtp", "sieve"])
 def test_wrong_banner_fails(node: Node, protocol: str) -> None:
     node.started()
-    node.one.scripts[protocol].greeting = b"* BYE Fatal error: cannot open mailboxes.db\r\n"
+    node.one.scripts[protocol].banner = b"* BYE Fatal error: cannot open mailboxes.db\r\n"
     answer = node.monitor(level=10)
     assert answer.code == 1 and node.one.address in answer.reason and "* BYE" in answer.reason
     assert node.monitor(node.two, level=10).code == 0
@@ -577,7 +577,7 @@ def test_start_waits_for_the_conflict_check_of_another_start(node: Node) -> None
 
 def test_service_at_maxchild_is_degraded(node: Node) -> None:
     node.started()
-    node.one.scripts["imap"].mood = "mute"
+    node.one.scripts["imap"].mode = "unresponsive"
     for _ in range(2):
         node.machine.processes.run(node.one.child("imapd"), default_path(node.one.unit))
     answer = node.monitor(level=10)
@@ -587,13 +587,13 @@ def test_service_at_maxchild_is_degraded(node: Node) -> None:
 
 def test_unresponsive_service_below_maxchild_fails(node: Node) -> None:
     node.started()
-    node.one.scripts["imap"].mood = "mute"
+    node.one.scripts["imap"].mode = "unresponsive"
     assert node.monitor(level=10).code == 1
 
 
 def test_processes_of_the_buddy_do_not_count_for_maxchild(node: Node) -> None:
     node.started()
-    node.one.scripts["imap"].mood = "mute"
+    node.one.scripts["imap"].mode = "unresponsive"
     for _ in range(9):
         node.machine.processes.run(node.two.child("imapd"), default_path(node.two.unit))
     assert node.monitor(level=10).code == 1

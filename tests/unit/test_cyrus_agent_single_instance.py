@@ -31,7 +31,7 @@ def test_runs_in_the_distributions_unit_with_a_guard(node):
 
 def test_hanging_cyrus_fails_though_its_unit_is_active(node):
     assert node.start().code == 0
-    node.one.scripts["imap"].greeting = b""
+    node.one.scripts["imap"].banner = b""
     answer = node.monitor(level=10)
     assert answer.code == 1 and ":143 accepts connections but sends no banner" in answer.reason
 

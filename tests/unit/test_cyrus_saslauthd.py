@@ -68,7 +68,7 @@ def test_saslauthd_is_not_needed_with_auxprop(node):
 
 def test_busy_saslauthd_is_not_restarted(node):
     program = daemon()
-    program.listens[SASLAUTHD].mood = "hangs"
+    program.listens[SASLAUTHD].mode = "hangs"
     node.machine.systemd.add(UNIT, FakeUnit(program=program))
     node.machine.systemd.start(UNIT)
     assert node.start().code == 0 and node.monitor(level=10).code == 0

@@ -10,7 +10,7 @@ from typing import Callable, Iterator, List, Sequence
 
 import pytest
 from failover import mail
-from failover.mail import Postman
+from failover.mail import MailSender
 
 LIMIT = 20.0
 
@@ -79,14 +79,14 @@ def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mail, "ANSWER_LIMIT", LIMIT)
 
 
-def deliver(server: Server, count: int) -> Postman:
+def deliver(server: Server, count: int) -> MailSender:
     """Send at least `count` messages, and stop the sender."""
-    postman = Postman(server.connect, ["test1@example.com", "test2@example.com"], 200.0)
-    enough = wait_for(lambda: len(postman.receipts) >= count)
-    postman.start()
+    sender = MailSender(server.connect, ["test1@example.com", "test2@example.com"], 200.0)
+    enough = wait_for(lambda: len(sender.receipts) >= count)
+    sender.start()
     enough()
-    assert postman.finish(LIMIT) == 0
-    return postman
+    assert sender.finish(LIMIT) == 0
+    return sender
 
 
 def wait_for(condition: Callable[[], bool]) -> Callable[[], None]:
@@ -105,12 +105,12 @@ def message_ids(server: Server) -> List[str]:
 
 def test_messages_are_sent_in_order_with_unique_ids() -> None:
     server = Server(GOOD)
-    postman = deliver(server, 10)
+    sender = deliver(server, 10)
     sent = message_ids(server)
-    assert [receipt.message_id for receipt in postman.receipts] == sent
+    assert [receipt.message_id for receipt in sender.receipts] == sent
     assert len(set(sent)) == len(sent) >= 10
     assert server.clients == 1
-    assert postman.refusals == []
+    assert sender.refusals == []
 
 
 @pytest.mark.parametrize("bad, answer", [
@@ -124,30 +124,30 @@ def test_messages_are_sent_in_order_with_unique_ids() -> None:
 def test_unacknowledged_message_is_retried_with_the_same_id(
         bad: Sequence[str], answer: str) -> None:
     server = Server(bad, bad, GOOD)
-    postman = deliver(server, 3)
-    accepted = [receipt.message_id for receipt in postman.receipts]
-    assert len(postman.refusals) == 2
-    assert re.search(answer, postman.refusals[0][1])
+    sender = deliver(server, 3)
+    accepted = [receipt.message_id for receipt in sender.receipts]
+    assert len(sender.refusals) == 2
+    assert re.search(answer, sender.refusals[0][1])
     assert len(set(accepted)) == len(accepted)
     assert [name for name in dict.fromkeys(message_ids(server))] == accepted
 
 
 def test_lost_reply_causes_a_duplicate_that_counts_once() -> None:
     server = Server(GOOD[:5] + ("",), GOOD)     # reads the text, then sends an empty reply
-    postman = deliver(server, 2)
-    accepted = [receipt.message_id for receipt in postman.receipts]
+    sender = deliver(server, 2)
+    accepted = [receipt.message_id for receipt in sender.receipts]
     assert message_ids(server)[0] == message_ids(server)[1] == accepted[0]
     assert accepted.count(accepted[0]) == 1
 
 
 def test_queue_stays_bounded_on_a_slow_machine() -> None:
     """Otherwise the sender hangs under load, because it creates ever more messages."""
-    postman = Postman(Server(GOOD).connect, ["test1@example.com"], 1e9)
-    enough = wait_for(lambda: len(postman.receipts) >= 3)
-    postman.start()
+    sender = MailSender(Server(GOOD).connect, ["test1@example.com"], 1e9)
+    enough = wait_for(lambda: len(sender.receipts) >= 3)
+    sender.start()
     enough()
-    assert postman.waiting <= mail.MOST_AT_ONCE
-    assert postman.finish(LIMIT) == 0 and not postman.is_alive()
+    assert sender.waiting <= mail.MOST_AT_ONCE
+    assert sender.finish(LIMIT) == 0 and not sender.is_alive()
 
 
 def read(text: bytes) -> List[bytes]:
@@ -170,9 +170,9 @@ def test_only_a_complete_message_counts(number: int) -> None:
 
 def test_refused_messages_stay_queued() -> None:
     server = Server(())
-    postman = Postman(server.connect, ["test1@example.com"], 100.0)
-    postman.start()
-    wait_for(lambda: bool(postman.refusals))()
-    assert postman.finish(0.2) == postman.waiting > 0
-    assert postman.receipts == []
-    assert not postman.is_alive()
+    sender = MailSender(server.connect, ["test1@example.com"], 100.0)
+    sender.start()
+    wait_for(lambda: bool(sender.refusals))()
+    assert sender.finish(0.2) == sender.waiting > 0
+    assert sender.receipts == []
+    assert not sender.is_alive()

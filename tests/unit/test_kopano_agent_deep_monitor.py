@@ -57,7 +57,7 @@ def test_monitor_reads_the_logout_reply(running: Node) -> None:
     """Otherwise the gateway logs "HrProcessCommand threw ... Broken pipe" (measured)."""
     imap = running.script("gateway", IMAP)
     imap.answers[b"LOGOUT"] = b"* BYE server logging out\r\na OK LOGOUT completed\r\n"
-    imap.mood = "closes"
+    imap.mode = "closes"
     connections, connect = [], running.machine.sockets.connect
 
     def connected(*arguments: Any) -> Any:
@@ -80,7 +80,7 @@ def test_depth_20_opens_a_store_and_logs_off(running: Node) -> None:
 # LMTP, the end-to-end check
 
 def test_lmtp_421_with_working_database_fails(running: Node) -> None:
-    running.script("dagent", LMTP).greeting = NO_SESSION
+    running.script("dagent", LMTP).banner = NO_SESSION
     answer = running.monitor(10)
     assert answer.code == 1
     assert "421 internal error: GetSession failed" in answer.reason
@@ -91,7 +91,7 @@ def test_lmtp_421_with_working_database_fails(running: Node) -> None:
 
 def test_dagent_killed_during_deep_monitor_is_noticed_quickly(running: Node) -> None:
     """The next depth-0 monitor sees a dead unit at once, but used to wait 20 s for this one."""
-    running.script("dagent", LMTP).mood = "refuses"
+    running.script("dagent", LMTP).mode = "refuses"
     answer = running.monitor(10)
     assert answer.code == 1 and "Connection refused" in answer.reason
     assert answer.seconds < 8.0
@@ -99,7 +99,7 @@ def test_dagent_killed_during_deep_monitor_is_noticed_quickly(running: Node) -> 
 
 def give_up_database(node: Node) -> None:
     """Simulate a Kopano that gave up its database after "Too many connections" (measured)."""
-    node.script("dagent", LMTP).greeting = NO_SESSION
+    node.script("dagent", LMTP).banner = NO_SESSION
     node.script("server", SOCKET).answers[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
 
 
@@ -139,7 +139,7 @@ def test_database_at_connection_limit_is_waited_for_indefinitely(running: Node) 
     """A restart would fail and ban Kopano from this node."""
     give_up_database(running)
     assert running.monitor(10).code == 190
-    running.database.program.listens[DATABASE].greeting = \
+    running.database.program.listens[DATABASE].banner = \
         b"\x17\0\0\0\xff\x10\x04Too many connections"
     running.machine.clock.sleep(120.0)
     answer = running.monitor(10)
@@ -165,8 +165,8 @@ def test_lmtp_421_without_database_degrades(running: Node) -> None:
 def test_single_lmtp_421_is_tolerated(running: Node) -> None:
     """The dagent replies 421 for a moment after the server or the database has come back."""
     lmtp = running.script("dagent", LMTP)
-    lmtp.greeting = NO_SESSION
-    running.machine.clock.after(2.0, lambda: setattr(lmtp, "greeting", HEALTHY))
+    lmtp.banner = NO_SESSION
+    running.machine.clock.after(2.0, lambda: setattr(lmtp, "banner", HEALTHY))
     answer = running.monitor(10)
     assert answer.code == 0 and answer.seconds < 4.0
 
@@ -178,15 +178,15 @@ def test_unresponsive_lmtp_fails_only_with_working_database(
     """The dagent sends no banner if either the server or the database hangs."""
     if lost:
         running.lose_database()
-    running.script("dagent", LMTP).mood = "mute"
+    running.script("dagent", LMTP).mode = "unresponsive"
     answer = running.monitor(10)
     assert answer.code == code and word in answer.reason
     assert lost or "sends no banner" in answer.reason
 
 
 def test_unresponsive_database_counts_as_down(running: Node) -> None:
-    running.script("dagent", LMTP).greeting = NO_SESSION
-    running.database.program.listens[DATABASE].mood = "mute"
+    running.script("dagent", LMTP).banner = NO_SESSION
+    running.database.program.listens[DATABASE].mode = "unresponsive"
     answer = running.monitor(10)
     assert answer.code == 190 and "192.0.2.101:3306" in answer.reason
 
@@ -197,14 +197,14 @@ def test_unresponsive_database_counts_as_down(running: Node) -> None:
     (b"SSH-2.0-OpenSSH_9.2p1 Debian-2\r\n", "not MySQL")])
 def test_database_that_rejects_all_clients_counts_as_down(
         running: Node, banner: bytes, word: str) -> None:
-    running.script("dagent", LMTP).greeting = NO_SESSION
-    running.database.program.listens[DATABASE].greeting = banner
+    running.script("dagent", LMTP).banner = NO_SESSION
+    running.database.program.listens[DATABASE].banner = banner
     answer = running.monitor(10)
     assert answer.code == 190 and word in answer.reason
 
 
 def test_database_is_not_probed_if_the_configuration_is_invalid(running: Node) -> None:
-    running.script("dagent", LMTP).greeting = NO_SESSION
+    running.script("dagent", LMTP).banner = NO_SESSION
     running.write("server", "server_bind = 192.0.2.100\n")
     answer = running.monitor(10)
     assert answer.code == 1 and "421" in answer.reason and not probed_database(running)
@@ -215,11 +215,11 @@ def test_monitor_returns_in_time_if_everything_hangs(running: Node) -> None:
     for name in NAMES:
         for script in (unit(running.machine, name).program.listens  # type: ignore[union-attr]
                        .values()):
-            script.mood = "mute"
-    running.database.program.listens[DATABASE].mood = "mute"
+            script.mode = "unresponsive"
+    running.database.program.listens[DATABASE].mode = "unresponsive"
     answer = running.monitor(10)
     assert answer.code == 190
-    running.database.program.listens[DATABASE].mood = "answers"
+    running.database.program.listens[DATABASE].mode = "answers"
     answer = running.monitor(10, timeout=20)
     assert answer.code == 1 and "server" in answer.reason
 
@@ -227,14 +227,15 @@ def test_monitor_returns_in_time_if_everything_hangs(running: Node) -> None:
 # The frontend services
 
 @pytest.mark.parametrize("name, endpoint, script, words", [
-    ("gateway", IMAP, Script(greeting=b"* BYE too many connections\r\n"),
+    ("gateway", IMAP, Script(banner=b"* BYE too many connections\r\n"),
      ["gateway at 192.0.2.100:143", "* BYE too many connections", "* OK"]),
-    ("gateway", IMAP, Script(greeting=b"+OK POP3 gateway ready\r\n"), ["+OK", "* OK"]),
-    ("gateway", POP3, Script(mood="closes"), ["gateway at 192.0.2.100:110"]),
-    ("gateway", POP3, Script(mood="resets"), ["192.0.2.100:110", "reset"]),
-    ("ical", CALDAV, Script(mood="mute"), ["ical at 192.0.2.100:8080", "sends no banner"]),
+    ("gateway", IMAP, Script(banner=b"+OK POP3 gateway ready\r\n"), ["+OK", "* OK"]),
+    ("gateway", POP3, Script(mode="closes"), ["gateway at 192.0.2.100:110"]),
+    ("gateway", POP3, Script(mode="resets"), ["192.0.2.100:110", "reset"]),
+    ("ical", CALDAV, Script(mode="unresponsive"), ["ical at 192.0.2.100:8080", "sends no banner"]),
     ("ical", CALDAV, Script(answers={b"OPTIONS": b"\x16\x03\x01\x02\x00 TLS\r\n"}), ["ical"]),
-    ("server", HTTP, Script(mood="mute"), ["server at 192.0.2.100:236", "sends no banner"])])
+    ("server", HTTP, Script(mode="unresponsive"),
+     ["server at 192.0.2.100:236", "sends no banner"])])
 def test_wrong_banner_fails_and_is_quoted(
         running: Node, name: str, endpoint: object, script: Script, words: List[str]) -> None:
     program = unit(running.machine, name).program
@@ -249,14 +250,14 @@ def test_wrong_banner_fails_and_is_quoted(
 
 
 def test_optional_service_without_banner_degrades(running: Node) -> None:
-    running.script("ical", CALDAV).mood = "mute"
+    running.script("ical", CALDAV).mode = "unresponsive"
     answer = running.monitor(10, optional_services="ical")
     assert answer.code == 190 and "ical at 192.0.2.100:8080" in answer.reason
 
 
 def test_required_service_outweighs_an_optional_one(running: Node) -> None:
-    running.script("ical", CALDAV).mood = "mute"
-    running.script("gateway", IMAP).mood = "mute"
+    running.script("ical", CALDAV).mode = "unresponsive"
+    running.script("gateway", IMAP).mode = "unresponsive"
     answer = running.monitor(10, optional_services="ical")
     assert answer.code == 1 and "gateway" in answer.reason
 
@@ -269,7 +270,7 @@ def test_optional_dagent_without_database_degrades(running: Node) -> None:
 
 def test_dead_optional_service_hides_no_other_fault(running: Node) -> None:
     running.machine.systemd.lose("kopano-ical.service")
-    running.script("gateway", IMAP).mood = "mute"
+    running.script("gateway", IMAP).mode = "unresponsive"
     assert running.monitor(optional_services="ical").code == 190
     answer = running.monitor(10, optional_services="ical")
     assert answer.code == 1 and "gateway" in answer.reason
@@ -316,9 +317,9 @@ def test_server_that_hangs_only_at_its_socket(
     """A resource with only the server has no LMTP service to show that the database hangs."""
     node = make_node(names=("server",))
     node.started()
-    node.script("server", SOCKET).mood = "mute"
+    node.script("server", SOCKET).mode = "unresponsive"
     if away:
-        node.database.program.listens[DATABASE].mood = "mute"
+        node.database.program.listens[DATABASE].mode = "unresponsive"
     answer = node.monitor(20)
     assert answer.code == code
     assert ("192.0.2.101:3306" if away else "does not reply to logon") in answer.reason
@@ -334,6 +335,6 @@ def test_unknown_logon_error_only_degrades(running: Node) -> None:
 @pytest.mark.parametrize("reply", [b"HTTP/1.1 200 OK\r\n\r\n", b"220 hello\r\n"])
 def test_invalid_soap_reply_fails(running: Node, reply: bytes) -> None:
     running.script("server", SOCKET).answers = {b"<ns:": reply}
-    running.script("server", SOCKET).mood = "closes"
+    running.script("server", SOCKET).mode = "closes"
     answer = running.monitor(20)
     assert answer.code == 1 and "kopano-server" in answer.reason

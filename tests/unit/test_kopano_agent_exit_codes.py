@@ -309,7 +309,7 @@ def test_lost_database_degrades_until_it_returns(node: Node) -> None:
 
 def test_stop_succeeds_with_unresponsive_services(node: Node) -> None:
     node.started()
-    node.script("dagent", LMTP).mood = "mute"
+    node.script("dagent", LMTP).mode = "unresponsive"
     node.main("server").state = "T"
     node.stops()
 

@@ -184,7 +184,7 @@ def test_two_releases_are_installed_side_by_side(
 
 def test_port_held_by_another_daemon_fails_the_start(node: Node) -> None:
     dovecot = node.machine.processes.run(Program("/usr/sbin/dovecot", listens={
-        (ADDRESS, 143): Script(greeting=b"* OK Dovecot ready\r\n")}))
+        (ADDRESS, 143): Script(banner=b"* OK Dovecot ready\r\n")}))
     program = unit(node.machine, "gateway").program
     assert program is not None
     del program.listens[(ADDRESS, 143)]
@@ -250,7 +250,7 @@ def test_short_timeouts_are_met_on_a_faulty_node(node: Node, timeout: int) -> No
     for name in NAMES:
         program = unit(node.machine, name).program
         assert program is not None
-        program.ignores_term, program.mute_for = True, 10_000.0
+        program.ignores_term, program.unresponsive_for = True, 10_000.0
     answer = node.start(timeout=timeout)
     assert answer.code == 1 and "server" in answer.reason
     assert node.stop(timeout=timeout).code == 0 and node.alive() == []
@@ -258,7 +258,7 @@ def test_short_timeouts_are_met_on_a_faulty_node(node: Node, timeout: int) -> No
 
 def test_frontends_do_not_start_without_their_server(make_node: Callable[..., Node]) -> None:
     node = make_node(names=("dagent", "gateway"))
-    node.script("dagent", LMTP).greeting = NO_SESSION
+    node.script("dagent", LMTP).banner = NO_SESSION
     answer = node.start(timeout=60)
     assert answer.code == 1 and "421 internal error: GetSession failed" in answer.reason
     assert node.stop().code == 0 and node.alive() == []

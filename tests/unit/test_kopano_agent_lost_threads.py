@@ -25,7 +25,7 @@ def open_sessions(node: Node, inodes: range, waiting: int = 0) -> None:
 def full(node: Node) -> Node:
     """A Kopano that is busy with Postfix's queue: the next session gets no banner."""
     node.started()
-    node.script("dagent", LMTP).mood = "mute"
+    node.script("dagent", LMTP).mode = "unresponsive"
     open_sessions(node, range(100, 120), waiting=5)
     return node
 
@@ -36,7 +36,7 @@ def test_flushed_postfix_queue_does_not_restart_kopano(full: Node) -> None:
         answer = full.monitor(10)
         assert answer.code == 190 and "dagent is busy: 20 LMTP sessions" in answer.reason
         full.machine.clock.sleep(590.0)
-    full.script("dagent", LMTP).mood = "closes"
+    full.script("dagent", LMTP).mode = "closes"
     assert full.monitor(10).code == 0
 
 
@@ -78,12 +78,12 @@ def leaked(node: Node) -> Node:
     """A dagent that has no session and accepts none, until it is killed."""
     node.started()
     lmtp, kill = node.script("dagent", LMTP), node.machine.systemd.kill
-    lmtp.mood = "mute"
+    lmtp.mode = "unresponsive"
     open_sessions(node, range(0), waiting=3)
 
     def kill_and_recover(unit: str, **options: float) -> None:
         kill(unit, **options)
-        lmtp.mood = "closes"
+        lmtp.mode = "closes"
         open_sessions(node, range(0))
 
     node.machine.systemd.kill = kill_and_recover  # type: ignore[method-assign,assignment]
@@ -98,7 +98,7 @@ def test_dagent_without_threads_is_killed_at_depth_0(leaked: Node) -> None:
 
 
 def test_newly_connected_client_is_not_a_fault(leaked: Node) -> None:
-    leaked.script("dagent", LMTP).mood = "closes"
+    leaked.script("dagent", LMTP).mode = "closes"
     answer = leaked.monitor()
     assert (answer.code, answer.log) == (0, "") and answer.seconds < 1.0
 
@@ -183,9 +183,9 @@ def test_timeout_neither_confirms_nor_clears_the_fault(node: Node) -> None:
     kill_threads(node, [3])
     assert node.monitor(10).code == 190
     node.machine.clock.sleep(60.0)
-    node.script("server", SOCKET).mood = "mute"
+    node.script("server", SOCKET).mode = "unresponsive"
     assert node.monitor().code == 0
-    node.script("server", SOCKET).mood = "answers"
+    node.script("server", SOCKET).mode = "answers"
     assert node.monitor().code == 1
 
 
@@ -195,9 +195,9 @@ def test_grace_period_restarts_if_depth_0_finds_the_database_down(node: Node) ->
     kill_threads(node, [3])
     assert node.monitor(10).code == 190
     node.machine.clock.sleep(60.0)
-    node.database.program.listens[DATABASE].mood = "refuses"
+    node.database.program.listens[DATABASE].mode = "refuses"
     assert node.monitor().code == 190
-    node.database.program.listens[DATABASE].mood = "answers"
+    node.database.program.listens[DATABASE].mode = "answers"
     assert node.monitor(10).code == 190
 
 
@@ -213,7 +213,7 @@ def test_restarted_server_gets_a_new_grace_period(node: Node) -> None:
 def test_monitor_does_not_use_up_the_dagent_threads(node: Node) -> None:
     node.started()
     kill_threads(node, range(2, 8))
-    node.script("dagent", LMTP).greeting = NO_SESSION
+    node.script("dagent", LMTP).banner = NO_SESSION
     node.machine.sockets.connected.clear()
     assert node.monitor(10).code == 190
     assert node.machine.sockets.connected.count(LMTP) == 1
@@ -224,7 +224,7 @@ def test_brief_database_refusal_causes_a_restart_within_95_s(node: Node) -> None
     node.started()
     store = node.script("server", SOCKET).answers
     store[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
-    node.script("dagent", LMTP).greeting = b"421 internal error: GetSession failed\r\n"
+    node.script("dagent", LMTP).banner = b"421 internal error: GetSession failed\r\n"
     assert node.monitor().code == 0
     assert node.monitor(10).code == 190
     begin = node.machine.clock.monotonic()

@@ -98,7 +98,7 @@ def test_start_waits_for_a_long_database_upgrade(node: Node) -> None:
     """Meanwhile the ports are open but unresponsive, and systemd reports the unit as active."""
     daemon = unit(node.machine, "server").program
     assert daemon is not None
-    daemon.mute_for = 420.0
+    daemon.unresponsive_for = 420.0
     answer = node.start()
     assert answer.code == 0 and answer.seconds >= 420
     assert node.main("gateway").born >= node.main("server").born + 420
@@ -107,7 +107,7 @@ def test_start_waits_for_a_long_database_upgrade(node: Node) -> None:
 def test_upgrade_past_the_start_timeout_gets_one_sigterm(node: Node) -> None:
     daemon = unit(node.machine, "server").program
     assert daemon is not None
-    daemon.mute_for, daemon.term_takes = 10_000.0, 300.0
+    daemon.unresponsive_for, daemon.term_takes = 10_000.0, 300.0
     answer = node.start()
     assert answer.code == 1 and "raise the timeout" in answer.reason
     assert node.launched() == ["server"]

@@ -174,7 +174,7 @@ def test_interim_response_is_skipped() -> None:
 def test_response_without_length_ends_with_the_connection() -> None:
     machine = machine_that_answers({"logon": b"HTTP/1.0 200 OK\r\n\r\n" + LOGON.encode()})
     script = next(iter(machine.processes.table.values())).program.listens[PIPE]
-    script.mood = "closes"
+    script.mode = "closes"
     log_on(machine)
 
 
@@ -196,7 +196,7 @@ def test_invalid_response_is_refused(data: bytes, part: str) -> None:
 
 def test_truncated_response_is_refused() -> None:
     machine = machine_that_answers({"logon": answer("logon", LOGON)[:-20]})
-    next(iter(machine.processes.table.values())).program.listens[PIPE].mood = "closes"
+    next(iter(machine.processes.table.values())).program.listens[PIPE].mode = "closes"
     with pytest.raises(errors.Failed, match="failed at logon"):
         log_on(machine)
 
@@ -217,7 +217,7 @@ def test_values_are_found(body: bytes, text: str) -> None:
 @given(st.binary())
 def test_any_response_gives_a_one_line_error(data: bytes) -> None:
     machine = machine_that_answers({"logon": b"HTTP/1.1 200 OK\r\n\r\n" + data})
-    next(iter(machine.processes.table.values())).program.listens[PIPE].mood = "closes"
+    next(iter(machine.processes.table.values())).program.listens[PIPE].mode = "closes"
     with pytest.raises(errors.MailhaError) as caught:
         log_on(machine)
     assert "\n" not in str(caught.value)

@@ -408,11 +408,11 @@ def test_unused_package_is_removed(
                  "data/demo"):
         (tmp_path / name).mkdir(parents=True)
         (tmp_path / name / "file").touch()
-    past = time.time() - package.UNWANTED_AFTER - 60
+    past = time.time() - package.UNUSED_AFTER - 60
     for path in (tmp_path / "cache").iterdir():
         if path.name != "package-new":
             os.utime(path, (past, past))
-    package._remove_unwanted()
+    package._remove_unused()
     assert {str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")} == {
         "cache/package-new", "cache/layer-package", "data/demo"}
 

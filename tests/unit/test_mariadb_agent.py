@@ -31,7 +31,7 @@ class Node:
     def __init__(self, capfd):
         self._capfd = capfd
         self.machine = FakeMachine()
-        self.script = Script(greeting=mysql_banner(), answers={b"root\0": mysql_refusal()})
+        self.script = Script(banner=mysql_banner(), answers={b"root\0": mysql_refusal()})
         self.server = Program("/usr/sbin/mariadbd", listens={SOCKET: self.script})
         self.unit = self.machine.systemd.add("mariadb.service", FakeUnit(program=self.server))
         self.parameters = {}
@@ -136,7 +136,7 @@ def test_hanging_server_is_restarted_after_five_minutes(started, behaviour):
     assert "it is hung and will be restarted" in started.monitor()[1]
     assert started.call("stop") == (0, "") and started.alive() == []
     assert started.call("start") == started.monitor() == (0, "")
-    started.script.mood = "mute"
+    started.script.mode = "unresponsive"
     assert started.monitor()[0] == 190, "the five minutes begin again"
 
 
@@ -150,22 +150,22 @@ def test_hanging_disk_under_a_responsive_server_fails(started):
 
 def test_reply_resets_the_hang_timer(started):
     for _ in range(5):
-        started.script.mood = "mute"
+        started.script.mode = "unresponsive"
         assert started.watch(200) == [190]
-        started.script.mood = "answers"
+        started.script.mode = "answers"
         assert started.monitor() == (0, "")
 
 
 @pytest.mark.parametrize("answer", [
     error(1040, b"#08004Too many connections"), error(1129, b"Host 'localhost' is blocked")])
 def test_any_reply_counts_as_healthy(started, answer):
-    started.script.greeting = answer
+    started.script.banner = answer
     assert started.watch(900) == [0]
 
 
-@pytest.mark.parametrize("mood", ["refuses", "closes", "resets"])
-def test_connection_errors_never_cause_a_restart(started, mood):
-    started.script.greeting, started.script.mood = b"", mood
+@pytest.mark.parametrize("mode", ["refuses", "closes", "resets"])
+def test_connection_errors_never_cause_a_restart(started, mode):
+    started.script.banner, started.script.mode = b"", mode
     assert started.watch(900) == [190]
 
 
@@ -203,7 +203,7 @@ def test_unresponsive_systemd_does_not_fail_mariadb(started):
 
 
 def test_hanging_server_is_killed_within_70_s(started):
-    started.script.mood = "mute"
+    started.script.mode = "unresponsive"
     started.server.ignores_term = True
     assert started.watch(400) == [190, 1]
     begin = started.machine.clock.monotonic()
@@ -248,10 +248,10 @@ def test_unit_may_be_named_by_an_alias(node):
 
 
 def test_read_only_run_causes_no_restart(started):
-    started.script.mood = "mute"
+    started.script.mode = "unresponsive"
     started.machine.files.failing["/run"] = errno.EROFS
     assert started.watch(600) == [190]
-    started.script.mood = "answers"
+    started.script.mode = "answers"
     assert started.monitor() == (0, "")
 
 

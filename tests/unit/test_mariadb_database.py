@@ -34,11 +34,11 @@ def banner(plugin: bytes = b"mysql_native_password\0") -> bytes:
 
 
 def machine_with(first_packet: bytes, answers: Dict[bytes, Any] | None = None, *,
-                 endpoint: Any = ("192.0.2.2", 3306), mood: str = "answers") -> Any:
+                 endpoint: Any = ("192.0.2.2", 3306), mode: str = "answers") -> Any:
     machine = FakeMachine()
     machine.sockets.addresses.add("192.0.2.2")
     machine.processes.run(Program("/usr/sbin/mariadbd", listens={
-        endpoint: Script(first_packet, answers or {}, mood)}))
+        endpoint: Script(first_packet, answers or {}, mode)}))
     return machine
 
 
@@ -130,16 +130,16 @@ def test_refused_connection_is_reported() -> None:
     assert "Connection refused" in reason(machine)
 
 
-@pytest.mark.parametrize("mood", ["mute", "hangs"])
-def test_hanging_database_times_out(mood: str) -> None:
-    machine = machine_with(banner(), mood=mood)
+@pytest.mark.parametrize("mode", ["unresponsive", "hangs"])
+def test_hanging_database_times_out(mode: str) -> None:
+    machine = machine_with(banner(), mode=mode)
     assert "timed out" in reason(machine)
     assert machine.clock.slept <= 10.5
 
 
-@pytest.mark.parametrize("mood, text", [("closes", "without a banner"), ("resets", "reset by")])
-def test_immediate_close_is_reported(mood: str, text: str) -> None:
-    assert text in reason(machine_with(b"", mood=mood))
+@pytest.mark.parametrize("mode, text", [("closes", "without a banner"), ("resets", "reset by")])
+def test_immediate_close_is_reported(mode: str, text: str) -> None:
+    assert text in reason(machine_with(b"", mode=mode))
 
 
 @pytest.mark.parametrize("data", [b"SSH-2.0-OpenSSH_9.2p1\r\n", b"220 mail.example.com ESMTP\r\n",
@@ -150,7 +150,7 @@ def test_other_protocol_is_reported(data: bytes) -> None:
 
 @given(st.binary(min_size=1))
 def test_probe_survives_any_banner(data: bytes) -> None:
-    machine = machine_with(data, mood="closes")
+    machine = machine_with(data, mode="closes")
     try:
         database.probe(machine, TCP, 10.0)
     except database.DatabaseUnreachable as error:
@@ -186,8 +186,8 @@ def test_name_is_resolved_in_a_child() -> None:
 def test_unresponsive_first_address_leaves_time_for_the_second() -> None:
     machine = machine_with(banner(), {b"mailha-probe": packet(DENIED, 2)})
     machine.sockets.addresses.add("192.0.2.3")
-    machine.processes.run(Program("/usr/bin/mute", listens={
-        ("192.0.2.3", 3306): Script(mood="mute")}))
+    machine.processes.run(Program("/usr/bin/unresponsive", listens={
+        ("192.0.2.3", 3306): Script(mode="unresponsive")}))
     machine.children.answer(["getent"], stdout=b"192.0.2.3 STREAM db\n192.0.2.2 STREAM\n")
     database.probe(machine, TCP._replace(host="db"), 10.0)
     assert machine.clock.slept <= 6

@@ -49,9 +49,9 @@ def test_block_names_are_unique(page: str) -> None:
     assert len(names) > 20 and len(set(names)) == len(names) and all(names)
 
 
-def test_every_played_block_is_run_by_a_test() -> None:
+def test_every_marked_block_is_run_by_a_test() -> None:
     known = {block.name for page in runbooks.PAGES for block in runbooks.blocks(page)
-             if block.played}
+             if block.must_run}
     tests = "".join(path.read_text() for folder in ("lab", "contract")
                     for path in (TESTS / folder).glob("*.py"))
     assert len(known) > 40

@@ -27,9 +27,9 @@ def check(node: FakeMachine, protocol: str, host: str = "127.0.0.1", port: int =
 
 
 @pytest.mark.parametrize("protocol, script", [
-    ("lmtp", Script(greeting=LMTP)),
-    ("imap", Script(greeting=IMAP)),
-    ("pop3", Script(greeting=b"+OK POP3 gateway ready\r\n")),
+    ("lmtp", Script(banner=LMTP)),
+    ("imap", Script(banner=IMAP)),
+    ("pop3", Script(banner=b"+OK POP3 gateway ready\r\n")),
     ("http", Script(answers={b"HEAD / HTTP/1.1\r\n": b"HTTP/1.1 200 OK\r\nServer: gSOAP\r\n"})),
     ("http", Script(answers={b"HEAD": b"HTTP/1.1 405 Method Not Allowed\r\n"})),
     ("caldav", Script(answers={b"OPTIONS": b"HTTP/1.1 200 OK\r\n"})),
@@ -46,16 +46,16 @@ def test_working_service_is_recognised(protocol: str, script: Script) -> None:
 ])
 def test_wrong_banner_is_quoted_in_the_reason(protocol: str, banner: bytes) -> None:
     with pytest.raises(banners.BadBanner) as caught:
-        check(machine(Script(greeting=banner)), protocol)
+        check(machine(Script(banner=banner)), protocol)
     assert f"it at 127.0.0.1:24 replies '{banner.decode().strip()}'" in caught.value.reason
     assert caught.value.cause == "answer"
 
 
-@pytest.mark.parametrize("mood, cause", [("mute", "timeout"), ("refuses", "refused"),
+@pytest.mark.parametrize("mode, cause", [("unresponsive", "timeout"), ("refuses", "refused"),
                                          ("resets", "reset"), ("closes", "closed"),
                                          ("hangs", "timeout")])
-def test_connection_failures_are_distinguished(mood: str, cause: str) -> None:
-    node = machine(Script(mood=mood))
+def test_connection_failures_are_distinguished(mode: str, cause: str) -> None:
+    node = machine(Script(mode=mode))
     begin = node.clock.monotonic()
     with pytest.raises(banners.BadBanner) as caught:
         check(node, "lmtp", timeout=3.0)
@@ -66,13 +66,13 @@ def test_connection_failures_are_distinguished(mood: str, cause: str) -> None:
 @pytest.mark.parametrize("host, reached", [("*", "127.0.0.1"), ("0.0.0.0", "127.0.0.1"),
                                            ("::", "::1")])
 def test_wildcard_is_reached_through_the_loopback(host: str, reached: str) -> None:
-    node = machine(Script(greeting=LMTP), host=host)
+    node = machine(Script(banner=LMTP), host=host)
     check(node, "lmtp", host=host)
     assert node.sockets.connected == [(reached, 24)]
 
 
 def test_same_port_is_probed_once() -> None:
-    node = machine(Script(greeting=LMTP), host="*")
+    node = machine(Script(banner=LMTP), host="*")
     service = Service("it", unit="it.service", listens=[
         Listening("lmtp", "*", 24), Listening("lmtp", "127.0.0.1", 24)])
     node.call(banners.check, service, 5.0)
@@ -81,14 +81,14 @@ def test_same_port_is_probed_once() -> None:
 
 @pytest.mark.parametrize("protocol", ["imaps", "pop3s", "https", "stats"])
 def test_tls_ports_are_not_probed(protocol: str) -> None:
-    node = machine(Script(mood="mute"))
+    node = machine(Script(mode="unresponsive"))
     check(node, protocol)
     assert node.sockets.connected == []
 
 
 @pytest.mark.parametrize("protocol, script, farewell", [
-    ("lmtp", Script(greeting=LMTP), b"QUIT\r\n"),
-    ("imap", Script(greeting=IMAP), b"a LOGOUT\r\n")])
+    ("lmtp", Script(banner=LMTP), b"QUIT\r\n"),
+    ("imap", Script(banner=IMAP), b"a LOGOUT\r\n")])
 def test_probe_logs_out(protocol: str, script: Script, farewell: bytes) -> None:
     node = machine(script)
     check(node, protocol)
@@ -97,7 +97,7 @@ def test_probe_logs_out(protocol: str, script: Script, farewell: bytes) -> None:
 
 def test_garbage_is_reduced_to_one_printable_line() -> None:
     with pytest.raises(banners.BadBanner) as caught:
-        check(machine(Script(greeting=b"\x00\x1b[2Jocf-exit-reason:\xff" * 40 + b"\r\n")), "imap")
+        check(machine(Script(banner=b"\x00\x1b[2Jocf-exit-reason:\xff" * 40 + b"\r\n")), "imap")
     assert caught.value.reason.isprintable() and len(caught.value.reason) <= 250
 
 
@@ -108,4 +108,4 @@ def test_web_server_is_not_a_milter() -> None:
 
 def test_endless_reply_is_cut_off() -> None:
     with pytest.raises(banners.BadBanner):
-        check(machine(Script(greeting=b"x" * 200_000, mood="closes")), "imap")
+        check(machine(Script(banner=b"x" * 200_000, mode="closes")), "imap")

@@ -99,7 +99,7 @@ def test_no_service_is_killed_for_an_unresponsive_server(node: Node) -> None:
 
 def test_wrong_banner_does_not_kill_a_single_service(node: Node) -> None:
     before = pids(node.started())
-    node.script("dagent", LMTP).greeting = b"500 what\r\n"
+    node.script("dagent", LMTP).banner = b"500 what\r\n"
     assert node.monitor(10).code == 1 and pids(node) == before
 
 

@@ -10,7 +10,7 @@ from bluemind.layout import DOMAIN, USERS
 from bluemind.provision import ADDRESS, Provision
 from bluemind.releases import DEFAULT
 from failover import mailboxes
-from failover.mail import Postman, Smtp, accepts
+from failover.mail import MailSender, Smtp, accepts
 from failover.product import Connect, Product, Reader, once_delivered
 from mailserver.recipe import MAIL
 from twonode.lab import Lab, LabError
@@ -75,10 +75,10 @@ listen, reply, write and fail like the originals.
         say("filling the shared disk: PostgreSQL's databases, Postfix's queue, Cyrus's directories")
         self._provision.fill(lab.execute, lab.plan.nodes[0])
 
-    def postmen(self, connect: Connect) -> List[Postman]:
+    def senders(self, connect: Connect) -> List[MailSender]:
         """Return one sender that delivers by SMTP to the floating address."""
-        return [Postman(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
-                        [user.email for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp)]
+        return [MailSender(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
+                           [user.email for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp)]
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:

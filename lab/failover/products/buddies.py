@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Callable, Dict, List, Mapping, NamedTuple, Set
 
 from failover import mailboxes
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.product import EXAMPLES, CannotLook, Connect, Move, Product, Reader
 from mailserver.recipe import MAIL
 from twonode.lab import Lab, LabError
@@ -129,9 +129,9 @@ server1 normally runs on alice, server2 on bob.
                 imapd_conf=files["imapd.conf"], cyrus_conf=files["cyrus.conf"])
             lab.execute(lab.plan.nodes[0], ["/bin/sh", "-eu"], timeout=120, input=script.encode())
 
-    def postmen(self, connect: Connect) -> List[Postman]:
+    def senders(self, connect: Connect) -> List[MailSender]:
         """Return one sender for each instance. It delivers by LMTP to the instance's address."""
-        return [_postman(server, connect) for server in SERVERS]
+        return [_sender(server, connect) for server in SERVERS]
 
     def read(self, connect: Connect) -> Reader:
         """Return an IMAP client of the first user."""
@@ -196,6 +196,6 @@ def by_imap(server: Server, connect: Connect) -> Set[str]:
                              [(user, PASSWORD) for user in server.users])
 
 
-def _postman(server: Server, connect: Connect) -> Postman:
-    return Postman(lambda timeout: connect(server.address, LMTP_PORT, timeout),
-                   list(server.users), MESSAGES_PER_SECOND)
+def _sender(server: Server, connect: Connect) -> MailSender:
+    return MailSender(lambda timeout: connect(server.address, LMTP_PORT, timeout),
+                      list(server.users), MESSAGES_PER_SECOND)

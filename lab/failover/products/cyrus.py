@@ -14,7 +14,7 @@ from typing import Callable, List, Mapping, Set
 from failover import mailboxes
 from failover.behind_postfix import (ADDRESS, IMAP_PORT, POSTFIX, QUEUE_LIMIT, SMTP_PORT,
                                      BehindPostfix)
-from failover.mail import Postman, Smtp
+from failover.mail import MailSender, Smtp
 from failover.product import EXAMPLES, Connect, Move, Reader, once_delivered
 from mailserver.recipe import MAIL
 from twonode.lab import Lab
@@ -120,15 +120,16 @@ anna@example.com has a mailbox. Messages arrive by SMTP, and users log in by IMA
         lab.execute(lab.plan.nodes[0], ["/bin/sh", "-eu"], timeout=120,
                     input=DISKS.format(users=" ".join(USERS), password=PASSWORD).encode())
 
-    def postmen(self, connect: Connect) -> List[Postman]:
+    def senders(self, connect: Connect) -> List[MailSender]:
         """Return one sender for SMTP, and one that logs in by IMAP and stores sent mail."""
         for user in USERS:      # the first login makes the mailbox
             mailboxes.log_in(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), user, PASSWORD)
-        return [Postman(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
-                        [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp),
-                Postman(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), USERS,
-                        LOGINS_PER_SECOND,
-                        protocol=lambda dial: mailboxes.Sent(dial, PASSWORD))]
+        return [MailSender(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
+                           [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND,
+                           protocol=Smtp),
+                MailSender(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), USERS,
+                           LOGINS_PER_SECOND,
+                           protocol=lambda dial: mailboxes.Sent(dial, PASSWORD))]
 
     def read(self, connect: Connect) -> Reader:
         """Return an IMAP client of the first user."""

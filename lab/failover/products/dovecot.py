@@ -13,7 +13,7 @@ from typing import Callable, List, Mapping, Set
 from failover import mail, mailboxes
 from failover.behind_postfix import (ADDRESS, IMAP_PORT, POSTFIX, QUEUE_LIMIT, SMTP_PORT,
                                      BehindPostfix)
-from failover.mail import Postman, Smtp, complete_message_id
+from failover.mail import MailSender, Smtp, complete_message_id
 from failover.product import Connect, Move, Reader, once_delivered
 from mailserver import dovecot
 from mailserver.dovecot import DIRECTORY, DOMAIN, PASSWORD
@@ -94,12 +94,13 @@ anna@example.com has a mailbox. Messages arrive by SMTP, and anna sends mail to 
             lab.execute(node, ["/bin/sh", "-euc", NODE], timeout=120)
         lab.execute(lab.plan.nodes[0], ["/bin/sh", "-euc", DISK], timeout=120)
 
-    def postmen(self, connect: Connect) -> List[Postman]:
+    def senders(self, connect: Connect) -> List[MailSender]:
         """Return one sender of incoming mail, and one user who submits outgoing mail."""
-        return [Postman(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
-                        [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND, protocol=Smtp),
-                Postman(lambda timeout: connect(ADDRESS, SUBMISSION_PORT, timeout), OTHERS,
-                        SENT_PER_SECOND, protocol=Phone)]
+        return [MailSender(lambda timeout: connect(ADDRESS, SMTP_PORT, timeout),
+                           [f"{user}@{DOMAIN}" for user in USERS], MESSAGES_PER_SECOND,
+                           protocol=Smtp),
+                MailSender(lambda timeout: connect(ADDRESS, SUBMISSION_PORT, timeout), OTHERS,
+                           SENT_PER_SECOND, protocol=Phone)]
 
     def read(self, connect: Connect) -> Reader:
         """Return an IMAP client of the first user."""

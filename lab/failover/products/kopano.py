@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Callable, List, Mapping, Set
 
 from failover import mailboxes
-from failover.mail import Postman
+from failover.mail import MailSender
 from failover.product import CannotLook, Connect, NodeFile, Product, Reader
 from kopano import provision
 from kopano.layout import SERVICES
@@ -80,10 +80,10 @@ Kopano 8.7, and store their mail in MariaDB and on the shared disk.
         say("filling the shared disks: MariaDB's first database, Kopano's users")
         provision.prepare_shared(lab.execute, lab.plan.nodes[0])
 
-    def postmen(self, connect: Connect) -> List[Postman]:
+    def senders(self, connect: Connect) -> List[MailSender]:
         """Return one sender that delivers by LMTP to the floating address."""
-        return [Postman(lambda timeout: connect(KOPANO_ADDRESS, LMTP_PORT, timeout),
-                        [user.email for user in USERS], MESSAGES_PER_SECOND)]
+        return [MailSender(lambda timeout: connect(KOPANO_ADDRESS, LMTP_PORT, timeout),
+                           [user.email for user in USERS], MESSAGES_PER_SECOND)]
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:

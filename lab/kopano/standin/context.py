@@ -46,7 +46,7 @@ class Context:
         self.log = Journal(self.program, settings)
         self._threads: Set[threading.Thread] = set()
         self._leaked: Set[threading.Thread] = set()
-        self._muted: List[socket.socket] = []
+        self._unanswered: List[socket.socket] = []
 
     def check_user(self) -> None:
         """Raise KeyError if run_as_user or run_as_group do not exist."""
@@ -122,8 +122,8 @@ class Context:
                     connection, _ = listener.accept()
                 except OSError:
                     continue  # the client has already disconnected
-                if self.vices.mute_now():
-                    self._muted.append(connection)
+                if self.vices.is_unresponsive():
+                    self._unanswered.append(connection)
                 elif fork:
                     signals.fork(lambda: handler(listener)(connection), listeners)
                     connection.close()

@@ -2,11 +2,11 @@
 """Faults that cannot be provoked from outside, enabled by a file.
 
 /etc/kopano/standin.vices has lines ``service: vice`` or ``service: vice=SECONDS``; ``*`` means
-every service and ``#`` starts a comment. The file is read when a service starts. Only ``mute`` is
-read at every connection, so that a running service can stop responding and recover.
+every service and ``#`` starts a comment. The file is read when a service starts. Only
+``unresponsive`` is read at every connection, so that a running service can hang and recover.
 
     slow_upgrade=SECONDS   server: every start upgrades the database, which takes this long
-    mute                   connections are accepted and never answered
+    unresponsive           connections are accepted and never answered
     ignore_term            SIGTERM and SIGINT have no effect
     ignore_term_child      leaves a child of the same executable that survives SIGTERM and parent
     slow_stop=SECONDS      exits this long after SIGTERM
@@ -29,7 +29,7 @@ from typing import Dict
 PATH = Path("/etc/kopano/standin.vices")
 TIMED = frozenset(("slow_upgrade", "slow_stop", "crash_after", "send_for"))
 PLAIN = frozenset(
-    ("mute", "ignore_term", "ignore_term_child", "dead_but_exit_0", "hang_on_start"))
+    ("unresponsive", "ignore_term", "ignore_term_child", "dead_but_exit_0", "hang_on_start"))
 
 
 def parse(text: str, service: str) -> Dict[str, float]:
@@ -78,9 +78,9 @@ class Vices:
         """Return the seconds of a timed vice, 0 where it is off."""
         return self._at_start.get(name, 0.0)
 
-    def mute_now(self) -> bool:
+    def is_unresponsive(self) -> bool:
         """Return True if the service must not respond at the moment."""
         try:
-            return "mute" in self._read()
+            return "unresponsive" in self._read()
         except ValueError:
             return False  # the file is being written; a start would have reported a bad line
