@@ -313,7 +313,7 @@ def test_removal_fails_with_remedy_while_resource_runs(installed: BareSandbox) -
     try:
         result = shell(installed, "dpkg -r mailha", check=False)
         assert result.returncode != 0
-        assert "'kopano_services' runs on this node" in result.stderr
+        assert "'kopano_services' is running on this node" in result.stderr
         assert "crm node standby" in result.stderr and "pcs node standby" in result.stderr
         # dpkg has rolled the removal back.
         assert "install ok installed" in shell(installed, "dpkg -s mailha").stdout
@@ -445,4 +445,4 @@ def test_make_uninstalls_only_if_no_resource_runs(machine: BareSandbox) -> None:
         rm /run/mailha/active/mail
         make -s uninstall
         [ ! -e {guard} ]; [ ! -e /run/mailha ]; [ -e /etc/mailha ]; [ ! -e /usr/sbin/mailha ]""")
-    assert "'mail' runs on this node" in result.stderr
+    assert "'mail' is running on this node" in result.stderr
