@@ -79,7 +79,7 @@ class Processes:
         return matches
 
     def find_java(self, mains: Iterable[str]) -> dict[str, list[Process]]:
-        """Return, for each name in mains, the running Java processes with it in their arguments.
+        """Map each main class name to the running Java processes whose arguments contain it.
 
         All Java services run the same executable and differ only in their class or application.
         """

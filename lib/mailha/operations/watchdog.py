@@ -5,7 +5,7 @@ When the nodes lose contact, a tie-breaker decides which one resets itself: eith
 third machine that runs corosync-qnetd) or an sbd disk.
 
 The order keeps every intermediate state safe:
-- Pacemaker relies on the watchdogs only after both have been tested, and while sbd holds them open.
+- Pacemaker relies on the watchdogs only if both have been tested and sbd holds them open.
 - sbd runs without a disk only while the pair has a witness.
 - A node is stopped only while it is the standby. This requires one switchover.
 """
@@ -61,7 +61,10 @@ def read_config(node: SiteNode) -> WatchdogConfig:
 
 
 def require_not_pausable(site: Site, nodes: Sequence[SiteNode]) -> None:
-    """Raise errors.Failed if only a watchdog would fence a virtual machine on a shared disk."""
+    """Raise errors.Failed for virtual machines with a shared disk and no fence device.
+
+    The watchdog would be their only fencing.
+    """
     for node in nodes if not site.mirror and not site.fencing else ():
         if corosync.is_virtual(node):
             raise errors.Failed(

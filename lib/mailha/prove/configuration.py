@@ -108,7 +108,7 @@ class ProvedConfiguration:
 
     cib: the <cib> element, which is modified in place.
     quorum: the quorum settings.
-    limited: if False, the size limits are not enforced, because a remedy may add resources.
+    limited: True to enforce the size limits; False to test a remedy, which may add resources.
     assumed: the assumptions, as sentences without a full stop.
     nodes: the id of each node, by name.
     remotes: maps each guest node to its virtual machine resource, and each remote node to "".
@@ -200,7 +200,10 @@ class ProvedConfiguration:
 
     @property
     def can_start(self) -> bool:
-        """False if Pacemaker starts nothing, because fencing lacks a device or a watchdog."""
+        """False if fencing is enabled but has no device or watchdog.
+
+        Pacemaker then starts nothing.
+        """
         return not self.fencing or bool(self.watchdog_nodes) \
             or any(resource.fences for resource in self.resources.values())
 
@@ -365,7 +368,7 @@ class ProvedConfiguration:
         return simulated
 
     def _find_bans(self) -> dict[tuple[str, str], str]:
-        """Return the id of the constraint that bans a resource from a node, by (resource, node).
+        """Map each banned (resource, node) pair to the id of the constraint that bans it.
 
         A rule is considered only if it tests nothing but the node's name or kind. In an opt-in
         cluster (symmetric-cluster=false), a missing constraint is also a ban; the resource's id is

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files that start and stop keep in /run: the record of an active group, locks, stop requests.
+"""The state files in /run: the record of an active group, locks, and stop requests.
 
 The record (``/run/mailha/active/RESOURCE``) has two purposes. First, a managed unit can start only
 while the record exists, because of a drop-in with ConditionPathExists (mailha.services.guards). The
@@ -57,7 +57,7 @@ def path_of(resource: str) -> str:
 
 
 def read(machine: Machine, resource: str) -> Group | None:
-    """Return the group that start recorded, or None if the resource is not active.
+    """Return the group that the start action recorded, or None if the resource is not active.
 
     The record does not say which services are optional. The caller takes that from the current
     parameters.
@@ -101,7 +101,8 @@ def _parse(lines: list[str], resource: str) -> Group:
                 left_out.append(value)
             elif keyword == "service":
                 # The stop timeout is not recorded; the stop action takes it from the services that
-                # the parameters name. Any other service keeps 0, the full timeout of the action.
+                # the parameters name. For other services it stays 0, which means the action's full
+                # timeout.
                 services.append(Service(value, unit="", stop_timeout=0))
             elif keyword == "process":
                 pid, start_time = value.split(" ")
@@ -222,7 +223,7 @@ def without_others(call: Call, machine: Machine, group: Group) -> Group:
 
 
 def units_of_others(machine: Machine, group: Group) -> dict[str, str]:
-    """Return the units of the group that another resource runs here, with that resource's name.
+    """Map each of the group's units that another resource runs here to that resource's name.
 
     Unreadable records and records without a running process are ignored. They may belong to a
     resource that was renamed or deleted while it was unmanaged.

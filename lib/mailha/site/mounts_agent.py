@@ -53,8 +53,9 @@ def start(call: Call, machine: Machine) -> None:
             _mount(call, machine, directory, source, site.machine)
 
 
-def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequence[str]) -> None:
-    """Mount one directory. The paths below it that stay on the machine (kept) remain visible."""
+def _mount(call: Call, machine: Machine, directory: str, source: str,
+           node_local_paths: Sequence[str]) -> None:
+    """Mount one directory. The node-local paths below it remain visible."""
     def run(*argv: str) -> None:
         machine.children.run(argv, timeout=call.time_left())
 
@@ -63,16 +64,17 @@ def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequ
                                     remedy="replace it with an empty directory")
     if not os.path.isdir(machine.root + directory):
         run("mkdir", "-p", directory)
-    for path in kept:
+    for path in node_local_paths:
         if path.startswith(f"{directory}/") and machine.files.exists(path):
             place = source + path[len(directory):]
             if not mounts.is_mountpoint(machine, place):
                 run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
-                # A slave mount receives later mounts, and unmounting it spares the original.
+                # With --make-rslave, later mounts appear here too, and unmounting here does not
+                # unmount the original.
                 run("mount", "--rbind", "--make-rslave", path, place)
     if directory in MBOX_DIRECTORIES:
-        # Before the mount no process can hold a lock, so every lock is stale. The size limit
-        # spares a mailbox named *.lock: no message fits into 32 bytes.
+        # The directory is not mounted yet, so no process holds a lock in it: every lock is stale.
+        # The size limit spares a mailbox named *.lock, because no message fits into 32 bytes.
         try:
             run("find", source, "-maxdepth", "1", "-type", "f", "-name", "*.lock", "-size", "-32c",
                 "-delete")
@@ -132,7 +134,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
 
 def _recorded_mounts(call: Call, machine: Machine) -> dict[str, str]:
-    """Return the source of each directory that a start has mounted since the boot."""
+    """Map each directory that the start action has mounted since the boot to its source."""
     try:
         paths = unpack(machine.files.read(resource_path(DIRECTORY, call.resource)))
     except (OSError, ValueError):

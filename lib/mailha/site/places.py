@@ -22,7 +22,7 @@ PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /opt /mnt /medi
 
 ALWAYS_MOVING = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local "
                           "/var/opt".split())
-"""These directories move even if they are empty, so that later files in them move, too."""
+"""These directories move even if they are empty, so that files created there later also move."""
 
 _is_ignored = matcher("""
     /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
@@ -39,7 +39,7 @@ _is_ignored = matcher("""
     /usr/sbin/fence_* /usr/lib/systemd/system/mailha-* /usr/share/cockpit
     /usr/share/bash-completion/completions/mailha
 """.split())
-"""Matches the machine's paths, generated caches, and mailha's files from `make install`."""
+"""Matches node-local paths, generated caches, and the files that `make install` installs."""
 
 _STANDARD_LOCAL_DIRECTORIES = frozenset(
     "bin etc games include lib lib64 libexec man sbin share src".split())
@@ -81,7 +81,7 @@ class SitePaths:
         self._search("/")
 
     def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
-        """Yield the path and status of each entry of a directory that may belong to the site."""
+        """Yield the path and stat result of each entry, except those that cannot be the site's."""
         for name in sorted(os.listdir(self._root + directory)):
             path = os.path.join(directory, name)
             # A network mount is never accessed, because its server may be down.
@@ -150,7 +150,7 @@ class SitePaths:
         return (package.kind if package else kind_of(name, name)) == SITE
 
     def _is_service_directory(self, path: str, status: os.stat_result) -> bool:
-        """Return True if the administrator has made a service account the directory's owner."""
+        """Return True for an unpackaged directory of the site that a non-root account owns."""
         return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
             and path not in self._database.owners and self._belongs_to_site(path) \
             and not _contains(path, self._programs)

@@ -54,10 +54,10 @@ def require_agents(nodes: Sequence[SiteNode], agents: Collection[str]) -> None:
                 package = "mailha" if "/mailha/" in path else "drbd-utils" if "/linbit/" in path \
                     else "pacemaker" if "/pacemaker/" in path \
                     else "fence-agents" if "/sbin/" in path else "resource-agents"
-                raise errors.Failed(
-                    f"{path} does not exist on {node.name}",
-                    remedy=f"{install_hint(node, package)} (Ubuntu has resource-agents-extra, "
-                           "and LINBIT has drbd-pacemaker)")
+                elsewhere = {"resource-agents": " (on Ubuntu: resource-agents-extra)",
+                             "drbd-utils": " (in LINBIT's repository: drbd-pacemaker)"}
+                raise errors.Failed(f"{path} does not exist on {node.name}",
+                                    remedy=install_hint(node, package) + elsewhere.get(package, ""))
 
 
 def draft(node: SiteNode, patch: Patch) -> str:

@@ -2,7 +2,7 @@
 """Verify that each machine can power off the other one, and that the devices are not swapped.
 
 Swapped addresses, outlets or virtual machines look healthy until a node dies. Then the wrong
-machine is powered off, and it may be the machine that should send the "on" command. So each device
+machine is powered off, possibly the one that must send the "on" command afterwards. So each device
 powers its machine off and on once, before the cluster runs the mail server.
 """
 
@@ -164,8 +164,8 @@ def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
     for host in hosts.values():
         host.query(f"systemctl stop {POWER_ON}")
     if len(restarted) == 1:
-        # Record the machine that restarted, even if it is the wrong one. After the administrator
-        # has swapped the answers, it then need not be powered off again.
+        # Record the machine that restarted, even if it is the wrong one. This avoids a second power
+        # cycle after the administrator has corrected the swapped devices.
         tested = _tested(machine) | {f"{restarted[0]} {record['address']}"}
         text = "".join(f"{entry}\n" for entry in sorted(tested))
         machine.files.write_atomic(TESTED_DEVICES, text.encode())

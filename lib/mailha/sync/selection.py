@@ -72,8 +72,8 @@ class Selection:
     """The set of replicated paths.
 
     directories: the directories that are replicated recursively.
-    files: explicitly listed files, which are exempt from the built-in list and from the check for
-        the node's name.
+    files: explicitly listed files. They are replicated even if the built-in list matches them, or
+        if they contain the node's name.
     exclude: patterns for paths that are not replicated.
     never: the product's exclusion rules.
     references: the files that the configuration refers to, each with the referring file.
@@ -272,7 +272,7 @@ def is_valid_path(path: Any) -> bool:
 
 
 def _aliases(machine: Machine, rules: Iterable[NeverRule]) -> Iterator[NeverRule]:
-    """Yield rules for the targets of the built-in paths that are symbolic links on this node.
+    """If a path in the built-in list is a symbolic link on this node, yield a rule for its target.
 
     For example, if /etc/netplan is a link to /etc/site/netplan, the target holds this node's
     network configuration and must not be copied either.
@@ -327,7 +327,7 @@ def _is_directory(machine: Machine, path: str) -> bool:
 
 
 def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
-    """Return the referenced files and /etc directories, each with the file that refers to it.
+    """Map each referenced file or /etc directory to the file that refers to it.
 
     A reference to a link includes its target, and a reference to a lookup table (a map) includes
     its .db file. Never raises an error.

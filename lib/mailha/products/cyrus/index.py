@@ -36,7 +36,7 @@ _RECORD = struct.Struct(">I28xI")
 """The UID of a message and its flags."""
 
 _EXPUNGED = 1 << 31 | 1 << 30
-"""The flags of a message whose file may have been deleted."""
+"""If one of these flags is set, the message file may have been deleted."""
 
 _WHOLE_FILE_LOCK = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 """struct flock for an exclusive lock."""
