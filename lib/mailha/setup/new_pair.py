@@ -26,7 +26,8 @@ from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.steps.watchdog import VerifyWatchdog, require_armed
 
-SELF_RESTART_NOTE = "(this machine: run 'mailha setup' again when it is back)"
+SELF_RESTART_NOTE = "(this machine, by a hard reset: its services are down until it has booted; " \
+    "then run 'mailha setup' again)"
 
 
 class NewPairSetup:

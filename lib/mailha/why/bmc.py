@@ -39,7 +39,7 @@ _LOGIN_SENSOR_TYPES = (0x06, 0x2a)
 _NO_HEALTH = "System does not provide health information"
 """pyghmi returns this text as if it were a bad sensor reading."""
 
-_USE_WEB_PAGE = "read the log on the web page of the BMC"
+_USE_WEB_PAGE = "read the log in the BMC's web interface"
 
 _CHECK_CONNECTION = ("check the address and the password of its fence device; a machine often "
                      "cannot reach its own BMC, so try it on the other node")
