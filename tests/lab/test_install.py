@@ -34,7 +34,7 @@ INSTALL = {
     "git": """
         cd /root/mailha; git init -q; git add .
         git -c user.name=root -c user.email=root@localhost commit -qm release; cd /
-        /opt/mailha/bin/pip install 'mailha[ipmi] @ git+file:///root/mailha'"""}
+        /opt/mailha/bin/pip install 'mailha[ipmi] @ git+file://localhost/root/mailha'"""}
 
 RELEASE = "7455e9c"
 
