@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An HTTP request to a local service ends within its timeout, and only a request loads http."""
+"""An HTTP request to a local service ends within its timeout, and costs a monitor no import."""
 
 from __future__ import annotations
 
@@ -70,8 +70,12 @@ def test_truncated_response_is_an_error(response: bytes) -> None:
     assert caught.value.cause == "closed"
 
 
-def test_loading_an_agent_does_not_import_http_client() -> None:
+def test_request_does_not_import_http_client() -> None:
     script = (f"import sys; sys.path.insert(0, {str(Path(http_request.__file__).parents[2])!r})\n"
               "import mailha.products.bluemind.agent, mailha.products.kopano.agent\n"
+              "from mailha.node.machine import Machine\n"
+              "from mailha.services.http_request import send\n"
+              "send(Machine(), ('127.0.0.1', int(sys.argv[1])), 'GET /', 30)\n"
               "sys.exit('http.client' in sys.modules)")
-    subprocess.run([sys.executable, "-IS", "-c", script], check=True)
+    with server(OK + b"\r\n") as (_, port):
+        subprocess.run([sys.executable, "-IS", "-c", script, str(port)], check=True)

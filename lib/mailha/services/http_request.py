@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Send an HTTP request to a local service, with one deadline for the whole exchange.
 
-http.client parses the response. The connection comes from machine.sockets, because HTTPConnection
-does not support unix sockets and restarts its timeout with every byte received.
+This does not use http.client, which imports ssl and email. With that import, BlueMind's monitor
+cost 2.4 times the CPU of a Filesystem monitor, and the limit is 2 (bench/monitor). http.client also
+restarts its timeout with every byte received, and does not support unix sockets.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, descri
 
 MAX_RESPONSE_SIZE = 1 << 18
 """The size limit in bytes. The longest response that an agent expects is about 1,200 bytes."""
+
+MAX_HEADERS = 100
 
 
 class InvalidHttpResponse(errors.Failed):
@@ -34,9 +37,6 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
 
     Raises ConnectionFailed or InvalidHttpResponse.
     """
-    # Imported here because it takes 15 ms or more, and most monitors send no HTTP request.
-    import http.client
-
     deadline = machine.clock.monotonic() + max(0.05, timeout)
 
     def time_left() -> float:
@@ -50,50 +50,76 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
             f"Content-Length: {len(content)}\r\n\r\n")
     with machine.sockets.connect(endpoint, time_left()) as connection:
         connection.send(head.encode("ascii") + content, time_left())
-        stream = _ResponseStream(connection, time_left)
         try:
-            with http.client.HTTPResponse(stream) as response:  # type: ignore[arg-type]
-                response.begin()
-                if (response.length or 0) > MAX_RESPONSE_SIZE:
-                    raise InvalidHttpResponse()
-                # http.client does not report a connection that is closed within the headers, or
-                # before Content-Length is reached, so check both here. response.length is the
-                # number of bytes still missing.
-                if not stream.at_end:
-                    body = response.read(MAX_RESPONSE_SIZE)
-                    if not response.length:
-                        return response.status, body
-        except (http.client.HTTPException, ValueError) as error:
-            if not stream.at_end:
-                if isinstance(error, http.client.BadStatusLine):
-                    line = errors.one_line(str(error).strip()[:60])
-                    raise InvalidHttpResponse(f"the response begins with '{line}'") from None
-                raise InvalidHttpResponse() from None
-    raise ConnectionFailed(f"{describe(endpoint)} closed the connection before the response was "
-                           "complete", "closed")
+            return _parse(io.BufferedReader(_ResponseStream(connection, time_left)))
+        except EOFError:
+            raise ConnectionFailed(f"{describe(endpoint)} closed the connection before the "
+                                   "response was complete", "closed") from None
+        except ValueError:
+            raise InvalidHttpResponse() from None
+
+
+def _parse(stream: io.BufferedReader) -> tuple[int, bytes]:
+    """Return the status and the body. Raises EOFError, ValueError or InvalidHttpResponse."""
+    status = 100
+    while status == 100:        # "Continue" precedes the final response
+        line = _read_line(stream)
+        version, code, *_ = *line.split(), b"", b""
+        if not version.startswith(b"HTTP/1.") or not code.isdigit():
+            text = errors.one_line(line[:60].decode("utf-8", "replace"))
+            raise InvalidHttpResponse(f"the response begins with '{text}'")
+        status, headers = int(code), _read_headers(stream)
+    if headers.get(b"transfer-encoding") == b"chunked":     # RFC 9112, section 7.1
+        body = b""
+        while size := int(_read_line(stream).partition(b";")[0], 16):
+            body += _read_exactly(stream, size)
+            _read_line(stream)
+        return status, body
+    length = headers.get(b"content-length", b"")
+    return status, _read_exactly(stream, int(length)) if length.isdigit() else stream.read()
+
+
+def _read_headers(stream: io.BufferedReader) -> dict[bytes, bytes]:
+    """Return the header fields, with names and values in lower case."""
+    headers: dict[bytes, bytes] = {}
+    for _ in range(MAX_HEADERS):
+        line = _read_line(stream)
+        if not line:
+            return headers
+        name, _colon, value = line.lower().partition(b":")
+        headers[name.strip()] = value.strip()
+    raise InvalidHttpResponse()
+
+
+def _read_line(stream: io.BufferedReader) -> bytes:
+    line = stream.readline()
+    if not line.endswith(b"\n"):
+        raise EOFError
+    return line.rstrip(b"\r\n")
+
+
+def _read_exactly(stream: io.BufferedReader, size: int) -> bytes:
+    if not 0 <= size <= MAX_RESPONSE_SIZE:
+        raise InvalidHttpResponse()
+    data = stream.read(size)
+    if len(data) < size:
+        raise EOFError
+    return data
 
 
 class _ResponseStream(io.RawIOBase):
-    """Adapts a connection for HTTPResponse, and enforces a deadline and MAX_RESPONSE_SIZE.
-
-    at_end: True after the server has closed the connection.
-    """
+    """Reads from a connection, and enforces a deadline and MAX_RESPONSE_SIZE."""
 
     def __init__(self, connection: ClientSocket, time_left: Callable[[], float]) -> None:
         self._connection = connection
         self._time_left = time_left
         self._size = 0
-        self.at_end = False
-
-    def makefile(self, mode: str) -> io.BufferedReader:
-        return io.BufferedReader(self)
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
         received = self._connection.receive(len(buffer), self._time_left())
-        self.at_end = not received
         self._size += len(received)
         if self._size > MAX_RESPONSE_SIZE:
             raise InvalidHttpResponse()
