@@ -205,6 +205,8 @@ def test_both_nodes_in_standby_send_one_alert(lab, relay):
 def test_power_loss_of_standby_is_reported_at_once(lab, relay):
     sh(lab, "alice", "crm_attribute --name stonith-action --update off")
     lab.poweroff("bob")
+    # A run of the timer during the fencing would report the loss and the fencing separately.
+    wait_for("the fencing", lambda: succeeds(lab, "alice", "crm_mon -1 | grep 'OFFLINE: . bob'"))
     assert alert(lab, relay).endswith("bob is off: no failover is possible")
     assert status(lab).returncode == 1
     lab.poweron("bob")
