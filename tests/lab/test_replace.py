@@ -58,7 +58,7 @@ def test_new_machine_takes_over_and_old_keys_are_refused(lab, traffic):
     wrong = replace(lab, "alice", "bob", "--bmc", lab.plan.bmc_address("alice"))
     assert wrong.returncode == 1 and "powers off alice, not bob" in wrong.stderr
     planned = replace(lab, "alice", "bob", "--dry-run")
-    assert "[open] bob: install the packages" in planned.stdout
+    assert "[open] bob: install the same package" in planned.stdout
     assert not succeeds(lab, "bob", "id vmail")
 
     result = replace(lab, "alice", "bob", answer="bob\n")
