@@ -103,7 +103,7 @@ def test_interrupted_replace_keeps_node_out_and_resumes(lab, traffic):
              lambda: succeeds(lab, "bob", "grep -c 'was interrupted' /run/output"))
     assert "mailha replace alice" in words(task(lab, "bob", "maintenance", "off", "--yes"))
     result = task(lab, "bob", "replace", "alice", "--yes")
-    assert result.returncode == 0 and "[done] alice: install the packages" in result.stdout
+    assert result.returncode == 0 and "[done] alice: install the same package" in result.stdout
     assert task(lab, "alice", "switchover", "--yes").returncode == 0 and active(lab) == "alice"
     traffic.flows("on the new machine")
     assert sh(lab, "bob", "ls /etc/postfix/mailha-nodes.cidr")

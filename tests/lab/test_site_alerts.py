@@ -94,8 +94,9 @@ def test_running_pair_is_offered_timer_alerts_and_mailbox(lab, relay):
     for node in lab.plan.nodes:
         sh(lab, node, f"systemctl disable --now {TIMER}; rm {FILE}")
     result = set_up_unattended(lab)
-    assert result.returncode == 0 and f"systemctl enable --now {TIMER}" in words(result)
-    result = answer(lab, ["email address for alerts", ADMIN], ["relays the alerts", relay.address],
+    assert result.returncode == 0 and words(result).count("start the timer") == 2
+    result = answer(lab, ["Do that now", "yes"], ["email address for alerts", ADMIN],
+                    ["relays the alerts", relay.address],
                     ["address of the test mailbox", PROBE], ["IMAP password", "wrong"],
                     ["IMAP password", PASSWORD], ["address of the test mailbox", PROBE])
     assert result.returncode == 0 and words(result).count(f"at {ADDRESS} failed") == 1

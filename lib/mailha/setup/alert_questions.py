@@ -331,7 +331,7 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
             ("use a test mailbox", not current.test_mailbox)) if is_due]
         try:
             if offers and questions.ask_once(
-                    f"setup can {', and '.join(offers)}. Do that now? Answer yes or no", NO[0],
+                    f"setup can {', and '.join(offers)}. Do that now (yes or no)", NO[0],
                     validate_yes_no).lower() in YES:
                 return True
         except EndOfInput:
