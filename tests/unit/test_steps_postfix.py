@@ -38,8 +38,8 @@ def running(*more):
     document = configuration(resources=MAIL)
     outputs = {"ip -json": "[]", "--scope configuration": document.decode(),
                "mountpoint": errors.Failed("no")}
-    return model.Pair(model.site_from_configuration(cib.parse(document), Contents()),
-                      ScriptedNode("bob", {
+    site = model.site_from_configuration(cib.parse(document), Contents())
+    return model.Pair(site, ScriptedNode("bob", {
         "df ": "  500 /var/lib/cyrus", "crm_simulate": graph(*PLANNED, *more), "--locate": "bob",
         f"cat {cluster.DRAFT}": "<cib/>", **outputs}), ScriptedNode("alice", outputs))
 

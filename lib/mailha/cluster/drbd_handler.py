@@ -71,7 +71,7 @@ def fence(machine: Machine, resource: str, peers: set[str]) -> int:
     """Keep the other nodes from being promoted, and return the exit code for DRBD.
 
     At first, every peer must either know of the constraint or be proven off. If that takes too
-    long, the handler settles for adding the constraint without such proof.
+    long, the handler adds the constraint without such proof.
 
     resource: the DRBD resource.
     peers: DRBD's names for the nodes that hold the other copies.

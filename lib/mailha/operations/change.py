@@ -149,9 +149,9 @@ def discard_unused_passwords(machine: Machine, pair: Pair) -> None:
     """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
     unfinished = read(machine) or PairChange()
     for node in pair.nodes:
-        node.run("rm -f "
-                 + " ".join(script + NEW_PASSWORD_SUFFIX for script in (BMC_PASSWORD, PASSWORD)
-                                     if script not in unfinished.passwords))
+        node.run("rm -f " + " ".join(
+            script + NEW_PASSWORD_SUFFIX for script in (BMC_PASSWORD, PASSWORD)
+            if script not in unfinished.passwords))
 
 
 def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:

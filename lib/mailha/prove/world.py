@@ -434,7 +434,7 @@ def _history_text(instance: str, standard: str, provider: str, kind: str, node: 
 def _operation_text(name: str, instance: str, node: str, feature_set: str, operation: Operation
                     ) -> str:
     key = _TRANSITION_KEY.format(operation.expected)
-    # Write the time only for failed operations. Pacemaker counts the failures anew for each
+    # Write the time only for failed operations. Pacemaker counts the failures again for each
     # operation that has a time, which would take a quarter of a scheduler run.
     failed = (operation.code, operation.status) != (operation.expected, DONE)
     time = f' last-rc-change="{operation.time}"' if failed else ""

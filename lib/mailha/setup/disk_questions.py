@@ -66,7 +66,7 @@ class DiskQuestions:
             choices[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
         if not reuse and not self._questions.is_unattended:
             self._show_choices(choices, free, directories)
-        # An unattended run never defaults to DRBD, because nobody sees which local disks it would
+        # An unattended run never defaults to DRBD, because no one sees which local disks it would
         # use.
         default = next(iter(shared), "") if self._questions.is_unattended \
             else next(iter(choices), NONE)

@@ -68,7 +68,7 @@ def find_network(nodes: Sequence[SiteNode], address_text: str) -> AddressNetwork
 def require_free(nodes: Sequence[SiteNode], address: str) -> None:
     """Raise errors.Failed if an address is in use.
 
-    A firewall may drop pings but not ARP, so the neighbour table is checked as well.
+    A firewall may drop pings but not ARP, so the ARP table is checked as well.
     """
     for node in nodes:
         if node.test(f"ping -c 1 -W 1 {address} || ip neighbour show to {address} nud reachable "
