@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from configurations import configuration, properties
 
-from mailha.cluster import cib, watchdog
+from mailha.cluster import cib, quorum, watchdog
 
 COROSYNC = watchdog.quorum_section("192.0.2.9", "/srv/mail")
 SBD = watchdog.SbdSettings(timeout=watchdog.TIMEOUT)
@@ -32,7 +32,7 @@ def cluster(**changes):
 
 @pytest.mark.parametrize("output, votes", [(PRESENT, True), (AWAY, False), (VOTES, False)])
 def test_witness_counts_only_with_its_vote(output, votes):
-    assert watchdog.witness_votes(output) is votes
+    assert quorum.parse_votes(output).has_witness_vote is votes
 
 
 @pytest.mark.parametrize("value, seconds", [

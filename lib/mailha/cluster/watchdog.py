@@ -177,19 +177,11 @@ def message_wait(machine: Machine, disk: str, timeout: float) -> int:
     return int(match[1])
 
 
-def witness_votes(quorumtool: str) -> bool:
-    """Return True if this node has the witness's vote.
-
-    quorumtool: the output of 'corosync-quorumtool -s'.
-    """
-    return quorum.parse_votes(quorumtool).has_witness_vote
-
-
 def query_witness_vote(machine: Machine, timeout: float) -> bool:
     """Return True if the witness votes for this node. Raises errors.Failed if the query fails."""
     # Exit code 2 means "no quorum".
     output = machine.children.run(VOTES_COMMAND, timeout=timeout, accept=(0, 2)).stdout
-    return witness_votes(text_files.decode(output))
+    return quorum.parse_votes(text_files.decode(output)).has_witness_vote
 
 
 def no_vote_finding(corosync: str) -> errors.Degraded:

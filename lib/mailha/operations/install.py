@@ -158,5 +158,5 @@ def _remove_old_links(sources: dict[Path, Path]) -> None:
 
 
 def _reload_systemd(machine: Machine) -> None:
-    if machine.files.exists("/run/systemd/system"):
-        machine.children.run(["systemctl", "daemon-reload"], timeout=TIMEOUT)
+    if machine.systemd.running():
+        machine.systemd.reload(timeout=TIMEOUT)

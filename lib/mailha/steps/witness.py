@@ -57,7 +57,8 @@ def address(node: SiteNode) -> str:
 
 def has_vote(node: SiteNode) -> bool:
     """Return True if a witness votes for a node."""
-    return watchdog.witness_votes(node.query(f"{shlex.join(watchdog.VOTES_COMMAND)} || :"))
+    output = node.query(f"{shlex.join(watchdog.VOTES_COMMAND)} || :")
+    return quorum.parse_votes(output).has_witness_vote
 
 
 def command(machine: Machine, node: SiteNode) -> str:
