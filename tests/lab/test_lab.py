@@ -363,7 +363,8 @@ def assert_package_is_installed(lab: Lab, node: str) -> None:
     files = sh(f"find {' '.join(PLACES)} -type f ! -name '*.pyc'").splitlines()
     owners = sh(f"find {' '.join(PLACES)} -type f ! -name '*.pyc' -exec dpkg -S {{}} +")
     assert sorted(owners.splitlines()) == sorted(f"mailha: {path}" for path in files)
-    checkout = {path for path in package.CHECKOUT.glob("lib/mailha/**/*.py")}
+    checkout = [*package.CHECKOUT.glob("lib/mailha/**/*.py"),
+                *package.CHECKOUT.glob("lib/mailha/metadata/*.xml")]
     assert {f"{PLACES[1]}/{path.relative_to(package.CHECKOUT / 'lib/mailha')}"
             for path in checkout} == {path for path in files if path.startswith(PLACES[1] + "/")}
 
