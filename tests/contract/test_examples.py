@@ -309,11 +309,12 @@ def test_unsuitable_storage_causes_a_failover(
     pytest.param([], id="one"), pytest.param(["--double"], id="two", marks=pytest.mark.matrix)])
 def test_faults_cause_no_lasting_outage_and_no_double_start(
         machine: Sandbox, loaded: Examples, example: str, faults: List[str]) -> None:
-    """The cluster may wait only if it cannot fence a lost node, with two more exceptions.
+    """The cluster may wait only if it cannot fence a lost node, with three more exceptions.
 
-    The ring loses quorum if two of its four nodes are lost at once. And if Postfix cannot start,
-    Cyrus moves with it to the other node, even if users cannot reach that node. Without the second
-    fault, that is the node where mail arrives.
+    The ring loses quorum if two of its four nodes are lost at once. SBD resets a node that has lost
+    both the other node and the witness or disk. And if Postfix cannot start, Cyrus moves with it to
+    the other node, even if users cannot reach that node. Without the second fault, that is the node
+    where mail arrives.
     """
     votes = {"ring": "cyrus-buddies/nodes/corosync-ring.conf",
              "witness": "fencing/nodes/quorum.conf"}.get(example)
@@ -322,13 +323,14 @@ def test_faults_cause_no_lasting_outage_and_no_double_start(
                 if finding["cause"] not in ("cold-start", "minor", "lingers")
                 and {fault.partition("@")[0] for fault in finding["fault"]}
                 != {"users:alice", "broken:postfix"}]
-    unfenced = ("power+bmc:", "device:", "midway:power+bmc:")
+    unfenced = ("power+bmc:", "device:", "midway:power+bmc:", "witness")
+    exception = {"ring": "quorum", "sbd": "watchdog", "witness": "witness"}.get(example)
     assert [(finding["story"], sequence) for finding in findings
             for sequence in [finding["fault"], *finding["alike"]]
             if not any(fault.startswith(unfenced) for fault in sequence)
             and not (finding["cause"] == "quorum" and sequence[-1].startswith("midway:"))] == []
-    assert {finding["cause"] for finding in findings} <= {
-        "unfenced", "hostage", *(["quorum"] if example == "ring" else [])}
+    assert {finding["cause"] for finding in findings} <= {"unfenced", "hostage", exception}
+    assert faults or exception not in {finding["cause"] for finding in findings}
 
 
 @pytest.mark.parametrize("example, nodes", [
