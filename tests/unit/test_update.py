@@ -233,6 +233,22 @@ def test_handed_over_task_is_not_a_failure(pair):
         unit.follow(pair.machine, print)
 
 
+def test_update_of_systemd_is_not_reported_as_an_interrupted_task(pair):
+    """systemctl gets no answer while the new systemd package re-executes systemd."""
+    def is_active(ran):
+        if replies:
+            return replies.pop(0)
+        unit.run_steps(pair.machine, list, print)
+        return ChildResult(3, b"inactive\n")
+
+    replies = [ChildResult(0, b"active\n"), ChildResult(1), ChildResult(0, b"active\n")]
+    pair.machine.children.answer(["systemd-run"])
+    pair.machine.children.answer(["systemctl", "is-active", unit.UNIT], function=is_active)
+    unit.start(pair.machine, ["update"])
+    unit.follow(pair.machine, print)
+    assert not replies
+
+
 @pytest.mark.parametrize("topics, grace", [
     (Topics({}), 0), (Topics({}, is_updating=True), GRACE_PERIOD), (Topics({}, True, True), 0)])
 def test_different_versions_send_no_alert_during_an_update(topics, grace):

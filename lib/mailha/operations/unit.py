@@ -60,10 +60,22 @@ class TaskRecord:
 
 def running_task_arguments(machine: Machine) -> list[str]:
     """Return the arguments of the task that is running on this node, [] if there is none."""
-    state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
-                                 accept=range(256)).stdout.strip()
     record = documents.read(machine, RECORD, TaskRecord)
-    return record.arguments if record and state in (b"active", b"activating") else []
+    return record.arguments if record and _is_active(machine) else []
+
+
+def _is_active(machine: Machine) -> bool:
+    """Return True if the unit is running.
+
+    systemctl prints no state while an update re-executes systemd, so wait for one.
+    """
+    deadline = machine.clock.monotonic() + TIMEOUT
+    while True:
+        state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
+                                     accept=range(256)).stdout.strip()
+        if state or machine.clock.monotonic() > deadline:
+            return state in (b"active", b"activating")
+        machine.clock.sleep(POLL)
 
 
 def require_none_elsewhere(machine: Machine) -> None:

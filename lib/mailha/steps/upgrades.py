@@ -130,7 +130,8 @@ def refresh(node: SiteNode) -> None:
 
 def is_installing(node: SiteNode) -> bool:
     """Return True if the installation of an interrupted run is still in progress."""
-    return node.test(f"systemctl --quiet is-active {UNIT}")
+    # Exit code 1: systemd does not answer, because its new package is re-executing it.
+    return node.test(f"systemctl --quiet is-active {UNIT} || [ $? = 1 ]")
 
 
 def installed(node: SiteNode) -> dict[str, InstalledVersion]:
