@@ -126,6 +126,8 @@ class CyrusAlone(cyrus.Cyrus):
 
     def prepare_shared(self, lab: Lab, say: Callable[[str], None]) -> None:
         disks = cyrus.DISKS.format(users=" ".join(cyrus.USERS), password=cyrus.PASSWORD)
+        # The first releases do not repair a mailbox that a power cut has damaged.
+        disks += "for disk in lib spool; do tune2fs -o journal_data /dev/san-$disk; done\n"
         for node, script in (("alice", CERTIFICATE + disks), ("bob", CERTIFICATE)):
             lab.execute(node, ["/bin/sh", "-euc", script], timeout=120)
 
