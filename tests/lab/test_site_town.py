@@ -42,6 +42,15 @@ def lab(image):
         yield lab
 
 
+@pytest.fixture(scope="module")
+def pair(lab):
+    """The site on bob. `tests/run matrix` leaves out the tests that bring it there."""
+    if not succeeds(lab, "bob", "mailha here"):
+        assert set_up_unattended(lab).returncode == 0
+        switchover(lab, "dovecot", "bob")
+    wait_for_pair(lab)
+
+
 def arrives(lab, subject, address=ADDRESS):
     message_arrives(lab, subject, ANNA, ANNA, PASSWORD, address)
 
@@ -67,7 +76,7 @@ def test_dry_run_shows_steps_and_changes_nothing(lab):
     sh(lab, "alice", "rm /etc/mailha/bmc-password")
     sh(lab, "bob", "rm /etc/mailha/bmc-password")
     output = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run")
-    assert "[open] bob: install the packages" in output and "[open] bob: rehearse" in output
+    assert "[open] bob: install the same package" in output and "[open] bob: rehearse" in output
     assert [sh(lab, node, state) for node in lab.plan.nodes] == before
 
 
@@ -203,15 +212,14 @@ def test_whole_site_fails_over_after_power_cut(lab):
 
 
 @pytest.mark.matrix
-def test_jobs_run_only_on_active_node(lab):
-    wait_for_pair(lab)
+def test_jobs_run_only_on_active_node(lab, pair):
     wait_for("the job", lambda: succeeds(lab, "bob", "grep bob /var/lib/notices/job"))
     sh(lab, "alice", "systemctl start cron redis-server notices")
     assert not succeeds(lab, "alice", "systemctl is-active cron redis-server notices")
 
 
 @pytest.mark.matrix
-def test_broken_service_is_reported_and_allows_switchover(lab):
+def test_broken_service_is_reported_and_allows_switchover(lab, pair):
     sh(lab, "bob", "chmod 644 /opt/notices/run; systemctl kill notices")
     wait_for("the finding", lambda: "notices.service" in check(lab, "bob").stdout)
     switchover(lab, "dovecot", "alice")
@@ -221,7 +229,7 @@ def test_broken_service_is_reported_and_allows_switchover(lab):
 
 
 @pytest.mark.matrix
-def test_new_service_is_reported_and_added_without_restart(lab):
+def test_new_service_is_reported_and_added_without_restart(lab, pair):
     sh(lab, "alice", f"{INSTALL} memcached; mkdir /var/lib/counter; "
        "echo 7 >/var/lib/counter/value; "
        "printf '[Service]\\nWorkingDirectory=/var/lib/counter\\nExecStart=python3 -m http.server "
@@ -242,7 +250,7 @@ def test_new_service_is_reported_and_added_without_restart(lab):
 
 
 @pytest.mark.matrix
-def test_shutdown_of_active_node_is_a_switchover(lab):
+def test_shutdown_of_active_node_is_a_switchover(lab, pair):
     """systemd delays each stop job until Pacemaker has exited, and Pacemaker waits for them."""
     lab.shutdown("bob", timeout=80)
     arrives(lab, "last")
