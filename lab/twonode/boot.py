@@ -7,6 +7,7 @@ only waits, and callers enter it to run commands.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import socket
@@ -18,6 +19,13 @@ from twonode.plan import Plan
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LANG": "C.UTF-8"}
+
+PID_DISTANCE = 7000
+"""Separates the PIDs of the nodes, which are unrelated on machines that have run for a while.
+
+Otherwise both nodes would start the mail server with about the same PIDs, and Dovecot would often
+take a lock of the dead node for that of a live process.
+"""
 
 
 class BootFailed(Exception):
@@ -60,6 +68,7 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
         raise BootFailed("the supervisor did not plug in the cables")
     linux.make_mounts_private()
     socket.sethostname(name)
+    _start_pids_after(plan.machines.index(name) * PID_DISTANCE + 1)
     network.configure_cards(plan, name)
     root = machine / "root"
     rootfs.assemble(Path(plan.image), machine / "disk", machine / "work", root,
@@ -79,6 +88,12 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     linux.make_mounts_shared()
     linux.drop_capabilities()
     os.execve(plan.init, [plan.init, "--show-status=0"], {**ENVIRONMENT, "container": "lab"})
+
+
+def _start_pids_after(pid: int) -> None:
+    """Set the last used PID of this process's PID namespace, if the kernel offers that."""
+    with contextlib.suppress(OSError):
+        Path("/proc/sys/kernel/ns_last_pid").write_text(str(pid))
 
 
 def bench(plan_image: Path, machine: Path, name: str, *, ready: socket.socket,
