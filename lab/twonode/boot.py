@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 import signal
 import socket
 from pathlib import Path
@@ -19,13 +20,6 @@ from twonode.plan import Plan
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LANG": "C.UTF-8"}
-
-PID_DISTANCE = 7000
-"""Separates the PIDs of the nodes, which are unrelated on machines that have run for a while.
-
-Otherwise both nodes would start the mail server with about the same PIDs, and Dovecot would often
-take a lock of the dead node for that of a live process.
-"""
 
 
 class BootFailed(Exception):
@@ -68,7 +62,7 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
         raise BootFailed("the supervisor did not plug in the cables")
     linux.make_mounts_private()
     socket.sethostname(name)
-    _start_pids_after(plan.machines.index(name) * PID_DISTANCE + 1)
+    _start_at_a_random_pid()
     network.configure_cards(plan, name)
     root = machine / "root"
     rootfs.assemble(Path(plan.image), machine / "disk", machine / "work", root,
@@ -90,10 +84,15 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     os.execve(plan.init, [plan.init, "--show-status=0"], {**ENVIRONMENT, "container": "lab"})
 
 
-def _start_pids_after(pid: int) -> None:
-    """Set the last used PID of this process's PID namespace, if the kernel offers that."""
+def _start_at_a_random_pid() -> None:
+    """Give the node the PIDs of a machine that has run for a while, if the kernel allows it.
+
+    Otherwise every boot would start the mail server with about the same PIDs, and Dovecot would
+    often take a lock from before a crash for that of a live process.
+    """
     with contextlib.suppress(OSError):
-        Path("/proc/sys/kernel/ns_last_pid").write_text(str(pid))
+        # The setting belongs to the PID namespace of the writer.
+        Path("/proc/sys/kernel/ns_last_pid").write_text(str(random.randrange(1, 30000)))
 
 
 def bench(plan_image: Path, machine: Path, name: str, *, ready: socket.socket,
