@@ -6,7 +6,6 @@ Setup runs on the machine that has no mail yet.
 
 from __future__ import annotations
 
-import time
 
 import pytest
 
@@ -69,6 +68,13 @@ def test_lost_database_sends_one_alert(lab, has_mailbox):
     def status(*options):
         return lab.execute("alice", ["mailha", "status", *options], timeout=240, check=False)
 
+    def alerts():
+        """Do not wait for the timer: Pacemaker restarts Kopano after a minute."""
+        lab.execute("bob", ["mailha", "watch"], timeout=240, check=False)
+        return relay.messages
+
+    # Together with the failures of earlier tests, this one would cause a failover.
+    lab.execute("bob", ["sh", "-euc", "crm_resource --cleanup; crm_resource --wait"], timeout=240)
     with AlertRelay(lab) as relay:
         for node in lab.plan.nodes:
             lab.copy_in(node, "/etc/mailha/watch.conf", (
@@ -76,9 +82,7 @@ def test_lost_database_sends_one_alert(lab, has_mailbox):
                 + mailbox * has_mailbox).encode(), 0o600)
         wait_for("a healthy pair", lambda: status("--probe").returncode == 0)
         lab.execute("bob", ["sh", "-euc", kopano_faults.CUT_OFF], timeout=60)
-        print(time.ctime(), "cut off")
-        wait_for("the alert", lambda: relay.messages, timeout=400)
-        print(time.ctime(), relay.subjects())
+        wait_for("the alert", alerts, timeout=400)
         assert status().returncode in ((4,) if has_mailbox else (1, 4))
         lab.execute("bob", ["sh", "-euc", kopano_faults.LET_IN], timeout=60)
         wait_for("the all-clear", lambda: "all clear" in relay.subjects()[-1], timeout=600)
