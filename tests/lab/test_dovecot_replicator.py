@@ -66,4 +66,4 @@ def test_pair_has_all_messages(lab):
     result = set_up_unattended(lab)
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     assert sorted(subjects(lab)) == ["first", "of-alice", "of-bob"]
-    lab.execute("bob", ["ls", "/var/vmail.before-mailha/town.example/anna/Maildir"], timeout=60)
+    lab.execute("bob", ["ls", "/var/vmail/town.example/anna/Maildir"], timeout=60)
