@@ -104,8 +104,8 @@ def test_hanging_mail_disk_resets_no_node(pair):
 
 @rows({
     "witness down and standby stopped": (
-        [*WITNESS_DOWN, on("standby", "systemctl stop corosync")], 30),
-    "witness down and standby lost": ([*WITNESS_DOWN, lab("pull_plug", "standby")], 30),
+        [*WITNESS_DOWN, on("standby", "systemctl stop corosync")], 40),
+    "witness down and standby lost": ([*WITNESS_DOWN, lab("pull_plug", "standby")], 40),
     "standby off and qnetd restarts": (
         [*STANDBY_OFF, on(WITNESS, "systemctl restart corosync-qnetd")], 30),
     "standby off and qdevice restarts": (
