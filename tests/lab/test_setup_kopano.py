@@ -6,7 +6,6 @@ Setup runs on the machine that has no mail yet.
 
 from __future__ import annotations
 
-
 import pytest
 
 import bare_machines
