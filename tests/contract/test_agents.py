@@ -67,7 +67,7 @@ VALUES: Dict[str, Dict[str, str]] = {
     "mariadb": {"unit": "mysql", "socket": "/run/mysqld/mysqld.sock"},
     "postfix": {"queue_dir": "/srv/cyrus/postfix", "require_stonith": "false",
                 "manual_node": "alice"},
-    "site-mounts": {},
+    "site-mounts": {"kill_after": "2s"},
     "site-services": {"part": "jobs"},
 }
 """A valid value for every parameter of every agent."""

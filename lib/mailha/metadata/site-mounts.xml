@@ -34,13 +34,21 @@ removed.
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
-and, five seconds later, SIGKILL. Nothing is unmounted lazily.</longdesc>
+and, after kill_after, SIGKILL. Nothing is unmounted lazily.</longdesc>
 <shortdesc lang="en">Mounts the directories of a mail site from the mail disk</shortdesc>
-<parameters />
+<parameters>
+<parameter name="kill_after" required="0" reloadable="1">
+<longdesc lang="en">How long stop waits for a process that keeps a directory busy before it sends SIGKILL. At most a
+third of the stop timeout is used.</longdesc>
+<shortdesc lang="en">time between SIGTERM and SIGKILL</shortdesc>
+<content type="string" default="5s" />
+</parameter>
+</parameters>
 <actions>
 <action name="start" timeout="60s" />
 <action name="stop" timeout="60s" />
 <action name="monitor" timeout="40s" interval="30s" />
+<action name="reload-agent" timeout="20s" />
 <action name="meta-data" timeout="10s" />
 <action name="validate-all" timeout="20s" />
 </actions>

@@ -11,7 +11,8 @@ import shlex
 import signal
 from typing import Iterator, Mapping, Sequence
 
-from mailha.agent.declaration import Action, Agent, Call
+from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
+from mailha.agent.values import Seconds
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildFailed
@@ -22,9 +23,6 @@ from mailha.services import contents
 
 DIRECTORY = "/run/mailha/site-mounts"
 """Holds each resource's record: a file that lists the directories that its start action mounted."""
-
-KILL_AFTER = 5.0
-"""Seconds between SIGTERM and SIGKILL for a process that keeps a directory busy."""
 
 MBOX_DIRECTORIES = ("/var/mail", "/var/spool/mail")
 """Stale locks are removed from these directories at each start.
@@ -90,7 +88,7 @@ def stop(call: Call, machine: Machine) -> None:
     Raises errors.MailhaError.
     """
     sources = _possible_mounts(call, machine)
-    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.time_left() / 3)
+    kill_at = machine.clock.monotonic() + min(call.parameters["kill_after"], call.time_left() / 3)
     while points := _to_unmount(mounts.mounts(machine), sources):
         try:
             machine.children.run(["umount", "--no-canonicalize", *points],
@@ -206,9 +204,16 @@ removed.
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
 stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
-and, five seconds later, SIGKILL. Nothing is unmounted lazily.""",
-    parameters=(),
+and, after kill_after, SIGKILL. Nothing is unmounted lazily.""",
+    parameters=(
+        Parameter("kill_after", Seconds(), default="5s", reloadable=True,
+                  short="time between SIGTERM and SIGKILL",
+                  long="""\
+How long stop waits for a process that keeps a directory busy before it sends SIGKILL. At most a
+third of the stop timeout is used."""),
+    ),
     actions=(Action("start", start, timeout=60), Action("stop", stop, timeout=60),
-             Action("monitor", monitor, timeout=40, interval=30)),
+             Action("monitor", monitor, timeout=40, interval=30),
+             Action("reload-agent", reload_agent, timeout=20)),
     findings=findings,
 )
