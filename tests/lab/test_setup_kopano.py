@@ -84,6 +84,8 @@ def test_lost_database_sends_one_alert(lab, has_mailbox):
         wait_for("the alert", alerts, timeout=400)
         assert status().returncode in ((4,) if has_mailbox else (1, 4))
         lab.execute("bob", ["sh", "-euc", kopano_faults.LET_IN], timeout=60)
+        # The timer would wait an hour before it repeats a refused login.
+        wait_for("the repair", lambda: status("--probe").returncode == 0, timeout=600)
         wait_for("the all-clear", lambda: "all clear" in relay.subjects()[-1], timeout=600)
         assert len(relay.messages) == 2, relay.subjects()
 
