@@ -7,6 +7,7 @@ Dovecot counts as working only if it can look up its users.
 from __future__ import annotations
 
 import os
+from functools import cached_property
 
 from mailha.agent.declaration import Call
 from mailha.cluster import cib
@@ -51,7 +52,6 @@ class Dovecot(MailServer):
         super().__init__(call, machine)
         self._validation = DovecotValidation(call, machine)
         self._users: dict[str, dict[str, str]] = {}
-        self._disk = ""
 
     def bare_group(self) -> Group:
         """Return a group containing just Dovecot, with the package defaults."""
@@ -62,16 +62,20 @@ class Dovecot(MailServer):
         self._validation = DovecotValidation(self.call, self.machine)
         return self._validation.validate()
 
-    def release(self, group: Group) -> VersionCheck | None:
-        """Return the version check; None outside a cluster or if the cluster mounts no disk."""
+    @cached_property
+    def _disk(self) -> str:
+        """The mount point of the mail disk; "" outside a cluster, or if it is unknown."""
         if not self.call.in_cluster:
-            return None
+            return ""
         try:
             configuration = cib.read(self.machine, min(CIB_TIMEOUT, self.call.time_left() / 4))
-            self._disk = disk_of(configuration, self.call.resource)
         except errors.Failed as error:
             self.call.log.warning(f"cannot check which Dovecot last ran on this data: {error}")
-            return None
+            return ""
+        return disk_of(configuration, self.call.resource)
+
+    def release(self, group: Group) -> VersionCheck | None:
+        """Return the version check; None outside a cluster or if the cluster mounts no disk."""
         if not self._disk:
             return None
         installed = doveconf.version(self.machine, disk_timeout(self.call))
