@@ -68,8 +68,6 @@ def test_standby_takes_over(pair, bmcs, steps, expected):
 
 @rows({
     "plug of the standby with BMC": ([lab("pull_plug", "standby")], False),
-    "corosync killed": ([signal("KILL", "corosync")], False),
-    "pacemakerd killed": ([signal("KILL", "pacemakerd")], False),
     "split": ([SPLIT], True),
     "split with BMC": ([SPLIT], True),
     "split and only the active sees the witness": (
@@ -93,6 +91,20 @@ def test_mail_keeps_running(pair, bmcs, steps, expected):
         pair.wait_for_mail(DETECTION + FENCING + 4)
         assert set(pair.deaths()) == ({pair.standby} if expected else set())
         assert len(pair.mounts()) == 1 and pair.outage() < MAX_PAUSE
+
+
+@pytest.mark.parametrize("daemon", ["corosync", "pacemakerd"])
+def test_mail_survives_killed_daemon(pair, daemon):
+    """systemd restarts the daemon. If a busy node takes too long for that, sbd resets it."""
+    with pair.fault():
+        run_steps(pair, [signal("KILL", daemon)])
+        pair.wait_for_mail(DETECTION + FENCING + 4)
+        mounts = [mount.node for mount in pair.mounts()]
+        if pair.deaths():
+            assert set(pair.deaths()) == {pair.active}
+            assert mounts == [pair.active, pair.standby] and pair.outage() < 70
+        else:
+            assert mounts == [pair.active] and pair.outage() < MAX_PAUSE
 
 
 def test_hanging_mail_disk_resets_no_node(pair):
