@@ -88,6 +88,12 @@ def variants(names, slow=()):
             for name in names]
 
 
+def fencing_variants(names):
+    """Like variants(), but the matrix runs them on every release: its fence agents differ."""
+    return [pytest.param(name, marks=pytest.mark.slow if name in LIKE_ANOTHER else ())
+            for name in names]
+
+
 # Harmless output for a valid configuration: progress, and notes that no cluster is running.
 SMALL_TALK = re.compile(
     r"INFO: |Adding \S+ \S+ \(kind: |Defaults do not apply|node existence in the cluster"
@@ -474,7 +480,7 @@ def test_split_leaves_gives_every_service_to_one_resource(loaded: Examples) -> N
     assert sorted(services) == ["dagent", "gateway", "ical", "monitor", "server", "spooler"]
 
 
-@pytest.mark.parametrize("example", variants([*FENCED, *LEVELS]))
+@pytest.mark.parametrize("example", fencing_variants([*FENCED, *LEVELS]))
 def test_bmc_device_names_its_node_in_both_parameters(loaded: Examples, example: str) -> None:
     """In `node` for the agent, and in pcmk_host_list for Pacemaker."""
     devices = {name: parameters for name, (kind, _, agent, parameters, *_) in
@@ -498,7 +504,7 @@ def primitives(cib: str) -> Dict[str, Tuple[Any, ...]]:
     return by_name
 
 
-@pytest.mark.parametrize("example", variants(LEVELS))
+@pytest.mark.parametrize("example", fencing_variants(LEVELS))
 def test_each_node_has_two_levels_and_every_device_in_them_exists(
         loaded: Examples, example: str) -> None:
     levels = clusterplan.meaning(loaded[example])["levels"]
@@ -516,7 +522,7 @@ def test_each_node_has_two_levels_and_every_device_in_them_exists(
         assert index == "2" or devices == f"fence_{target}"
 
 
-@pytest.mark.parametrize("example", variants(WITHOUT_BMC))
+@pytest.mark.parametrize("example", fencing_variants(WITHOUT_BMC))
 def test_node_without_bmc_has_another_fence_device(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     devices = {name: (agent, parameters) for name, (kind, _, agent, parameters, *_) in
@@ -542,7 +548,7 @@ def test_both_power_feeds_of_a_node_belong_to_one_level(loaded: Examples) -> Non
     assert strips[0] == strips[1]
 
 
-@pytest.mark.parametrize("example", variants(LEVELS))
+@pytest.mark.parametrize("example", fencing_variants(LEVELS))
 def test_no_device_of_a_topology_runs_on_its_target(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     plan = clusterplan.plan(machine, ready(loaded[example]))
