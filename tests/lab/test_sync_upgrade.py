@@ -17,7 +17,6 @@ from typing import Callable, Iterator, NamedTuple
 import pytest
 from conftest import SUITE, keep
 from sync_nodes import APP, Node, SyncNodes
-from waiting import wait_for
 
 import mailha
 from failover import configuration, mailboxes
@@ -208,8 +207,8 @@ class ServingPair:
 
     def compare(self, node: str) -> str:
         """Return the output of a check that has reached the peer, which gets only a few seconds."""
-        return wait_for(f"a comparison of the nodes on {node}",
-                        lambda: "not-compared" not in (output := self.check(node)) and output)
+        return self.cluster.wait_until(f"a comparison of the nodes on {node}", lambda: (
+            "not-compared" not in (output := self.check(node)) and output))
 
 
 @pytest.fixture(params=RELEASES, ids=lambda release: release.commit)
