@@ -31,8 +31,10 @@ def test_older_release_is_refused_and_newer_needs_approval(cluster: ServingClust
     cluster.bring_to(node)      # and the database with it
     original = cluster.run("cat", "/usr/lib/kopano-standin/version", node=node).strip()
 
-    cluster.run("mailha", "backup", "--", "tar", "--exclude=/etc", "--exclude=/usr", "-cf", FILES,
-                node=node)
+    backup = cluster.lab.execute(
+        node, ["mailha", "backup", "--", "tar", "--exclude=/etc", "--exclude=/usr", "-cf", FILES],
+        timeout=60, check=False)
+    assert backup.returncode in (0, 1), backup.stderr       # 1: a file changed while tar read it
     install(cluster, other, OLDER)
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", other)
     failure = cluster.await_failure("kopano_services", "start", node=other, code=5)

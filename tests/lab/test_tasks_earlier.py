@@ -37,7 +37,8 @@ def traffic(lab, monkeypatch):
 
 
 def test_backup_contains_the_mailboxes(lab):
-    assert task(lab, "alice", "backup", "--", "tar", "-cf", "/root/mail.tar").returncode == 0
+    backup = task(lab, "alice", "backup", "--", "tar", "-cf", "/root/mail.tar")
+    assert backup.returncode in (0, 1)      # 1: a file changed while tar read it
     assert succeeds(lab, "alice", "tar -tf /root/mail.tar | grep -c 'vmail/.*anna'")
 
 
