@@ -67,6 +67,12 @@ def test_unkillable_foreign_process_is_named_at_the_deadline() -> None:
     assert "spooler" not in started(node)
 
 
+def test_timeout_reports_the_time_of_the_whole_start():
+    node = machine(server={"listen_after": 58.0}, gateway={"listen_after": 30.0})
+    with pytest.raises(errors.ActionTimedOut, match="start timed out after 60 s: gateway"):
+        start(node, group(), budget=60.0)
+
+
 def test_service_stopped_by_a_signal_fails_at_once() -> None:
     node = machine()
     start(node, group())

@@ -67,6 +67,7 @@ class Launcher:
         self._machine = machine
         self._group = group
         self._manager = manager
+        self._begin = machine.clock.monotonic()
         self._deadline = deadline
         self._log = log
         self._explain = explain
@@ -111,7 +112,7 @@ class Launcher:
                 return
             now = self._machine.clock.monotonic()
             if now >= self._deadline:
-                self._report_timeout(waiting, now - begin)
+                self._report_timeout(waiting, now - self._begin)
             if now >= optional_deadline and not any(self._group.required(service)
                                                     for service in waiting):
                 for service in waiting:
