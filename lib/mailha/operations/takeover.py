@@ -33,8 +33,9 @@ PORTS = (22, 25, 143)
 def wait_for_boot(machine: Machine, say: Reporter) -> None:
     """Wait if the cluster is still starting on this node, as in the first minute after a boot."""
     def is_starting() -> bool:
+        # Look for the job first. In the other order, a job that ends in between would be missed.
         return not isinstance(gather.read_view(machine), View) and local(machine).test(
-            "systemctl --quiet is-active pacemaker || systemctl list-jobs | grep -q pacemaker")
+            "systemctl list-jobs | grep -q pacemaker || systemctl --quiet is-active pacemaker")
 
     if is_starting():
         say("Waiting for the cluster to start on this node. That takes about a minute.")
