@@ -191,5 +191,6 @@ def test_stop_waits_for_members_of_stopped_target(mail: BlueMindNode) -> None:
 
 @pytest.mark.matrix     # test_agent_units has it for Kopano
 def test_ocf_tester_passes(mail: BlueMindNode) -> None:
-    output = mail.sh(f"ocf-tester -n test {AGENT} 2>&1", check=False, timeout=900)
+    output = mail.sh(f"ocf-tester -n test -o CRM_meta_timeout=300000 {AGENT} 2>&1",
+                     check=False, timeout=900)      # its own timeout of 20 s is too short
     assert output.endswith(f"{AGENT} passed all tests\n") and "* rc=" not in output, output
