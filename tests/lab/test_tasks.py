@@ -56,11 +56,7 @@ def test_switchover_waits_for_mail_and_leaves_no_constraint(lab, on_the_standby)
     before = constraints(lab, node)
     sh(lab, node, f"echo {node} >/etc/dovecot/just-written")
     result = task(lab, other(lab, node) if on_the_standby else node, "switchover", "--yes")
-    assert result.returncode == 0, result.stdout
-    healthy = f"Mail is accepted, and {node} can take over"
-    if healthy not in result.stdout:        # on a busy machine
-        assert "still connecting" in " ".join(result.stdout.split()), result.stdout
-        wait_for("a healthy pair", lambda: healthy in task(lab, node, "status", "--probe").stdout)
+    assert result.returncode == 0 and f"Mail is accepted, and {node} can take over" in result.stdout
     assert active(lab) == other(lab, node) and constraints(lab, node) == before
     assert sh(lab, other(lab, node), "cat /etc/dovecot/just-written") == node
 

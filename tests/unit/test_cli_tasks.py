@@ -7,12 +7,13 @@ import pytest
 from cli_machine import call
 from configurations import configuration
 from test_check import DEVICES, MAIL, primitive
-from test_cli_check import answer_for_bob, node, proof_result  # noqa: F401
+from test_cli_check import CRM_MON, answer_for_bob, node, proof_result  # noqa: F401
 
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
 from mailha.node import drbd
-from mailha.operations import takeover
+from mailha.operations import roles, takeover
+from mailha.site.model import SYNC
 
 MIRROR = f'<clone id="both">{primitive("drbd", "ocf:linbit:drbd", drbd_resource="mail")}</clone>'
 
@@ -65,6 +66,17 @@ def test_switchover_refusal_names_the_ignore_option(node):  # noqa: F811
     result = call(node, "switchover", "--dry-run", "--ignore", "version-differs")
     assert result.code == 0 and "switch over to bob" in result.out
     assert not [ran for ran in node.children.ran if ran.argv[0] == "systemd-run"]
+
+
+@pytest.mark.parametrize("ignored, last_step", [
+    ([], "wait for the config-sync monitor"), (["config-sync"], "switch over to bob")])
+def test_switchover_does_not_end_while_config_sync_connects(node, ignored, last_step):  # noqa: F811
+    node.children.answer(QUERY, stdout=configuration(
+        resources=DEVICES + MAIL + primitive("sync", SYNC)))
+    node.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format("".join(
+        f'<resource id="{name}"><node name="alice"/></resource>'
+        for name in ("imapd", "sync"))).encode())
+    assert roles.switchover(node, roles.read_view(node), "bob", ignored)[-1].title == last_step
 
 
 @pytest.mark.parametrize("command", [["switchover"], ["maintenance", "on"]])

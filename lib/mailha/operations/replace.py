@@ -30,9 +30,8 @@ from mailha.site.node import DIRECTORY, SiteNode, local, remote, remove_keys
 from mailha.status.gather import View
 from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
                           postfix, replacement, watch_timer)
-from mailha.steps.roles import QUERY_TIMEOUT, SetService
+from mailha.steps.roles import QUERY_TIMEOUT, SetService, WaitForSync
 from mailha.steps.step import Step
-from mailha.steps.updating import WaitForSync
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 
 RECORD = f"{DIRECTORY}/replace.json"

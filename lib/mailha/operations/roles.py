@@ -15,7 +15,8 @@ from mailha.site.model import SYNC
 from mailha.status import gather
 from mailha.status.gather import View
 from mailha.status.topics import FENCING, WITNESS, Topics
-from mailha.steps.roles import CONFIG_SYNC, FinishSync, SetService, SwitchOverTo, pending_switchover
+from mailha.steps.roles import (CONFIG_SYNC, FinishSync, SetService, SwitchOverTo, WaitForSync,
+                                pending_switchover)
 from mailha.steps.step import Step
 
 
@@ -63,11 +64,15 @@ def default_target(view: View) -> str:
 
 def switchover(machine: Machine, view: View, target: str, ignored: Collection[str]) -> list[Step]:
     """Return the steps of a switchover to the target node."""
-    has_sync = any(resource.agent == SYNC and view.active in view.situation.status.places.get(
-        resource.identifier, ()) for resource in all_resources(view.situation.cib))
-    sync = [FinishSync(machine, view.active or "", view.situation.here)] \
-        if has_sync and view.active != target and CONFIG_SYNC not in ignored else []
-    return [*sync, SwitchOverTo(machine, view.service, target)]
+    move = SwitchOverTo(machine, view.service, target)
+    places = view.situation.status.places
+    syncs = [resource.identifier for resource in all_resources(view.situation.cib)
+             if resource.agent == SYNC and view.active in places.get(resource.identifier, ())]
+    if not syncs or view.active == target or CONFIG_SYNC in ignored:
+        return [move]
+    # On a busy node, config-sync may still be connecting at its first monitor.
+    return [FinishSync(machine, view.active or "", view.situation.here), move,
+            *(WaitForSync(machine, sync) for sync in syncs)]
 
 
 def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[str]) -> list[Step]:

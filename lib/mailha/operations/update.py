@@ -30,9 +30,9 @@ from mailha.site.packages import DPKG, MACHINE, kind_of, matcher
 from mailha.status.gather import View
 from mailha.steps import cluster, updating, upgrades
 from mailha.steps.roles import (CONFIG_SYNC, ClusterStep, FinishSync, SetService, SwitchOverTo,
-                                pending_switchover)
+                                WaitForSync, pending_switchover)
 from mailha.steps.step import Step
-from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut, WaitForSync
+from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut
 from mailha.steps.upgrades import Download, Install, UpgradeOffer
 
 MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and 'mailha " \

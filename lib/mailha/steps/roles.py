@@ -10,7 +10,7 @@ from mailha.cluster.pacemaker import DEGRADED, Status
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.model import ADDRESS, is_mta
-from mailha.site.node import local
+from mailha.site.node import local, wait_until
 from mailha.site.service import MailService
 from mailha.steps import cluster
 from mailha.steps.step import Step
@@ -21,6 +21,9 @@ QUERY_TIMEOUT = 30.0
 
 PUSH_TIMEOUT = 120.0
 """Timeout for a config-sync comparison of the nodes, in seconds."""
+
+SYNC_MONITOR_TIMEOUT = 90.0
+"""How long to wait for the next monitor of config-sync, in seconds."""
 
 CONFIG_SYNC = "config-sync"
 """The value of --ignore that lets a command start although the nodes' configurations differ."""
@@ -60,6 +63,25 @@ class FinishSync(ClusterStep):
         except errors.Failed as error:
             raise errors.Failed(f"config-sync is behind, so nothing was changed: {error}",
                                 remedy=f"--ignore {CONFIG_SYNC} continues without it") from None
+
+
+class WaitForSync(ClusterStep):
+    """Wait for config-sync's next monitor, so that the status no longer shows an old warning."""
+
+    title = "wait for the config-sync monitor"
+
+    def __init__(self, machine: Machine, resource: str) -> None:
+        super().__init__(machine)
+        self._resource = resource
+
+    def done(self) -> bool:
+        """Return True if Pacemaker does not show config-sync as degraded."""
+        return not any(failure.resource == self._resource and failure.code in DEGRADED
+                       for failure in self._status().failures)
+
+    def apply(self) -> None:
+        """Wait. If config-sync stays degraded, there is another cause, which the status shows."""
+        wait_until(SYNC_MONITOR_TIMEOUT, self.done)
 
 
 class SwitchOverTo(ClusterStep):

@@ -26,8 +26,6 @@ from mailha.sync.settings import SyncPlaces
 
 PAUSE_REASON = "mailha update has not ended"
 
-SYNC_MONITOR_TIMEOUT = 90.0
-
 BOOT_TIMEOUT = 1200.0
 """Guarantee: a node has this many seconds to reboot, and as long again to join the cluster."""
 
@@ -73,25 +71,6 @@ class PauseSync(Step):
         name = shlex.quote(self._resource)
         self.node.run(f"mailha sync pause --reason '{PAUSE_REASON}' {name}" if self._paused else
                       f"mailha sync resume {name}")
-
-
-class WaitForSync(ClusterStep):
-    """Wait for config-sync's next monitor, so that the status no longer shows an old warning."""
-
-    title = "wait for the config-sync monitor"
-
-    def __init__(self, machine: Machine, resource: str) -> None:
-        super().__init__(machine)
-        self._resource = resource
-
-    def done(self) -> bool:
-        """Return True if Pacemaker does not show config-sync as degraded."""
-        return not any(failure.resource == self._resource and failure.code in pacemaker.DEGRADED
-                       for failure in self._status().failures)
-
-    def apply(self) -> None:
-        """Wait. If config-sync stays degraded, there is another cause, which the status shows."""
-        wait_until(SYNC_MONITOR_TIMEOUT, self.done)
 
 
 class TakeOut(SetService):
