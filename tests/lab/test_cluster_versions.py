@@ -8,6 +8,7 @@ import pytest
 import base64
 
 from serving_cluster import ServingCluster
+from whole_sites import tar_succeeded
 
 pytestmark = pytest.mark.matrix     # the unit tests of each agent show the refusals
 
@@ -34,7 +35,7 @@ def test_older_release_is_refused_and_newer_needs_approval(cluster: ServingClust
     backup = cluster.lab.execute(
         node, ["mailha", "backup", "--", "tar", "--exclude=/etc", "--exclude=/usr", "-cf", FILES],
         timeout=60, check=False)
-    assert backup.returncode in (0, 1), backup.stderr       # 1: a file changed while tar read it
+    assert tar_succeeded(backup), backup.stderr
     install(cluster, other, OLDER)
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", other)
     failure = cluster.await_failure("kopano_services", "start", node=other, code=5)

@@ -12,7 +12,7 @@ from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mirrored import Traffic, active, replace, task
 from waiting import wait_for
-from whole_sites import check, sh, succeeds, words
+from whole_sites import check, sh, succeeds, tar_succeeded, words
 
 pytestmark = pytest.mark.matrix
 
@@ -38,7 +38,7 @@ def traffic(lab, monkeypatch):
 
 def test_backup_contains_the_mailboxes(lab):
     backup = task(lab, "alice", "backup", "--", "tar", "-cf", "/root/mail.tar")
-    assert backup.returncode in (0, 1)      # 1: a file changed while tar read it
+    assert tar_succeeded(backup), backup.stderr
     assert succeeds(lab, "alice", "tar -tf /root/mail.tar | grep -c 'vmail/.*anna'")
 
 

@@ -30,6 +30,12 @@ def sh(lab, node, script):
     return result.stdout.strip()
 
 
+def tar_succeeded(result):
+    """Return True if tar has saved all files. It exits with 1 if one changed while it read them."""
+    return result.returncode == 0 or result.returncode == 1 and any(
+        text in result.stdout + result.stderr for text in ("file changed", "File removed"))
+
+
 def succeeds(lab, node, script):
     """Return True if a script succeeds; False also if the node is down."""
     try:
