@@ -104,7 +104,8 @@ def test_sigterm_closes_the_session(tmp_path):
     child = start(make(tmp_path, f"""
 def is_on(self):
     open({str(ready)!r}, "w").close()
-    time.sleep(1000)
+    while True:     # a signal that arrives just before a sleep is handled only after it
+        time.sleep(0.1)
 Session.is_on = is_on""", seconds=LIMIT))
     wait_for(ready)
     child.send_signal(signal.SIGTERM)
