@@ -17,16 +17,23 @@ WHAT_NODES_SAY = {
     "pacemaker.log": ["cat", "/var/log/pacemaker/pacemaker.log"],
     "journal": ["journalctl", "--no-pager", "-o", "short-precise"],
     "processes": ["ps", "axfwww", "-o", "pid,stat,etimes,args"],
+    "task.log": ["cat", "/run/mailha/task/log", "/run/mailha/task/record.json"],
 }
 
 
 def save(lab: Lab, directory: Path) -> None:
-    """Write the logs of the supervisor and of every node into a directory."""
+    """Write the logs of the supervisor and of every node into a directory.
+
+    Of a node that does not answer, /var/log is copied from its disk; `journalctl -D` reads it.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     if lab.places.log.exists():
         (directory / "supervisor.log").write_text(lab.places.log.read_text())
     (directory / "chassis.log").write_text("".join(f"{entry}\n" for entry in lab.chassis_log()))
     for node in lab.plan.machines:
+        if not _answers(lab, node):
+            lab.copy_logs(node, directory / f"{node}.var-log")
+            continue
         for name, argv in WHAT_NODES_SAY.items():
             try:
                 result = lab.execute(node, argv, timeout=30, check=False)
@@ -34,3 +41,10 @@ def save(lab: Lab, directory: Path) -> None:
             except (LabError, subprocess.SubprocessError) as error:
                 text = f"{error}\n"
             (directory / f"{node}.{name}").write_text(text)
+
+
+def _answers(lab: Lab, node: str) -> bool:
+    try:
+        return lab.execute(node, ["true"], timeout=30, check=False).returncode == 0
+    except (LabError, subprocess.SubprocessError):
+        return False

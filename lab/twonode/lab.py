@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Union
@@ -211,6 +211,12 @@ class Lab:
         script = ('mkdir -p "$(dirname "$1")" && umask 077 && cat > "$1.new" && '
                   'chmod "$2" "$1.new" && mv "$1.new" "$1"')
         self.execute(node, ["sh", "-c", script, "sh", path, f"{mode:o}"], timeout=30, input=data)
+
+    def copy_logs(self, node: str, target: Path) -> None:
+        """Copy what can be read of /var/log on a machine's local disk. The machine may be off."""
+        with suppress(OSError):
+            shutil.copytree(self.places.machine_disk(node) / "var/log", target, symlinks=True,
+                            dirs_exist_ok=True)
 
     def install(self, node: str, deb: Path) -> None:
         """Install a package of mailha on a node. Raises LabError."""

@@ -32,6 +32,10 @@ KERNEL = "/usr/lib/lab-kernel"
 VOLUMES = Recipe("volumes", ("lvm2", "udev"))
 """The packages for a machine with volume groups."""
 
+NICE = -8
+"""The priority of a machine and of its session on the host. It is ten times slower than a node, so
+with an equal share of the cores, its monitors would time out while other tests run."""
+
 INIT = rf"""#!/bin/sh
 set -eu
 me=$(hostname)
@@ -60,10 +64,15 @@ done
 export HOME=/dev/shm TMPDIR=/dev/shm
 # This kernel's /dev/watchdog resets nothing, and by default its softdog cannot be disarmed.
 # The flag t turns discards off. On a busy host, those of mkfs take so long that DRBD disconnects.
-chroot {KERNEL} linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw \
+nice -n {NICE} chroot {KERNEL} linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw \
     init=/usr/sbin/lab-init \
     initcall_blacklist=harddog_miscdev_init softdog.nowayout=0 \
-    ubdat=/dev/san-$me ubdbt=/dev/san-$me-mail "$@" con=null con0=null,fd:1
+    ubdat=/dev/san-$me ubdbt=/dev/san-$me-mail "$@" con=null con0=null,fd:1 &
+machine=$!
+# The kernel starts a session. A host with autogroups shares its cores by the priority of sessions.
+while session=$(cut -d ' ' -f 6 /proc/$machine/stat) && [ $session != $machine ]; do sleep 0.1; done
+echo {NICE} >/proc/$machine/autogroup || :
+wait $machine
 """
 
 MACHINE_INIT = """#!/usr/bin/python3 -IS
@@ -94,6 +103,14 @@ ExecStart=ssh-keygen -A
 [Install]
 WantedBy=sysinit.target
 """
+
+HOURLY = """\
+[Timer]
+OnUnitActiveSec=
+OnActiveSec=10s
+OnUnitActiveSec=1h
+"""
+"""For mailha-watch.timer. A probe each minute would take a third of a machine's only core."""
 
 SSH = ["ssh", "-q", "-i", idracaccess.KEY, "-o", "StrictHostKeyChecking=no",
        "-o", "UserKnownHostsFile=/dev/null", "-o", "ConnectTimeout=60",
@@ -128,6 +145,7 @@ class Kernels(Lab):
                 ("usr/sbin/kernel", INIT, 0o755), ("usr/sbin/lab-init", MACHINE_INIT, 0o755),
                 ("etc/cards", "\n".join(cards) + "\n", 0o644),
                 ("etc/systemd/system/cards.service", NETWORK, 0o644),
+                ("usr/lib/systemd/system/mailha-watch.timer.d/lab.conf", HOURLY, 0o644),
                 ("root/.ssh/authorized_keys", key, 0o600)):
             (disk / path).parent.mkdir(parents=True, exist_ok=True)
             (disk / path).write_text(text)
@@ -165,6 +183,15 @@ class Kernels(Lab):
             self.execute(node, ["ip", "-batch", "-"], timeout=60, input="".join(
                 f"neigh {command.format(self.plan.address(peer, network), network.interface)}\n"
                 for network in NETWORKS))
+
+    def copy_logs(self, node, target):
+        """Copy /var/log out of a machine's file system, which may not have been unmounted."""
+        if node == self.plan.witness:
+            super().copy_logs(node, target)
+            return
+        target.mkdir(parents=True, exist_ok=True)
+        subprocess.run(["debugfs", "-c", "-R", f'rdump /var/log "{target}"',
+                        self.places.disk_image(node)], capture_output=True)
 
     def renew(self, node):
         """Reset a powered-off machine to the node's files. Its second disk is kept."""
