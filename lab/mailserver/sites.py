@@ -36,7 +36,8 @@ apt-get --quiet=2 update
 
 FOR_TOWN = Recipe("town", (
     "sudo", "nftables", "cron", "postfix", "dovecot-imapd", "dovecot-lmtpd", "dovecot-sieve",
-    "opendkim", "redis-server", "memcached", "postsrsd"), before=_ARCHIVE, after=_AS_INSTALLED)
+    "opendkim", "redis-server", "memcached", "postsrsd", "xfsprogs"),
+    before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_SCHOOL = Recipe("school", ("sudo", "cron", "exim4-daemon-light", "courier-imap"),
                     before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_WATCHED_TOWN = Recipe("watched", (

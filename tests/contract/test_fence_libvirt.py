@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from ledger import book
+
 AGENT = Path(__file__).resolve().parents[2] / "fence/fence_libvirt"
 
 # The remote command is the last argument, as with the real ssh.
@@ -75,6 +77,7 @@ class Host:
             capture_output=True, encoding="utf-8", timeout=60,
             env={"PATH": os.defpath, "PCMK_service": "pacemaker-fenced"})
         assert "Traceback" not in result.stderr
+        book.add_fencing(AGENT.name, action, result.returncode)
         return result.returncode, result.stderr
 
 

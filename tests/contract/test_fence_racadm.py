@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from ledger import book
 from twonode import idrac as shell
 
 TOP = "/idrac"
@@ -118,6 +119,7 @@ class Idrac:
         """Return the exit code, stdout and stderr of the agent."""
         agent = self.start(action, **options)
         output, errors = agent.communicate(timeout=LIMIT)
+        book.add_fencing("fence_racadm", action, agent.returncode)
         return agent.returncode, output.decode(), errors.decode()
 
 

@@ -20,6 +20,7 @@ from pathlib import Path
 
 import pytest
 
+from ledger import book
 from twonode import image
 from twonode.redfish import Service
 
@@ -113,6 +114,7 @@ def fence(bmc, action, **more):
     output, errors = process.communicate(timeout=LIMIT)
     assert "Traceback" not in errors and PASSWORD not in output + errors
     assert process.returncode or action != "off" or not bmc.is_on
+    book.add_fencing(AGENT.name, action, process.returncode)
     return process.returncode, errors
 
 

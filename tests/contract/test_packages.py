@@ -184,6 +184,7 @@ def test_make_installs_and_removes_the_cockpit_page(machine: BareSandbox) -> Non
     assert set(before.split()) == set(os.listdir(CHECKOUT / "cockpit")) and after == ""
 
 
+@pytest.mark.extended
 def test_shebang_lines_are_unchanged(machine: BareSandbox, deb: str, rpm: str) -> None:
     script = """
         rm -rf /tmp/deb /tmp/rpm; mkdir /tmp/deb /tmp/rpm
@@ -197,6 +198,7 @@ def test_shebang_lines_are_unchanged(machine: BareSandbox, deb: str, rpm: str) -
                           "#!/usr/bin/sh"}
 
 
+@pytest.mark.extended
 def test_rpm_has_expected_files_and_compiled_modules(machine: BareSandbox, rpm: str) -> None:
     files = modes(shell(machine, f"rpm -qlvp {rpm}").stdout)
     assert {path: files.get(path) for path in expected_files()} == expected_files()
@@ -204,6 +206,7 @@ def test_rpm_has_expected_files_and_compiled_modules(machine: BareSandbox, rpm: 
     assert len(compiled) == len([path for path in expected_files() if path.endswith(".py")])
 
 
+@pytest.mark.extended
 def test_rpm_and_deb_have_the_same_files(machine: BareSandbox, deb: str, rpm: str) -> None:
     """This includes documents and manual pages. Each format compresses some and adds others."""
     format_specific = {"/usr/share/doc/mailha/copyright", "/usr/share/doc/mailha/changelog",
@@ -231,6 +234,7 @@ def test_rpm_uses_directory_macros(machine: BareSandbox) -> None:
                    f"[ -e {root}/usr/man/man8/mailha.8 ]; [ ! -e {root}/usr/sbin ]")
 
 
+@pytest.mark.extended
 def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
                                                  deb: str, rpm: str) -> None:
     """Debian compresses large documents by default, which breaks the links to them."""
@@ -247,6 +251,7 @@ def test_packaged_documents_have_no_broken_links(machine: BareSandbox,
         assert [link for link in links if not (link[0].parent / link[1]).is_file()] == []
 
 
+@pytest.mark.extended
 def test_packages_declare_their_dependencies(machine: BareSandbox, deb: str, rpm: str) -> None:
     fields = shell(machine, f"dpkg-deb -f {deb} Depends Recommends").stdout
     assert "pacemaker" in fields and "python3" in fields.split("Recommends")[0]
@@ -259,6 +264,7 @@ def test_packages_declare_their_dependencies(machine: BareSandbox, deb: str, rpm
     assert {"pacemaker", "resource-agents", "rsync", "python3 >= 3.9"} <= set(required)
 
 
+@pytest.mark.extended
 def test_package_scripts_do_not_control_services(machine: BareSandbox, deb: str,
                                                  rpm: str) -> None:
     scripts = shell(machine, f"""
@@ -297,6 +303,7 @@ for directory, _, files in os.walk(root + "{LIBRARY}"):
 """Prints the source path that is recorded in each compiled module below a root directory."""
 
 
+@pytest.mark.extended
 def test_compiled_modules_have_installed_source_paths(installed: BareSandbox,
                                                       rpm: str) -> None:
     """Python would search for a relative path in the current directory."""

@@ -12,7 +12,8 @@ import smtplib
 import ssl
 import subprocess
 
-from conftest import SUITE, keep
+from labs import SUITE, keep
+from ledger import book
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD
 from waiting import wait_for
@@ -74,8 +75,11 @@ def machines(suffix, provision, *, disks, layers=(), kind=Lab, **options):
                      "var/lib/pacemaker/cib/cib.xml"):
             (disk / file).unlink()
 
+    def recorder(node, disk):
+        book.install(disk, SUITE)
+
     lab = kind(f"t{os.getpid()}-{suffix}", suite=SUITE, disks=disks, layers=layers,
-               provision=[bare, provision], post_seconds=1.0, **options)
+               provision=[bare, recorder, provision], post_seconds=1.0, **options)
     with keep(lab):
         lab.up(wait=False)
         for node in lab.plan.nodes:

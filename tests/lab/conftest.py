@@ -7,14 +7,13 @@ machine they fail, because a skipped cluster test looks like a passed one.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import itertools
 import os
 import re
 import sys
 from pathlib import Path
-from typing import Any, Callable, Dict, Generator, Iterator, List, Optional
+from typing import Any, Callable, Dict, Generator, List, Optional
 
 import pytest
 
@@ -23,17 +22,15 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lab"))
 import agent_node  # noqa: E402
 import bluemind_nodes  # noqa: E402
 from kopano import provision  # noqa: E402
+from labs import SUITE, end_labs_of_dead_sessions, keep, running_labs  # noqa: E402
+from ledger import book  # noqa: E402
 from mailserver.recipe import MAIL  # noqa: E402
-from twonode import evidence, layer, plan, preflight  # noqa: E402
+from twonode import evidence, layer, preflight  # noqa: E402
 from twonode import image as root_image  # noqa: E402
 from twonode.lab import Lab  # noqa: E402
 
 from serving_cluster import ServingCluster  # noqa: E402
 
-SUITE = os.environ.get("LAB_SUITE", "bookworm")
-"""The release of the nodes; `tests/run matrix` runs these tests on each."""
-
-_running_labs: List[Lab] = []
 _serving: List[ServingCluster] = []
 _failed: List[pytest.Item] = []
 
@@ -57,37 +54,30 @@ def mail_layer(image: Path) -> Path:
 @pytest.fixture(scope="module")
 def make_lab(image: Path) -> Generator[Callable[..., Lab], None, None]:
     """Return a function that brings up a lab, with the keywords of Lab; it ends with the module."""
-    _end_labs_of_dead_sessions()
+    end_labs_of_dead_sessions()
     numbers = itertools.count()
     labs: List[Lab] = []
 
     def make(**options: Any) -> Lab:
         lab = Lab(f"t{os.getpid()}-{next(numbers)}", **{"suite": SUITE, **options})
         labs.append(lab)
-        _running_labs.append(lab)
+        running_labs.append(lab)
         lab.up()
         return lab
 
     yield make
     for lab in labs:
-        _running_labs.remove(lab)
+        running_labs.remove(lab)
         lab.down()
 
 
-@contextlib.contextmanager
-def keep(lab: Lab) -> Iterator[None]:
-    """Save evidence from a lab when a test fails, and take the lab down at the end."""
-    _end_labs_of_dead_sessions()
-    _running_labs.append(lab)
-    try:
-        yield
-    except AssertionError:
-        # If a fixture fails, its lab is gone by the time pytest reports the failure.
-        evidence.save(lab, evidence.PLACE / lab.name)
-        raise
-    finally:
-        _running_labs.remove(lab)
-        lab.down()
+@pytest.fixture(autouse=True)
+def ledger(request: pytest.FixtureRequest) -> Generator[None, None, None]:
+    """After each stage of a journey, add what has succeeded on its nodes to the ledger."""
+    yield
+    if request.node.get_closest_marker("journey"):
+        for lab in running_labs:
+            book.collect(lab)
 
 
 @pytest.fixture(scope="session")
@@ -109,17 +99,17 @@ def bluemind_machines(image: Path, request: pytest.FixtureRequest
 @pytest.fixture(scope="session")
 def agents_node(image: Path) -> Generator[agent_node.Node, None, None]:
     """Return the node that all tests of the Kopano agent share."""
-    _end_labs_of_dead_sessions()
+    end_labs_of_dead_sessions()
     lab = Lab(f"t{os.getpid()}-a", suite=SUITE,
               provision=[functools.partial(provision.provision, image=image)])
-    _running_labs.append(lab)
+    running_labs.append(lab)
     try:
         lab.up()
         node = agent_node.prepared(lab)
         yield node
         node.close()
     finally:
-        _running_labs.remove(lab)
+        running_labs.remove(lab)
         lab.down()
 
 
@@ -142,10 +132,10 @@ def cluster(image: Path) -> Generator[ServingCluster, None, None]:
     if _serving and _serving[0].spoilt:
         _end_serving()
     if not _serving:
-        _end_labs_of_dead_sessions()
+        end_labs_of_dead_sessions()
         new_cluster = ServingCluster(f"t{os.getpid()}-9", SUITE)
         _serving.append(new_cluster)
-        _running_labs.append(new_cluster.lab)
+        running_labs.append(new_cluster.lab)
         new_cluster.up(lambda line: print(line, file=sys.stderr))
     serving = _serving[0]
     serving.begin()
@@ -156,7 +146,7 @@ def cluster(image: Path) -> Generator[ServingCluster, None, None]:
 def _end_serving() -> None:
     """Take down the whole cluster."""
     for serving in _serving:
-        _running_labs.remove(serving.lab)
+        running_labs.remove(serving.lab)
         serving.lab.down()
     _serving.clear()
 
@@ -173,16 +163,10 @@ def pytest_runtest_teardown(nextitem: Optional[pytest.Item]) -> Generator[None, 
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Save the logs and state of the nodes when a test fails."""
     outcome = yield
-    if outcome.get_result().failed:
+    report = outcome.get_result()
+    if report.failed:
         _failed.append(item)
         test = re.sub(r"[^\w.-]+", "_", item.nodeid)
-        for lab in _running_labs:
+        for lab in running_labs:
             evidence.save(lab, evidence.PLACE / test / lab.name)
-
-
-def _end_labs_of_dead_sessions() -> None:
-    """Take down the labs that a killed test run has left."""
-    for name in plan.existing():
-        match = re.fullmatch(r"t(\d+)-\w+", name)
-        if match and not Path(f"/proc/{match.group(1)}").exists():
-            Lab(name).down()
+            report.sections.append(("Logs of the nodes", str(evidence.PLACE / test / lab.name)))

@@ -86,18 +86,19 @@ class Traffic:
     """Messages that arrive during one test.
 
     sender: sends them. read: returns the Message-IDs of all messages that users can read in full.
+    enough: the messages after which mail counts as flowing.
     """
 
-    def __init__(self, monkeypatch, sender, read):
+    def __init__(self, monkeypatch, sender, read, enough=MIN_MESSAGES):
         monkeypatch.setattr(mail, "ANSWER_LIMIT", REPLY_TIMEOUT)
-        self._sender, self._read = sender, read
+        self._sender, self._read, self._enough = sender, read, enough
         sender.per_second = 0.5
         sender.start()
 
     def flows(self, when):
         """Wait until some more messages are acknowledged."""
         before = len(self._sender.receipts)
-        wait_for(f"mail {when}", lambda: len(self._sender.receipts) >= before + MIN_MESSAGES,
+        wait_for(f"mail {when}", lambda: len(self._sender.receipts) >= before + self._enough,
                  timeout=LONG_TIMEOUT)
 
     def cut_power(self, lab, node):

@@ -11,6 +11,8 @@ import pytest
 from agent_node import Node
 from waiting import wait_for
 
+pytestmark = pytest.mark.extended
+
 FEW = "server dagent ical"
 
 # A unit whose start or stop blocks while a file exists.

@@ -10,6 +10,7 @@ from failover.product import Move
 from serving_cluster import ServingCluster
 
 
+@pytest.mark.extended
 def test_standby_causes_switchover_without_failback(cluster: ServingCluster) -> None:
     before = cluster.active
     after = cluster.other(before)

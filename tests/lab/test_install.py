@@ -11,30 +11,13 @@ import dovecot_site
 from bare_machines import drill, let_in, machines, set_up_unattended
 from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
-from twonode import layer, package
+from pip_install import ALL_START, INSTALL, PIP, VENV, install
+from twonode import package
 from whole_sites import sh, succeeds, wait_for_pair
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.matrix     # test_journey_bluemind installs the wheel
 
 USER = "anna@town.example"
-
-PIP = layer.Recipe("pip", ("git", "python3-venv", "python3-build", "make", "python3-setuptools-whl",
-                           "python3-wheel-whl"))
-
-# The nodes reach no index. Debian has the build requirements as wheels, and lxml as a package.
-OFFLINE = "export PIP_NO_INDEX=1 PIP_FIND_LINKS=/usr/share/python-wheels"
-
-VENV = "python3 -m venv --system-site-packages /opt/mailha"
-
-BUILD = "python3 -m build --outdir /root/dist /root/mailha >/dev/null"
-
-INSTALL = {
-    "wheel": f"{BUILD}; /opt/mailha/bin/pip install /root/dist/*.whl",
-    "sdist": f"{BUILD} --sdist; /opt/mailha/bin/pip install /root/dist/*.tar.gz",
-    "git": """
-        cd /root/mailha; git init -q; git add .
-        git -c user.name=root -c user.email=root@localhost commit -qm release; cd /
-        /opt/mailha/bin/pip install 'mailha[ipmi] @ git+file://localhost/root/mailha'"""}
 
 RELEASE = "7455e9c"
 
@@ -44,16 +27,6 @@ ln -s /opt/mailha/lib/ocf/resource.d/mailha /usr/lib/ocf/resource.d/
 ln -s /opt/mailha/bin/mailha* /opt/mailha/bin/fence_* /usr/sbin/
 ln -s /opt/mailha/share/doc/mailha /usr/share/doc/; cp -rs /opt/mailha/share/man /usr/local/share/
 systemctl link /opt/mailha/lib/systemd/system/*.service
-"""
-
-ALL_START = """
-for agent in $(crm_resource --list-agents ocf:mailha); do
-    crm_resource --show-metadata ocf:mailha:$agent >/dev/null
-done
-OCF_RESOURCE_INSTANCE=none /usr/lib/ocf/resource.d/mailha/fencing-guard monitor || [ $? = 7 ]
-stonith_admin --metadata --agent fence_ipmi | grep -q 'name="fence_ipmi"'
-systemctl cat mailha-sync@.service >/dev/null
-mailha --version
 """
 
 FILES = r"""
@@ -71,15 +44,7 @@ def without_package():
         yield lab
 
 
-def install(lab, node, script, sources=None):
-    """Run a script that installs from /root/mailha, and delete the sources afterwards."""
-    lab.execute(node, ["tar", "-C", "/root", "-xf", "-"], input=sources or package.sources(),
-                timeout=60)
-    lab.execute(node, ["sh", "-euc", f"{OFFLINE}\n{script}\nrm -rf /root/mailha /root/dist"],
-                timeout=900)
-
-
-@pytest.mark.parametrize("form", INSTALL)
+@pytest.mark.parametrize("form", ["sdist", "git"])
 def test_installation_by_pip_fails_over(image, form):
     with without_package() as lab:
         for node in lab.plan.nodes:

@@ -10,19 +10,15 @@ import pytest
 
 import dovecot_site
 import runbooks
-from bare_machines import ADDRESS, install_again, let_in, machines, set_up_unattended
+from bare_machines import ADDRESS, install_again
+from drbd_pair import USER, set_up, shows, single_server
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
-from kernels import Kernels
-from mailserver.recipe import DOVECOT
-from mirrored import (LONG_PAUSE, LONG_TIMEOUT, Traffic, active, disable_throttling, other, query,
-                      replace, task, wait_for_both_copies)
-from waiting import wait_for
+from mirrored import Traffic, active, other, replace, task, wait_for_both_copies
 from whole_sites import check, sh, words
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
 
-USER = "anna@town.example"
 MANUAL = "mailha-drbd.8"
 RESOURCE = "/etc/drbd.d/mail.res"
 DISK = "disk=$(drbdadm sh-ll-dev mail)\n"
@@ -34,19 +30,8 @@ RECOVER = DISK + "dmsetup load $disk /run/table; dmsetup resume $disk"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    """The pair, with a logical volume of each node below DRBD."""
-    with machines("kd", dovecot_site.package_defaults, disks={"mail": 256}, layers=(DOVECOT,),
-                  kind=Kernels) as lab:
-        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
-        for node in lab.plan.nodes:
-            # Half of the disk stays free for the tests of `mailha grow`.
-            sh(lab, node, "pvcreate --yes --setphysicalvolumesize 128M /dev/ubdb\n"
-               "vgcreate data /dev/ubdb")
-        let_in(lab)
-        result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
-        assert result.returncode == 0 \
-            and "Dovecot is running in the cluster, on alice" in result.stdout
-        disable_throttling(lab)
+    with single_server() as lab:
+        set_up(lab)
         yield lab
 
 
@@ -62,12 +47,7 @@ def traffic(lab, monkeypatch):
     sent.require_all()
 
 
-def shows(lab, node, script, text):
-    wait_for(f"'{text}' on {node}", lambda: text in query(lab, node, script), timeout=LONG_TIMEOUT,
-             max_pause=LONG_PAUSE)
-
-
-@pytest.mark.parametrize("turn", range(3))
+@pytest.mark.parametrize("turn", range(2))
 def test_power_cut_loses_no_message(lab, traffic, turn):
     traffic.cut_power(lab, active(lab))
 
@@ -141,19 +121,6 @@ drbdadm secondary mail; drbdadm connect mail""")
     runbooks.run(lab, node, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == node
     assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"
-
-
-def test_switchover_needs_the_second_copy(lab, traffic):
-    node = active(lab)
-    standby = other(lab, node)
-    sh(lab, standby, "drbdadm disconnect mail")
-    for command in (["switchover"], ["maintenance", "on", standby]):
-        assert "no second copy" in task(lab, node, *command, "--yes").stderr
-    sh(lab, standby, "drbdadm connect mail")
-    wait_for_both_copies(lab)
-    result = task(lab, node, "switchover", "--yes")
-    assert result.returncode == 0 and active(lab) == standby
-    assert "DRBD: both copies are up to date" in result.stdout
 
 
 def boot_alone(lab, node):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The tasks that change the disks of a pair with a real DRBD. The last test removes the pair.
+"""Refusals and interruptions of the tasks that change the disks of a pair with a real DRBD.
 
 Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
@@ -9,26 +9,15 @@ from __future__ import annotations
 import pytest
 
 from bare_machines import booted
+from drbd_pair import VOLUME, file_system, shows, volumes
 from mirrored import LONG_TIMEOUT, active, other, task, wait_for_both_copies
-from test_kernels_dovecot import lab, shows, traffic  # noqa: F401 (fixtures)
+from test_kernels_dovecot import lab, traffic  # noqa: F401 (fixtures)
 from waiting import wait_for
-from whole_sites import sh, succeeds, words
+from whole_sites import sh, words
 
 # flake8: noqa: F811 (the fixtures are parameters)
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
-
-MOUNT_POINT, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
-
-
-def volumes(lab):
-    """Return the size of each node's logical volume, in MiB."""
-    return [int(sh(lab, node, f"blockdev --getsize64 {VOLUME}")) >> 20 for node in lab.plan.nodes]
-
-
-def file_system(lab, node):
-    """Return the size of the file system as df shows it, in MiB."""
-    return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
 
 
 def test_grow_refuses_without_space_or_second_copy(lab, traffic):
@@ -45,20 +34,12 @@ def test_grow_refuses_without_space_or_second_copy(lab, traffic):
     assert volumes(lab) == before
 
 
-def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, traffic):
-    node = active(lab)
-    sizes, before = volumes(lab), file_system(lab, node)
-    result = task(lab, other(lab, node), "grow", "+32M", "--yes")
-    assert result.returncode == 0 and "No failover is possible until" in words(result)
-    assert volumes(lab) == [size + 32 for size in sizes]
-    assert file_system(lab, node) > before + 24
-    assert wait_for_both_copies(lab) == node
-
-
 def test_grow_resumes_after_power_cut_before_drbd_resize(lab, traffic):
     # The metadata are no longer at the end of either disk. The node that reboots was the standby
     # when the disk last grew.
     survivor = active(lab)
+    assert task(lab, other(lab, survivor), "grow", "+32M", "--yes").returncode == 0
+    wait_for_both_copies(lab)
     node, before = other(lab, survivor), file_system(lab, survivor)
     for name in lab.plan.nodes:
         sh(lab, name, f"pvresize /dev/ubdb; lvextend --size +32M {VOLUME}")
@@ -90,22 +71,3 @@ def test_undo_refuses_diskless_active_node(lab, traffic):
     shows(lab, node, "attrd_updater --query --name master-drbd_mail", 'value="10000"')
     sh(lab, node, "crm_resource -r drbd_mail_clone --clear")
     assert refused.returncode == 1 and "is Diskless, not UpToDate" in words(refused)
-
-
-def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, traffic):
-    node = active(lab)
-    retired = other(lab, node)
-    traffic.flows("before the undo")
-    result = task(lab, retired, "setup", "--undo", "--yes")
-    assert result.returncode == 0 and f"Dovecot is running on {node} alone" in words(result)
-    traffic.flows("without the cluster")
-    for name in lab.plan.nodes:
-        assert not succeeds(lab, name, "drbdadm up mail")
-        assert sh(lab, name, f"blkid -p -s TYPE -o value {VOLUME}") == "ext4"
-    assert sh(lab, retired, f"mount -o ro {VOLUME} /mnt; find /mnt/var/vmail -type f; umount /mnt")
-    lab.poweroff(retired)
-    sh(lab, node, "mv /usr/lib/ocf/lib/mailha /root/removed; sync")
-    lab.poweroff(node)
-    lab.poweron(node)
-    traffic.flows("after the reboot")
-    assert "data-mailha" in sh(lab, node, "findmnt -no SOURCE /var/spool/postfix")

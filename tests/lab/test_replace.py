@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha replace` adds an empty machine to a pair with a whole site, while messages arrive."""
+"""Refusals and an interruption of `mailha replace`, while messages arrive."""
 
 from __future__ import annotations
 
@@ -11,13 +11,11 @@ from failover.mail import MailSender, Smtp
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
 from mirrored import Traffic, active, replace, task
 from waiting import wait_for
-from whole_sites import check, sh, site, subjects, succeeds, wait_for_site, words
+from whole_sites import sh, site, succeeds, words
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.matrix     # test_journey_dovecot replaces a node
 
-ANNA, BERT = "anna@town.example", "bert@town.example"
-MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
-BOOT = "systemctl show --property=UserspaceTimestamp"
+ANNA = "anna@town.example"
 
 
 @pytest.fixture(scope="module")
@@ -41,53 +39,6 @@ def traffic(lab, monkeypatch):
 def test_running_node_is_not_replaced(lab):
     assert "bob is online" in task(lab, "alice", "replace", "bob", "--yes").stderr
     assert "is this node" in task(lab, "alice", "replace", "alice", "--yes").stderr
-
-
-def test_new_machine_takes_over_and_old_keys_are_refused(lab, traffic):
-    old = {path: sh(lab, "bob", f"cat {path}") + end for path, end in (
-        ("/etc/corosync/authkey", ""), ("/etc/mailha/sync/key", "\n"))}
-    before = sh(lab, "alice", f"{MAIL}; {BOOT}")
-    lab.pull_plug("bob")
-    assert "cannot connect to the SSH server" in wait_for("the loss", lambda: (
-        error := task(lab, "alice", "replace", "bob", "--yes").stderr) and "is online" not in error
-        and error)
-    install_again(lab, "bob")
-    sh(lab, "bob", f"useradd --system --uid {sh(lab, 'alice', 'id -u dovecot')} printer")
-    assert "not on the new machine" in task(lab, "bob", "replace", "bob").stderr
-
-    wrong = replace(lab, "alice", "bob", "--bmc", lab.plan.bmc_address("alice"))
-    assert wrong.returncode == 1 and "powers off alice, not bob" in wrong.stderr
-    planned = replace(lab, "alice", "bob", "--dry-run")
-    assert "[open] bob: install the same package" in planned.stdout
-    assert not succeeds(lab, "bob", "id vmail")
-
-    result = replace(lab, "alice", "bob", answer="bob\n")
-    assert result.returncode == 0 and "Mail is accepted, and bob can take over" in result.stdout
-    assert sh(lab, "alice", f"{MAIL}; {BOOT}") == before
-    wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
-    assert not succeeds(lab, "bob", "grep mailha-setup /root/.ssh/authorized_keys")
-
-    sh(lab, "bob", f"echo x | sendmail -f root {BERT}")
-    wait_for("the standby's local mail", lambda: succeeds(
-        lab, "alice", f"doveadm search -u {BERT} all | grep ."))
-
-    lab.copy_in("bob", "/root/old", old["/etc/mailha/sync/key"].encode(), 0o600)
-    assert "Permission denied" in sh(lab, "bob", "ssh -i /root/old -o BatchMode=yes -o "
-                                     "StrictHostKeyChecking=no alice true 2>&1 || :")
-    sh(lab, "bob", "systemctl stop pacemaker corosync; mv /etc/corosync/authkey /root")
-    lab.copy_in("bob", "/etc/corosync/authkey", old["/etc/corosync/authkey"].encode(), 0o400)
-    since = sh(lab, "alice", "date +@%s")
-    sh(lab, "bob", "systemctl start corosync")
-    wait_for("the refusal", lambda: succeeds(
-        lab, "alice", f"journalctl -u corosync --since {since} | grep -c 'Digest does not match'"))
-    assert "bob" not in sh(lab, "alice", "corosync-quorumtool -l || :")
-    sh(lab, "bob", "systemctl stop corosync; mv /root/authkey /etc/corosync; "
-       "systemctl start corosync pacemaker")
-    wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
-
-    traffic.cut_power(lab, "alice")
-    wait_for_site(lab, "bob")
-    assert sh(lab, "bob", "curl -s localhost:8080") == "open today" and subjects(lab, BERT)
 
 
 def test_interrupted_replace_keeps_node_out_and_resumes(lab, traffic):

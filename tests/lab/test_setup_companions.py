@@ -12,13 +12,13 @@ import pytest
 
 from bare_machines import ADDRESS, answer, booted, drill, let_in, log_in, machines
 from conftest import SUITE
+from cyrus_site import ACCOUNT, MAIN_CF, PASSWORD, USER, message_arrives, site
 from mailserver.recipe import MAIL
-from test_setup_cyrus import ACCOUNT, MAIN_CF, PASSWORD, USER, message_arrives, site
 from twonode import layer
 from twonode.layer import Recipe
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_setup_cyrus covers setup and the drill
+pytestmark = pytest.mark.matrix     # test_journey_cyrus covers setup and the drill
 
 SITE = Recipe("site", (*MAIL.packages, "rspamd", "opendkim", "opendkim-tools", "apache2",
                        "libapache2-mod-php", "roundcube-core", "roundcube-sqlite3"),

@@ -1,62 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` and `mailha drill` from two bare machines with Debian's Postfix and Cyrus."""
+"""Refusals, interruptions and rollbacks of `mailha setup`, with Debian's Postfix and Cyrus."""
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
-import bare_machines
-import foreign_server
-import runbooks
-from bare_machines import (ADDRESS, INTERRUPT, MAKE_MAILBOX, answer, answer_until_restart, drill,
-                           let_in, log_in, machines)
-from foreign_server import ForeignServer
+from bare_machines import INTERRUPT, answer, answer_until_restart, let_in
+from cyrus_site import has_old_mail, message_arrives, single_server
 from mailha.steps.state import BEGUN, PLAN, STOPPED
-from mailserver.recipe import MAIL
 from waiting import wait_for
 
 pytestmark = [pytest.mark.releases, pytest.mark.slow]
-
-USER, PASSWORD = "anna", "s3cret"
-
-# Without a relay, Pacemaker sends the alerts.
-ALERTS = [["email address for alerts", "admin@elsewhere.example"], ["relays the alerts", "none"]]
-
-MAIN_CF = f"""\
-compatibility_level = 3.6
-myhostname = mail.town.example
-mydestination = town.example, localhost
-mailbox_transport = lmtp:unix:/run/cyrus/socket/lmtp
-local_recipient_maps =
-relayhost = [{foreign_server.ADDRESS}]
-"""
-
-ACCOUNT = f"""
-# Only the group may open Cyrus's LMTP socket.
-adduser --quiet postfix mail
-echo "postmaster: {USER}" >/etc/aliases; newaliases
-echo {PASSWORD} | saslpasswd2 -p -c {USER}
-chown cyrus:mail /etc/sasldb2
-# System users, which saslauthd checks by PAM. The user cyrus creates the mailboxes.
-useradd --no-create-home --shell /usr/sbin/nologin bert
-printf '%s:{PASSWORD}\\n' bert cyrus | chpasswd
-adduser --quiet cyrus sasl
-echo START=yes >>/etc/default/saslauthd
-systemctl restart saslauthd
-# The image has no links for init scripts, so "enable" would fail on them.
-export SYSTEMCTL_SKIP_SYSV=1
-systemctl enable --now cyrus-imapd postfix
-python3 - <<END
-{MAKE_MAILBOX.format(user=USER, password=PASSWORD)}
-user = imaplib.IMAP4("127.0.0.1")
-user.login("{USER}", "{PASSWORD}")
-print(user.append("INBOX", None, None, b"Subject: from before\\r\\n\\r\\nx\\r\\n"))
-END
-mount /dev/san-full /mnt; echo mail >/mnt/precious; umount /mnt
-"""
-
 
 SLOW = f"""\
 #!/bin/sh
@@ -76,54 +30,10 @@ CONFIGURATION = ["sh", "-euc", "cat /etc/imapd.conf /etc/postfix/main.cf /etc/po
 """Prints what the migration changes and the rollback restores. The empty cluster stays."""
 
 
-def site(mail_layer, main_cf=MAIN_CF):
-    """Return a function that writes the configuration of Cyrus and Postfix on a machine."""
-    services = re.sub(r"^\s*(nntp|http)\s.*\n", "", (mail_layer / "etc/cyrus.conf").read_text(),
-                      flags=re.M)
-    master = (mail_layer / "usr/share/postfix/master.cf.dist").read_text()
-    imapd = re.sub("^sasl_pwcheck_method:.*", "sasl_pwcheck_method: auxprop saslauthd",
-                   (mail_layer / "etc/imapd.conf").read_text(), flags=re.M) + "admins: cyrus\n"
-
-    def provision(node, disk):
-        (disk / "etc/cyrus.conf").write_text(services)
-        (disk / "etc/imapd.conf").write_text(imapd)
-        # LMTP runs outside the chroot, as Debian's Cyrus documentation says.
-        (disk / "etc/postfix").mkdir(exist_ok=True)
-        (disk / "etc/postfix/main.cf").write_text(main_cf)
-        (disk / "etc/postfix/master.cf").write_text(re.sub(
-            r"^(lmtp +unix +- +- +)y", r"\1n", master, flags=re.M))
-
-    return provision
-
-
 @pytest.fixture(scope="module")
 def lab(mail_layer):
-    """Two machines, and a mailbox with a message on alice."""
-    with machines("c", site(mail_layer), disks={"mail": 64, "full": 16}, layers=(MAIL,)) as lab:
-        lab.execute("alice", ["sh", "-eux"], input=ACCOUNT, timeout=120)
-        let_in(lab)
+    with single_server(mail_layer) as lab:
         yield lab
-
-
-@pytest.fixture(scope="module")
-def remote_server(lab):
-    """The mail server of an outside domain."""
-    server = ForeignServer(lab)
-    yield server
-    server.close()
-
-
-def message_arrives(lab, subject, address=ADDRESS):
-    bare_machines.message_arrives(lab, subject, f"{USER}@town.example", USER, PASSWORD, address)
-
-
-def has_old_mail(lab, address=ADDRESS):
-    try:
-        client = log_in(lab, USER, PASSWORD, address)
-    except OSError:
-        return False
-    client.select("INBOX")
-    return b"from before" in client.fetch("1", "(BODY[HEADER])")[1][0][1]
 
 
 def test_disk_with_data_is_not_formatted(lab):
@@ -225,87 +135,9 @@ def test_failed_copy_is_rolled_back(ready):
 def test_closed_terminal_does_not_stop_the_migration(ready):
     """Regression: after a lost connection, mail stayed down and nothing reported it."""
     ready.execute("alice", ["touch", "/run/slow-off"], timeout=60)
-    answer(ready, *ALERTS, until=[STEP["off"]])
+    answer(ready, until=[STEP["off"]])
     check_result = ready.execute("alice", ["mailha", "check"], timeout=60, check=False)
     ready.execute("alice", ["rm", "/run/slow-off"], timeout=60)
     assert check_result.returncode == 1 \
         and "Cyrus is stopped: its mail is being moved" in check_result.stdout
-
-
-def test_setup_creates_a_working_pair(lab, remote_server):
-    result = answer(lab, *ALERTS)
-    output = " ".join(result.stdout.split())
-    assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in output
-    assert output.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2
-    assert "'saslpasswd2 -u alice -c USER'" in output
-    assert has_old_mail(lab)
-    client = log_in(lab, USER, PASSWORD)
-    client.select("INBOX")
-    assert client.search(None, "SUBJECT", "mailha-rehearsal")[1] == [b""]
-    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
-    assert check_result.returncode == 0, check_result.stdout
-
-
-def test_cyrus_disk_uses_data_journaling(lab):
-    output = lab.execute("alice", ["tune2fs", "-l", "/dev/san-mail"], timeout=60).stdout
-    assert re.search(r"^Default mount options:.* journal_data\b", output, re.M), output
-
-
-def test_drill_loses_no_message(lab):
-    message_arrives(lab, "first")
-    assert " s  alice fenced\n" in drill(lab, USER, PASSWORD)
-    assert has_old_mail(lab)
-
-
-def test_failover_sends_alerts(remote_server):
-    wait_for("the alert", lambda: "cyrus_imapd runs on bob" in str(remote_server.subjects()))
-    subjects = remote_server.subjects()
-    for expected in ("alerts about this cluster arrive here",
-                     "alice was switched off by the cluster (fencing)"):
-        assert any(expected in subject for subject in subjects), subjects
-    assert len(subjects) <= 5, subjects
-
-
-@pytest.mark.matrix
-def test_failed_logins_send_an_alert(lab, remote_server):
-    lab.execute("bob", ["systemctl", "mask", "--runtime", "--now", "saslauthd"], timeout=60)
-    wait_for("the alert", lambda: "cyrus_imapd on bob is degraded" in str(remote_server.subjects()))
-    lab.execute("bob", ["sh", "-euc", "systemctl unmask --runtime saslauthd; "
-                        "systemctl start saslauthd; crm_resource --cleanup -r cyrus_imapd"],
-                timeout=60)
-
-
-def test_mail_is_delivered_after_failover(lab):
-    message_arrives(lab, "second")
-
-
-def test_all_users_can_log_in_after_failover(lab):
-    """This includes system users, and a user who was created after setup."""
-    log_in(lab, "bert", PASSWORD)
-    log_in(lab, "cyrus", PASSWORD)
-    lab.execute("bob", ["sh", "-euc", f"echo {PASSWORD} | saslpasswd2 -p -u alice -c frida"],
-                timeout=60)
-    log_in(lab, "frida", PASSWORD)
-
-
-@pytest.mark.matrix
-def test_certbot_runs_only_on_active_node(lab):
-    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
-    unit = "[Service]\\nType=oneshot\\nExecStart=/usr/bin/touch /run/renewed\\n"
-    renewed = []
-    for node in lab.plan.nodes:
-        lab.execute(node, ["sh", "-euc",
-                           f"printf '{unit}' >/etc/systemd/system/certbot.service"], timeout=60)
-        runbooks.run(lab, node, "certificate.certbot")
-        result = lab.execute(node, ["sh", "-c", "systemctl start certbot; ls /run/renewed"],
-                             timeout=60, check=False)
-        renewed += [node] * (result.returncode == 0)
-    assert renewed == ["bob"]
-
-
-@pytest.mark.matrix
-def test_switchover_drill_fences_no_node(lab):
-    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
-    assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
-    # A leftover constraint would cause a failback after a failure, and so a second outage.
-    assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout
+    assert answer(ready).returncode == 0 and has_old_mail(ready)

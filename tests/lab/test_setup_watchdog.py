@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Setup turns the watchdog on and off in a running pair with BMCs, while messages arrive."""
+"""Setup turns the watchdog on in a running pair: a dead watchdog, interruptions, and sbd's disk."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ import pytest
 from bare_machines import set_up_unattended
 from mirrored import active, other, task
 from waiting import wait_for
-from watchdog_setup import (HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd, messages,
-                            mounted, plug_in, prepare_witness, pull_plug, resets, town,
-                            wait_for_both, wait_for_votes, write_answers)
+from watchdog_setup import (HANDED_OVER, WITH_WITNESS, change, follow, has_sbd, messages, mounted,
+                            plug_in, prepare_witness, pull_plug, resets, shop, wait_for_both,
+                            write_answers)
 from whole_sites import check, sh, succeeds, words
 
-pytestmark = [pytest.mark.matrix, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.matrix, pytest.mark.timeout(3600)]    # see also test_journey_watchdog
 
 CONFIGURATION = "cibadmin --query --scope configuration"
 
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with town("wd") as lab:
+    with shop("ws") as lab:
         assert set_up_unattended(lab).returncode == 0
         yield lab
 
@@ -33,23 +33,9 @@ def traffic(lab, monkeypatch):
         yield sent
 
 
-def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
-    first_run = task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS))
-    assert first_run.returncode == 1 and "Note: a node that loses both" in first_run.stdout
-    line = prepare_witness(lab, first_run)
-    assert "a node of the pair" in sh(lab, "bob", f"! {line} 2>&1")
-    assert "another cluster with the name" in sh(
-        lab, WITNESS, f"! {line.replace('alice=198.51.100.11', 'dave=198.51.100.21')} 2>&1")
-    login = "ssh -i /var/lib/mailha/setup/key -o UserKnownHostsFile=/var/lib/mailha/setup/" \
-        f"known_hosts {WITNESS}"
-    assert "may only fetch the CA" in sh(lab, "alice", f"! {login} id </dev/null 2>&1")
-    planned = task(lab, "alice", "setup", "--answers", "/root/watchdog", "--dry-run")
-    assert "[open] bob: stop the cluster here, and test that the watchdog" in planned.stdout
-    assert not succeeds(lab, "bob", "command -v sbd")
-
-
 def test_watchdog_that_does_not_reset_is_refused(lab, traffic):
     begin = time.time()
+    prepare_witness(lab, task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS)))
     sh(lab, "bob", "mount --bind /dev/null /dev/watchdog\n"
        "systemd-run --unit=feeder sh -c 'exec sleep infinity 3>/dev/watchdog'")
     held = change(lab, "alice", *WITH_WITNESS)
@@ -90,28 +76,9 @@ def test_interrupted_change_resumes_with_one_switchover(lab, traffic):
     assert "[open]" not in change(lab, "bob", *WITH_WITNESS).stdout
 
 
-def test_mail_fails_over_after_pulled_plug(lab, traffic):
-    plug_in(lab, pull_plug(lab, traffic))
-    wait_for_votes(lab)
-
-
-def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
-    begin, node = time.time(), active(lab)
-    lab.poweroff(WITNESS)
-    wait_for("two votes", lambda: succeeds(
-        lab, node, "corosync-quorumtool -s | grep 'Total votes: *2'"))
-    result = task(lab, node, "setup", "--change", "--yes", answer="4\nnone\n")
-    assert result.returncode == 0
-    assert not resets(lab, begin) and mounted(lab, begin) == [other(lab, node)]
-    configuration = sh(lab, node, CONFIGURATION)
-    assert not has_sbd(lab) and not [word for word in (
-        "watchdog-timeout", "suicide", "fencing-level", "pcmk_reboot_retries")
-                                     if word in configuration]
-    traffic.cut_power(lab, active(lab))
-    wait_for_both(lab)
-
-
 def test_sbd_disk_replaces_the_witness(lab, traffic):
+    assert change(lab, active(lab), "watchdog: none").returncode == 0
+    wait_for_both(lab)
     begin, node = time.time(), other(lab, active(lab))
     refused = change(lab, node, "watchdog: disk", "sbd-disk: /dev/san-mail")
     assert refused.returncode == 1 and "that is the mail disk" in words(refused)

@@ -11,7 +11,7 @@ from bare_machines import answer, booted, install_again
 from mirrored import active, other, replace, task
 from waiting import wait_for
 from watchdog_setup import (WITH_WITNESS, WITNESS, change, has_sbd, hide_hypervisor, messages,
-                            mounted, prepare_witness, pull_plug, resets, town, wait_for_votes)
+                            mounted, prepare_witness, pull_plug, resets, shop, wait_for_votes)
 from whole_sites import check, sh, succeeds, words
 
 pytestmark = [pytest.mark.matrix, pytest.mark.timeout(3600)]
@@ -21,7 +21,7 @@ TYPED = (["fencing method", "watchdog"], ["address of the witness", WITNESS])
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with town("wa") as lab:
+    with shop("wa") as lab:
         for node in lab.plan.nodes:
             lab.bmc_off(node)
         yield lab

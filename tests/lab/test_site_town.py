@@ -3,10 +3,14 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from bare_machines import ADDRESS, message_arrives, set_up_unattended
+from journeys import healthy, succeed
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
+from mirrored import active
 from waiting import wait_for
 from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_pair,
                          words)
@@ -211,6 +215,14 @@ def test_whole_site_fails_over_after_power_cut(lab):
     sh(lab, "bob", "touch /run/logins/mux; ls /var/spool/postfix/var/run/logins/mux")
 
 
+def test_switchover_returns_the_site_to_the_fenced_node(lab):
+    assert healthy(lab) == "bob"
+    assert "Mail is accepted, and bob can take over" in succeed(lab, "bob", "switchover", "--yes")
+    assert active(lab) == "alice" and "cli-" not in sh(lab, "alice", "cibadmin --query")
+    arrives(lab, "back")
+    assert subjects(lab, ANNA) == ["after", "back", "old"]
+
+
 @pytest.mark.matrix
 def test_jobs_run_only_on_active_node(lab, pair):
     wait_for("the job", lambda: succeeds(lab, "bob", "grep bob /var/lib/notices/job"))
@@ -229,30 +241,10 @@ def test_broken_service_is_reported_and_allows_switchover(lab, pair):
 
 
 @pytest.mark.matrix
-def test_new_service_is_reported_and_added_without_restart(lab, pair):
-    sh(lab, "alice", f"{INSTALL} memcached; mkdir /var/lib/counter; "
-       "echo 7 >/var/lib/counter/value; "
-       "printf '[Service]\\nWorkingDirectory=/var/lib/counter\\nExecStart=python3 -m http.server "
-       "8081\\n[Install]\\nWantedBy=multi-user.target\\n' >/etc/systemd/system/counter.service; "
-       "systemctl enable --now counter")
-    result = check(lab, "bob")
-    assert result.returncode == 1 and "[site-service]" in result.stdout \
-        and "[site-data]" in result.stdout
-    assert "memcached.service" in result.stdout and "/var/lib/counter" in result.stdout
-    mail = "systemctl show --property=MainPID --value dovecot postfix@- redis-server"
-    before = sh(lab, "alice", mail)
-    assert set_up_unattended(lab).returncode == 0
-    assert sh(lab, "alice", mail) == before
-    wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
-    switchover(lab, "dovecot", "bob")
-    assert sh(lab, "bob", "curl -s localhost:8081/value; systemctl is-active memcached"
-              ) == "7\nactive"
-
-
-@pytest.mark.matrix
 def test_shutdown_of_active_node_is_a_switchover(lab, pair):
     """systemd delays each stop job until Pacemaker has exited, and Pacemaker waits for them."""
-    lab.shutdown("bob", timeout=80)
+    assert active(lab) == "alice"
+    begin = time.time()
+    lab.shutdown("alice", timeout=80)
     arrives(lab, "last")
-    assert "bob" not in sh(lab, "alice", "stonith_admin --history '*' | grep -v 'reboot alice' "
-                           "| grep 'rebooted bob\\|reboot of bob' || :")
+    assert not [entry for entry in lab.chassis_log("alice", begin) if entry.who == "ipmi"]

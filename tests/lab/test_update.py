@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha update` on a pair that setup has made, with newer builds of its installed packages.
+"""Variants, refusals and failures of `mailha update`, with newer builds of the installed packages.
 
 Messages arrive during each test, and no acknowledged message may be missing at its end.
 """
@@ -16,62 +16,15 @@ from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
-from mirrored import LONG_TIMEOUT, Traffic, active, other, query, task
+from mirrored import Traffic, active, other, query, task
+from newer_packages import (add_repository, boots, finish, packages, postinst, publish,
+                            require_finished, starts, withdraw)
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.matrix     # test_journey_dovecot has an update with reboots
 
 USER = "anna@town.example"
-REPOSITORY = "/root/repository"
-
-BUILD = r"""
-# Pack an installed package again with a higher version, and offer it in the repository.
-import hashlib, os, re, shutil, subprocess, sys
-repository, name, version, script = sys.argv[1:]
-def run(*argv):
-    return subprocess.run(argv, check=True, text=True, stdout=subprocess.PIPE).stdout
-tree = "/root/tree"
-shutil.rmtree(tree, ignore_errors=True)
-os.makedirs(f"{tree}/DEBIAN")
-for path in run("dpkg-query", "-L", name).splitlines():
-    if path.startswith("/") and os.path.lexists(path):
-        if os.path.isdir(path) and (path.count("/") == 1 or not os.path.islink(path)):
-            os.makedirs(tree + path, exist_ok=True)
-        else:
-            shutil.copy2(path, tree + path, follow_symlinks=False)
-for path in run("dpkg-query", "--control-path", name).split():
-    shutil.copy(path, f"{tree}/DEBIAN/{path.rpartition('.')[2]}")
-status = run("dpkg-query", "-s", name)
-with open(f"{tree}/DEBIAN/conffiles", "w") as file:
-    file.writelines(f"{path}\n" for path in re.findall(r"(?m)^ (/\S+) \w{32}$", status)
-                    if os.path.exists(tree + path))
-control = re.sub(r"(?m)^(Status|Conffiles|Config-Version):.*\n( .*\n)*", "", status)
-control = re.sub(r"(?m)^(Source: \S+) .*", r"\1", control)
-control = re.sub(r" \(= [^)]*\)", "", control).strip() + "\n"
-old = re.search(r"(?m)^Version: (.*)", control)[1]
-control = control.replace(f"Version: {old}", f"Version: {version or old + '+1'}")
-open(f"{tree}/DEBIAN/control", "w").write(control)
-subprocess.run(["sh", "-ec", script], cwd=tree, check=True)
-file = f"{repository}/{name}.deb"
-run("dpkg-deb", "-Znone", "-b", tree, file)
-data = open(file, "rb").read()
-open(f"{repository}/{name}.entry", "w").write(
-    f"{control}Filename: ./{name}.deb\nSize: {len(data)}\n"
-    f"SHA256: {hashlib.sha256(data).hexdigest()}\n\n")
-"""
-
-SIBLINGS = {"dovecot-core": [name for name in DOVECOT.packages if name.startswith("dovecot-")]
-            + ["dovecot-sieve"]}
-"""The packages that depend on the exact version of another one."""
-
-INDEX = f"cat {REPOSITORY}/*.entry >{REPOSITORY}/Packages"
-
-
-def add_repository(lab):
-    for node in lab.plan.nodes:
-        sh(lab, node, f"mkdir -p {REPOSITORY}; touch {REPOSITORY}/Packages; "
-           f"echo 'deb [trusted=yes] file:{REPOSITORY} ./' >/etc/apt/sources.list")
 
 
 @pytest.fixture(scope="module")
@@ -111,64 +64,6 @@ def traffic(lab, relay, monkeypatch):
     times = [receipt.when for receipt in sender.receipts]
     print("seconds without mail:", [round(later - earlier) for earlier, later
                                     in zip(times, times[1:]) if later - earlier > 3])
-
-
-def publish(lab, name, *, version="", script="", nodes=("alice", "bob")):
-    """Offer a newer build of a package. script: a shell script that changes the package's tree."""
-    for node in nodes:
-        for package in [name, *SIBLINGS.get(name, ())]:
-            lab.execute(node, ["python3", "-c", BUILD, REPOSITORY, package, version,
-                               script if package == name else ""], timeout=300)
-        sh(lab, node, INDEX)
-
-
-def withdraw(lab):
-    for node in lab.plan.nodes:
-        sh(lab, node, f"rm {REPOSITORY}/*; touch {REPOSITORY}/Packages")
-
-
-def postinst(line):
-    """Return the script that gives a package this postinst."""
-    return f"printf '#!/bin/sh\\n%s\\n' '{line}' >DEBIAN/postinst; chmod 755 DEBIAN/postinst"
-
-
-def packages(lab, node):
-    return sh(lab, node, "dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\\n'")
-
-
-def boots(lab):
-    return {node: sh(lab, node, "systemctl show -p UserspaceTimestampMonotonic")
-            for node in lab.plan.nodes}
-
-
-def starts(lab):
-    """Return how often Pacemaker has started Dovecot on both nodes."""
-    return sum(int(sh(lab, node, "journalctl -q --merge -u pacemaker | grep -c 'Result of start "
-                      "operation for dovecot_imapd' || :")) for node in lab.plan.nodes)
-
-
-def finish(lab):
-    """Wait until no node runs the update, and print its logs."""
-    def is_over():
-        states = [query(lab, node, "systemctl is-active mailha-task; attrd_updater -n mailha-task "
-                        "-QA | grep -o update; crm_mon -1 | grep -o standby")
-                  for node in lab.plan.nodes]
-        return states == ["inactive\n"] * 2
-
-    wait_for("the end of the update", is_over, timeout=LONG_TIMEOUT)
-    for node in lab.plan.nodes:
-        print(query(lab, node, "cat /run/mailha/task/log /run/mailha/task/record.json"))
-
-
-def require_finished(lab, relay=None):
-    assert packages(lab, "alice") == packages(lab, "bob")
-    assert "nothing to update" in task(lab, "alice", "update").stdout
-    assert "in doubt" not in task(lab, "bob", "status", "--probe").stdout
-    assert succeeds(lab, "bob", "mailha status")
-    for node in lab.plan.nodes:
-        assert not succeeds(lab, node, "ls /usr/sbin/policy-rc.d || ls /run/reboot-required || "
-                            "crm_mon -1rf | grep -E 'standby|fail-count'")
-    assert not relay or [message["Subject"] for message in relay.messages] == []
 
 
 def test_nothing_to_update_changes_nothing(lab):
@@ -223,23 +118,16 @@ def test_site_packages_and_mailha_need_no_switchover(lab, relay):
     require_finished(lab, relay)
 
 
-@pytest.mark.parametrize("on_the_standby", [False, True])
-def test_both_nodes_reboot_with_one_switchover(lab, relay, on_the_standby):
+def test_reboot_that_a_package_requests_takes_one_switchover(lab, relay):
     node, before, started = active(lab), boots(lab), starts(lab)
-    if on_the_standby:
-        publish(lab, "pacemaker")
-        publish(lab, "corosync")
-        publish(lab, "postfix")
-    else:
-        publish(lab, "procps", script="echo '# newer' >>etc/sysctl.conf; "
-                + postinst("touch /run/reboot-required"))
-    result = task(lab, other(lab, node) if on_the_standby else node, "update", "--yes")
+    publish(lab, "procps", script="echo '# newer' >>etc/sysctl.conf; "
+            + postinst("touch /run/reboot-required"))
+    result = task(lab, node, "update", "--yes")
     assert result.returncode == 3 and "to follow the remaining steps" in words(result)
-    assert ("Switchover: one" in result.stdout) == on_the_standby
-    if not on_the_standby:
-        followed = task(lab, other(lab, node), "update")
-        assert followed.returncode == 0 and f"{node}: reboot" in followed.stdout
-        assert sh(lab, node, "tail -n 1 /etc/sysctl.conf") == "# newer"
+    assert "Switchover: one" not in result.stdout
+    followed = task(lab, other(lab, node), "update")
+    assert followed.returncode == 0 and f"{node}: reboot" in followed.stdout
+    assert sh(lab, node, "tail -n 1 /etc/sysctl.conf") == "# newer"
     finish(lab)
     assert active(lab) == other(lab, node) and starts(lab) == started + 1
     assert all(boots(lab)[name] != before[name] for name in before)
@@ -300,24 +188,4 @@ def test_failing_script_on_active_node_keeps_mail_running(lab, traffic):
     traffic.flows("after the failure")
     sh(lab, node, "rm /root/broken")
     assert task(lab, node, "update", "--yes").returncode == 0 and active(lab) == node
-    require_finished(lab)
-
-
-def test_approved_release_is_installed_with_switchover(lab):
-    node = active(lab)
-    standby = other(lab, node)
-    # The agent gets the version from `dovecot --version`.
-    lab.copy_in(node, "/usr/local/sbin/dovecot", b"""#!/bin/sh
-[ "$1" = --version ] || exec /usr/sbin/dovecot "$@"
-dpkg-query -W -f '${source:Upstream-Version}' dovecot-core
-""", 0o755)
-    sh(lab, node, "mailha sync push")
-    publish(lab, "dovecot-core", version="1:9.1.0-1")
-    sh(lab, standby, "apt-get update; DEBIAN_FRONTEND=noninteractive apt-get -y "
-       "-o Dpkg::Options::=--force-confold upgrade")
-    assert "mailha accept-version dovecot_imapd" in words(task(lab, node, "update", "--yes"))
-    sh(lab, standby, "mailha accept-version dovecot_imapd")
-    result = task(lab, node, "update", "--yes")
-    assert result.returncode == 0 and "degraded" not in result.stdout and active(lab) == standby
-    assert "9.1.0" in sh(lab, standby, "cat /var/lib/mailha-disk/.mailha-last-run")
     require_finished(lab)

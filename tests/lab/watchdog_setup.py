@@ -11,7 +11,7 @@ import time
 from bare_machines import ADDRESS, booted
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
-from mailserver.sites import FOR_WITNESSED_TOWN, PASSWORD, TOWN
+from mailserver.sites import FOR_WITNESSED_TOWN, PASSWORD, SHOP
 from mirrored import LONG_TIMEOUT, Traffic, active, other, query, task
 from waiting import wait_for
 from whole_sites import sh, site, succeeds
@@ -21,7 +21,7 @@ WITH_WITNESS = ("watchdog: witness", f"witness: {WITNESS}")
 
 HANDED_OVER = 3
 
-ANNA = "anna@town.example"
+ANNA = "anna@shop.example"
 
 
 def hide_hypervisor(lab, node):
@@ -30,9 +30,9 @@ def hide_hypervisor(lab, node):
 
 
 @contextlib.contextmanager
-def town(suffix):
+def shop(suffix):
     """Start a site on alice, an empty bob, a small shared disk, and a third machine."""
-    with site(suffix, FOR_WITNESSED_TOWN, TOWN, disks={"sbd": 16}, watchdogs=("alice", "bob"),
+    with site(suffix, FOR_WITNESSED_TOWN, SHOP, disks={"sbd": 16}, watchdogs=("alice", "bob"),
               witness=WITNESS) as lab:
         for node in lab.plan.nodes:
             hide_hypervisor(lab, node)
@@ -50,7 +50,11 @@ def messages(lab, monkeypatch):
     begin = time.time()
     yield sent
     sent.require_all()
-    mounts = [mount for mount in lab.mounts("mail") if mount.end > begin]
+    require_one_mount_at_a_time(lab, begin)
+
+
+def require_one_mount_at_a_time(lab, since):
+    mounts = [mount for mount in lab.mounts("mail") if mount.end > since]
     assert all(first.end <= second.begin for first, second in itertools.combinations(mounts, 2))
 
 

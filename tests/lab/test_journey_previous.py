@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` changes the addresses and BMCs of a running pair, and --undo removes it."""
+"""The journey of a pair that the previous release has set up.
+
+At first only bob has this release, and the daily tasks must work between the two releases. After
+`mailha update`, setup changes the addresses and BMCs of the pair, and --undo removes it.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +11,21 @@ import time
 
 import pytest
 
-from bare_machines import ADDRESS, booted, set_up_unattended
+from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
 from failover import mail, mailboxes
-from failover.mail import MailSender, Smtp
+from journeys import healthy, messages_to, succeed, switch_over
+from ledger.recorder import CHECKOUT_SUMS, INSTALLED_SUMS
 from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
-from mirrored import Traffic
-from twonode import bmc
+from mirrored import other, query, task
+from newer_packages import REPOSITORY, add_repository, publish, require_finished
+from twonode import bmc, package
 from twonode.plan import BMC_PASSWORD, BMC_USER
 from waiting import wait_for
-from whole_sites import check, sh, site, succeeds, wait_for_pair, words
+from whole_sites import check, sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.matrix
+pytestmark = pytest.mark.journey
+
+PREVIOUS_RELEASE = "75226eb2"
 
 ANNA = "anna@town.example"
 NEW, NEW6, OUTSIDE6 = "198.51.100.120", "2001:db8::100", "2001:db8::1"
@@ -49,21 +57,18 @@ def add_ipv6(lab, node):
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("a", FOR_TOWN, TOWN) as lab:
-        assert set_up_unattended(lab).returncode == 0
+    with machines("jp", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_TOWN,)) as lab:
+        for node in lab.plan.nodes:
+            lab.install(node, package.ensure(lab.plan.suite, commit=PREVIOUS_RELEASE))
+        sh(lab, "alice", TOWN)
+        let_in(lab)
         yield lab
 
 
-@pytest.fixture(scope="module", autouse=True)
+@pytest.fixture(scope="module")
 def traffic(lab):
-    def port(number):
-        return lambda timeout: lab.connect(Dns.address, number, timeout)
-
-    with pytest.MonkeyPatch.context() as monkeypatch:
-        sent = Traffic(monkeypatch, MailSender(port(25), [ANNA], 1, protocol=Smtp),
-                       lambda: mailboxes.by_imap(port(143), [(ANNA, PASSWORD)]))
+    with messages_to(lab, ANNA, ANNA, PASSWORD, lambda: Dns.address) as sent:
         yield sent
-        sent.require_all()
 
 
 def call_setup(lab, node, *options, typed="", answers=()):
@@ -123,6 +128,50 @@ setsid {' '.join(bmc.command(node)).replace(first, copy)} >/dev/null 2>&1 </dev/
     wait_for("the BMC", lambda: not lab.client(
         *bmc.client_command(address, ["power", "status"]), check=False,
         environment={"IPMI_PASSWORD": BMC_PASSWORD}).returncode)
+
+
+def test_previous_release_sets_up_the_pair(lab):
+    assert set_up_unattended(lab).returncode == 0
+
+
+def test_status_and_check_work_between_the_releases(lab, traffic):
+    assert healthy(lab) == "alice"
+    lab.install("bob", package.ensure(lab.plan.suite))
+    for node in lab.plan.nodes:
+        wait_for(f"the status on {node}", lambda: "Mail is accepted, and bob can take over"
+                 in task(lab, node, "status", "--probe").stdout)
+        assert "CRITICAL" not in wait_for(f"a comparison of the nodes on {node}", lambda: (
+            "not-compared" not in (output := check(lab, node).stdout) and output))
+
+
+@pytest.mark.parametrize("caller", ["bob", "alice"])
+def test_configuration_and_mail_move_to_the_other_release(lab, traffic, caller):
+    """Each release calls the switchover that makes its node the active one."""
+    node = other(lab, caller)
+    sh(lab, node, f"echo {node} >/etc/dovecot/just-written")
+    wait_for("the copy", lambda: query(lab, caller, "cat /etc/dovecot/just-written") == f"{node}\n")
+    switch_over(lab, traffic, caller)
+
+
+def test_standby_with_this_release_takes_over_after_a_power_cut(lab, traffic):
+    traffic.cut_power(lab, "alice")
+    wait_for_pair(lab)
+    wait_for("a standby that can take over",
+             lambda: "alice can take over" in task(lab, "bob", "status", "--probe").stdout)
+    switch_over(lab, traffic, "bob")
+
+
+def test_update_installs_this_release_on_the_active_node(lab, traffic):
+    before = sh(lab, "alice", MAIL)
+    add_repository(lab)
+    publish(lab, "mailha", nodes=["bob"])
+    lab.execute("alice", ["sh", "-euc", "base64 -d | tar -C / -xf -"], timeout=120,
+                input=sh(lab, "bob", f"tar -C / -cf - .{REPOSITORY} | base64"))
+    succeed(lab, "bob", "update", "--yes")
+    assert sh(lab, "alice", MAIL) == before
+    for node in lab.plan.nodes:
+        sh(lab, node, f"cmp {INSTALLED_SUMS} {CHECKOUT_SUMS}")
+    require_finished(lab)
 
 
 def test_original_answers_change_nothing(lab):
@@ -312,3 +361,7 @@ def test_services_need_the_mail_disk_after_undo(lab):
     assert not succeeds(lab, "bob", "findmnt /var/vmail")
     assert not succeeds(lab, "bob", "systemctl start dovecot")
     sh(lab, "bob", "rmdir /dev/san-mail; mv /dev/away /dev/san-mail; systemctl start dovecot")
+
+
+def test_no_acknowledged_message_is_lost(traffic):
+    traffic.require_all()

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A site with Postfix and Dovecot on machines with their own kernels, for tests of a real DRBD."""
+
+from __future__ import annotations
+
+import contextlib
+
+import dovecot_site
+from bare_machines import let_in, machines, set_up_unattended
+from kernels import Kernels
+from mailserver.recipe import DOVECOT
+from mirrored import LONG_PAUSE, LONG_TIMEOUT, disable_throttling, query
+from waiting import wait_for
+from whole_sites import sh
+
+USER = "anna@town.example"
+MOUNT_POINT, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
+
+
+@contextlib.contextmanager
+def single_server():
+    """Start two machines with a volume group each, and the site on alice."""
+    with machines("kd", dovecot_site.package_defaults, disks={"mail": 256}, layers=(DOVECOT,),
+                  kind=Kernels) as lab:
+        lab.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        for node in lab.plan.nodes:
+            # Half of the disk stays free for the tests of `mailha grow`.
+            sh(lab, node, "pvcreate --yes --setphysicalvolumesize 128M /dev/ubdb\n"
+               "vgcreate data /dev/ubdb")
+        let_in(lab)
+        yield lab
+
+
+def set_up(lab):
+    """Make the pair, with a logical volume of each node below DRBD."""
+    result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
+    assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
+    disable_throttling(lab)
+
+
+def shows(lab, node, script, text):
+    wait_for(f"'{text}' on {node}", lambda: text in query(lab, node, script), timeout=LONG_TIMEOUT,
+             max_pause=LONG_PAUSE)
+
+
+def volumes(lab):
+    """Return the size of each node's logical volume, in MiB."""
+    return [int(sh(lab, node, f"blockdev --getsize64 {VOLUME}")) >> 20 for node in lab.plan.nodes]
+
+
+def file_system(lab, node):
+    """Return the size of the file system as df shows it, in MiB."""
+    return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])

@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the journeys share.
+
+A journey is a file test_journey_NAME.py. It makes one pair with `mailha setup`, and runs task after
+task on it while messages arrive. Each test is a stage, and builds on the stages before it. The last
+stage reads back every acknowledged message. After each stage, conftest.py fills the ledger.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from bare_machines import ADDRESS
+from failover import mailboxes
+from failover.mail import MailSender, Smtp
+from mirrored import LONG_TIMEOUT, Traffic, active, other, task
+from waiting import wait_for
+from whole_sites import sh, tar_succeeded, wait_for_pair
+
+
+@contextlib.contextmanager
+def messages_to(lab, recipient, login, password, address=lambda: ADDRESS):
+    """Send messages by SMTP, and yield their Traffic. address: returns the floating address."""
+    def port(number):
+        return lambda timeout: lab.connect(address(), number, timeout)
+
+    sender = MailSender(port(25), [recipient], 1, protocol=Smtp)
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        yield Traffic(monkeypatch, sender,
+                      lambda: mailboxes.by_imap(port(143), [(login, password)]), enough=4)
+        sender.finish(0)
+
+
+def healthy(lab):
+    """Wait until the status is green, and return the active node."""
+    wait_for_pair(lab)
+    wait_for("a healthy pair", lambda: task(lab, "alice", "status", "--probe").returncode == 0,
+             timeout=LONG_TIMEOUT / 2)
+    return active(lab)
+
+
+def succeed(lab, node, *arguments, answer=""):
+    """Run `mailha` on a node, assert that it exits with 0, and return its output as one line."""
+    result = task(lab, node, *arguments, answer=answer)
+    assert result.returncode == 0, f"mailha {' '.join(arguments)} on {node}: {result.stderr}"
+    return " ".join(result.stdout.split())
+
+
+def switch_over(lab, traffic, caller):
+    """Run `mailha switchover` on a node, and assert that the other node serves afterwards."""
+    node = active(lab)
+    assert f"and {node} can take over" in succeed(lab, caller, "switchover", "--yes")
+    assert active(lab) == other(lab, node)
+    traffic.flows("after the switchover")
+
+
+def back_up(lab, node, *options):
+    """Run `mailha backup` with tar, and return the names in the archive."""
+    result = task(lab, node, "backup", *options, "--", "tar", "-cf", "/root/backup.tar")
+    assert tar_succeeded(result), result.stderr
+    return sh(lab, node, "tar -tf /root/backup.tar")

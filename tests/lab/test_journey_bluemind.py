@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The journey of a site with BlueMind (the stand-in), on which pip has installed mailha."""
+
+from __future__ import annotations
+
+import pytest
+
+import bluemind_site
+from bare_machines import answer, answer_until_restart, drill, let_in
+from bluemind.layout import USERS
+from journeys import back_up, healthy, messages_to, switch_over
+from mirrored import task
+from pip_install import ALL_START, INSTALL, PIP, VENV, install
+from whole_sites import sh
+
+pytestmark = pytest.mark.journey
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with bluemind_site.single_server(PIP) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def traffic(lab):
+    with messages_to(lab, USERS[1].email, USERS[1].email, USERS[1].password) as sent:
+        yield sent
+
+
+def test_pip_installs_the_agents_where_pacemaker_finds_them(lab):
+    for node in lab.plan.nodes:
+        sh(lab, node, f"dpkg --purge mailha; {VENV}")
+        install(lab, node, f"{INSTALL['wheel']}\n/opt/mailha/bin/mailha install")
+        sh(lab, node, ALL_START)
+
+
+def test_setup_creates_a_working_pair(lab):
+    let_in(lab)
+    answer_until_restart(lab)
+    result = answer(lab)
+    assert result.returncode == 0 \
+        and "BlueMind is running in the cluster, on alice" in result.stdout
+    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    assert check_result.returncode == 0, check_result.stdout
+    assert "/opt/mailha" not in sh(lab, "alice", "findmnt --list")
+
+
+def test_drill_loses_no_message(lab, traffic):
+    drill(lab, USERS[0].email, USERS[0].password)
+
+
+def test_switchover_returns_to_the_fenced_node(lab, traffic):
+    switch_over(lab, traffic, healthy(lab))
+
+
+def test_backup_contains_mail_and_a_dump_of_the_database(lab):
+    names = back_up(lab, healthy(lab))
+    assert "var/spool/cyrus/" in names and "dumps/postgresql" in names
+
+
+def test_update_refers_to_the_setup_wizard(lab):
+    refused = task(lab, "alice", "update", "--yes")
+    assert refused.returncode == 1 and "needs its own setup wizard" in refused.stderr
+
+
+def test_no_acknowledged_message_is_lost(traffic):
+    traffic.require_all()

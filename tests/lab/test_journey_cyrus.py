@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The journey of a site with Debian's Postfix and Cyrus, which setup gets as typed answers."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+import runbooks
+from bare_machines import answer, answer_until_restart, drill, log_in
+from cyrus_disk import INDEX, TEAR
+from cyrus_site import PASSWORD, USER, has_old_mail, message_arrives, single_server
+from foreign_server import ForeignServer
+from journeys import back_up, healthy, messages_to, succeed, switch_over
+from mirrored import other, task
+from waiting import wait_for
+from whole_sites import sh, succeeds
+
+pytestmark = [pytest.mark.journey, pytest.mark.releases]
+
+RESOURCE = "cyrus_imapd"
+
+# Without a relay, Pacemaker sends the alerts.
+ALERTS = [["email address for alerts", "admin@elsewhere.example"], ["relays the alerts", "none"]]
+
+
+@pytest.fixture(scope="module")
+def lab(mail_layer):
+    with single_server(mail_layer) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def remote_server(lab):
+    """The mail server of an outside domain."""
+    server = ForeignServer(lab)
+    yield server
+    server.close()
+
+
+@pytest.fixture(scope="module")
+def traffic(lab):
+    with messages_to(lab, f"{USER}@town.example", USER, PASSWORD) as sent:
+        yield sent
+
+
+def test_setup_creates_a_working_pair(lab, remote_server):
+    answer_until_restart(lab, *ALERTS)
+    result = answer(lab, *ALERTS)
+    output = " ".join(result.stdout.split())
+    assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in output
+    assert output.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2
+    assert "'saslpasswd2 -u alice -c USER'" in output
+    assert has_old_mail(lab)
+    client = log_in(lab, USER, PASSWORD)
+    client.select("INBOX")
+    assert client.search(None, "SUBJECT", "mailha-rehearsal")[1] == [b""]
+    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    assert check_result.returncode == 0, check_result.stdout
+
+
+def test_cyrus_disk_uses_data_journaling(lab):
+    output = lab.execute("alice", ["tune2fs", "-l", "/dev/san-mail"], timeout=60).stdout
+    assert re.search(r"^Default mount options:.* journal_data\b", output, re.M), output
+
+
+def test_drill_loses_no_message(lab, traffic):
+    message_arrives(lab, "first")
+    assert " s  alice fenced\n" in drill(lab, USER, PASSWORD)
+    assert has_old_mail(lab)
+
+
+def test_failover_sends_alerts(remote_server):
+    wait_for("the alert", lambda: "cyrus_imapd runs on bob" in str(remote_server.subjects()))
+    subjects = remote_server.subjects()
+    for expected in ("alerts about this cluster arrive here",
+                     "alice was switched off by the cluster (fencing)"):
+        assert any(expected in subject for subject in subjects), subjects
+    assert len(subjects) <= 5, subjects
+
+
+def test_failed_logins_send_an_alert(lab, remote_server):
+    lab.execute("bob", ["systemctl", "mask", "--runtime", "--now", "saslauthd"], timeout=60)
+    wait_for("the alert", lambda: "cyrus_imapd on bob is degraded" in str(remote_server.subjects()))
+    lab.execute("bob", ["sh", "-euc", "systemctl unmask --runtime saslauthd; "
+                        "systemctl start saslauthd; crm_resource --cleanup -r cyrus_imapd"],
+                timeout=60)
+
+
+def test_mail_is_delivered_after_failover(lab):
+    message_arrives(lab, "second")
+
+
+def test_all_users_can_log_in_after_failover(lab):
+    """This includes system users, and a user who was created after setup."""
+    log_in(lab, "bert", PASSWORD)
+    log_in(lab, "cyrus", PASSWORD)
+    lab.execute("bob", ["sh", "-euc", f"echo {PASSWORD} | saslpasswd2 -p -u alice -c frida"],
+                timeout=60)
+    log_in(lab, "frida", PASSWORD)
+
+
+def test_certbot_runs_only_on_active_node(lab):
+    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
+    unit = "[Service]\\nType=oneshot\\nExecStart=/usr/bin/touch /run/renewed\\n"
+    renewed = []
+    for node in lab.plan.nodes:
+        lab.execute(node, ["sh", "-euc",
+                           f"printf '{unit}' >/etc/systemd/system/certbot.service"], timeout=60)
+        runbooks.run(lab, node, "certificate.certbot")
+        result = lab.execute(node, ["sh", "-c", "systemctl start certbot; ls /run/renewed"],
+                             timeout=60, check=False)
+        renewed += [node] * (result.returncode == 0)
+    assert renewed == ["bob"]
+
+
+def test_switchover_drill_fences_no_node(lab):
+    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
+    assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
+    # A leftover constraint would cause a failback after a failure, and so a second outage.
+    assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout
+
+
+def test_switchover_moves_cyrus_and_its_storage(lab, traffic):
+    node = healthy(lab)
+    switch_over(lab, traffic, node)
+    assert "block /var/spool/cyrus ext4" in succeed(lab, other(lab, node), "storage")
+    assert task(lab, node, "storage").returncode == 1
+
+
+def test_damaged_mailbox_is_repaired(lab):
+    node = healthy(lab)
+    log_in(lab, "cyrus", PASSWORD).create("user.bert")
+    bert = log_in(lab, "bert", PASSWORD)
+    assert bert.append("INBOX", None, None, b"Subject: kept\r\n\r\nx\r\n")[0] == "OK"
+    bert.logout()
+    directory = sh(lab, node, "/usr/lib/cyrus/bin/mbpath -m user.bert")
+    lab.execute(node, ["python3", "-", f"{directory}/{INDEX}"], input=TEAR, timeout=60)
+    damaged = task(lab, node, "mailboxes", RESOURCE)
+    assert damaged.returncode == 1 and "bert" in damaged.stdout
+    assert "has been repaired" in succeed(lab, node, "mailboxes", "--repair", RESOURCE)
+    assert log_in(lab, "bert", PASSWORD).select("INBOX") == ("OK", [b"1"])
+
+
+def test_guards_keep_cyrus_from_starting_on_the_standby(lab):
+    standby = other(lab, healthy(lab))
+    succeed(lab, standby, "guards", "off", RESOURCE)
+    assert RESOURCE not in succeed(lab, standby, "guards", "show")
+    succeed(lab, standby, "guards", "on", RESOURCE)
+    sh(lab, standby, "systemctl start cyrus-imapd")
+    assert not succeeds(lab, standby, "systemctl is-active cyrus-imapd")
+
+
+def test_backup_contains_the_mailboxes(lab):
+    assert re.search(r"var/spool/cyrus/.*/1\.$", back_up(lab, healthy(lab)), re.M)
+
+
+def test_no_acknowledged_message_is_lost(traffic):
+    traffic.require_all()

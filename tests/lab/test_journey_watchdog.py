@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The journey of a pair with BMCs that gets watchdogs and a witness, and gives them up again."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from bare_machines import set_up_unattended
+from journeys import healthy, messages_to
+from ledger import book
+from mailserver.sites import PASSWORD
+from mirrored import active, other, task
+from twonode.chassislog import POWER
+from waiting import wait_for
+from watchdog_setup import (ANNA, HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd,
+                            mounted, plug_in, prepare_witness, pull_plug,
+                            require_one_mount_at_a_time, resets, shop, wait_for_both,
+                            wait_for_votes, write_answers)
+from whole_sites import check, sh, succeeds, words
+
+pytestmark = [pytest.mark.journey, pytest.mark.timeout(3600)]
+
+CONFIGURATION = "cibadmin --query --scope configuration"
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with shop("wd") as lab:
+        book.install_on_witness(lab)
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def traffic(lab):
+    with messages_to(lab, ANNA, ANNA, PASSWORD) as sent:
+        yield sent
+
+
+def restarted(lab, since):
+    return [entry.node for entry in lab.chassis_log(since=since)
+            if (entry.who, entry.what) == (POWER, "off")]
+
+
+def test_setup_creates_a_pair_without_watchdogs(lab):
+    assert set_up_unattended(lab).returncode == 0
+
+
+def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
+    first_run = task(lab, "alice", "setup", *write_answers(lab, "alice", *WITH_WITNESS))
+    assert first_run.returncode == 1 and "Note: a node that loses both" in first_run.stdout
+    line = prepare_witness(lab, first_run)
+    assert "a node of the pair" in sh(lab, "bob", f"! {line} 2>&1")
+    assert "another cluster with the name" in sh(
+        lab, WITNESS, f"! {line.replace('alice=198.51.100.11', 'dave=198.51.100.21')} 2>&1")
+    login = "ssh -i /var/lib/mailha/setup/key -o UserKnownHostsFile=/var/lib/mailha/setup/" \
+        f"known_hosts {WITNESS}"
+    assert "may only fetch the CA" in sh(lab, "alice", f"! {login} id </dev/null 2>&1")
+    planned = task(lab, "alice", "setup", "--answers", "/root/watchdog", "--dry-run")
+    assert "[open] bob: stop the cluster here, and test that the watchdog" in planned.stdout
+    assert not succeeds(lab, "bob", "command -v sbd")
+
+
+def test_watchdogs_are_tested_and_enabled_with_one_switchover(lab, traffic):
+    begin = time.time()
+    result = change(lab, "alice", *WITH_WITNESS)
+    assert result.returncode == HANDED_OVER and "alice is reset now" in words(result)
+    assert follow(lab, "alice", result).returncode == 0
+    assert resets(lab, begin) == ["bob", "alice"] and mounted(lab, begin) == ["bob"]
+    assert has_sbd(lab) == ["alice", "bob"]
+    wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
+
+
+def test_mail_fails_over_after_pulled_plug(lab, traffic):
+    plug_in(lab, pull_plug(lab, traffic))
+    wait_for_votes(lab)
+
+
+def test_frozen_node_is_reset_by_its_watchdog(lab, traffic):
+    begin, node = time.time(), active(lab)
+    lab.bmc_off(node)
+    lab.freeze(node)
+    traffic.pause_since(time.time())
+    lab.bmc_on(node)
+    assert resets(lab, begin) == [node] and mounted(lab, begin) == [other(lab, node)]
+    wait_for_both(lab)
+    wait_for_votes(lab)
+
+
+def test_witness_votes_for_the_active_node_in_a_split(lab, traffic):
+    begin, node = time.time(), healthy(lab)
+    standby = other(lab, node)
+    lab.bmc_off(standby)
+    lab.separate(node, standby)
+    # sbd reboots the node itself, before the watchdog would.
+    assert wait_for("the reset", lambda: restarted(lab, begin)) == [standby]
+    traffic.flows("during the split")
+    lab.reconnect(node, standby)
+    lab.bmc_on(standby)
+    wait_for_both(lab)
+    wait_for_votes(lab)
+    assert active(lab) == node and not mounted(lab, begin)
+
+
+def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
+    begin, node = time.time(), healthy(lab)
+    lab.poweroff(WITNESS)
+    wait_for("two votes", lambda: succeeds(
+        lab, node, "corosync-quorumtool -s | grep 'Total votes: *2'"))
+    result = task(lab, node, "setup", "--change", "--yes", answer="4\nnone\n")
+    assert result.returncode == 0
+    assert not resets(lab, begin) and mounted(lab, begin) == [other(lab, node)]
+    configuration = sh(lab, node, CONFIGURATION)
+    assert not has_sbd(lab) and not [word for word in (
+        "watchdog-timeout", "suicide", "fencing-level", "pcmk_reboot_retries")
+                                     if word in configuration]
+    traffic.cut_power(lab, active(lab))
+    wait_for_both(lab)
+
+
+def test_no_acknowledged_message_is_lost_and_no_disk_was_mounted_twice(lab, traffic):
+    traffic.require_all()
+    require_one_mount_at_a_time(lab, 0)

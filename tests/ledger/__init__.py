@@ -1,0 +1,14 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The ledger: which commands, agents and steps have succeeded during `tests/run all`.
+
+==============  ===================================================================================
+recorder        runs inside the nodes, and writes an entry for each command, fencing and step
+book            installs the recorder, and collects its entries and Pacemaker's operation history
+required        the entries that the product's declarations call for
+exceptions.txt  the steps that may be missing
+test_ledger     the last test of the run, which compares them
+==============  ===================================================================================
+
+An entry is one line: "command mailha sync push", "agent dovecot stop", "fence agent fence_ipmi" or
+"step SwitchOverTo". The product contains no code for the ledger.
+"""
