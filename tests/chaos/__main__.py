@@ -16,15 +16,7 @@ from chaos import faults
 from chaos.faults import Strike
 from chaos.laboratory import TROUBLE, Laboratory
 from chaos.rounds import Round
-from failover.guardian import Guardian
 from twonode import evidence
-from twonode.lab import Lab
-
-NAME = "chaos"
-"""The name of the lab, as in: sudo lab/lab --name chaos exec alice crm_mon -1
-
-With a product argument the name is c-PRODUCT, so that several can run at the same time.
-"""
 
 
 def parser() -> argparse.ArgumentParser:
@@ -56,25 +48,19 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
                 for product in products}
     except ValueError as error:
         parser().error(str(error))
-    name = f"c-{options.product}" if options.product else NAME
-    if Lab(name).is_up():
-        parser().error(f"the lab {name} is already up; remove it: lab/lab --name {name} down")
     seed = random.randrange(10000) if options.seed is None else options.seed
     if not options.only:
         print(f"seed {seed}", flush=True)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     results: List[bool] = []
-    guardian = Guardian(name)
     try:
         for product in products:
             ends = time.monotonic() + 60 * options.minutes / len(products)
-            for passed in run_rounds(name, product, only[product] or drawn(product, seed), ends):
+            for passed in run_rounds(product, only[product] or drawn(product, seed), ends):
                 results.append(passed)
     except KeyboardInterrupt:
         print("interrupted", flush=True)
-    finally:
-        guardian.dismiss(keep=False)
     print(f"{len(results)} rounds, {results.count(False)} failed", flush=True)
     return 0 if results and all(results) else 1
 
@@ -84,38 +70,42 @@ def drawn(product: str, seed: int) -> Iterator[Sequence[Strike]]:
     return (faults.draw(product, seed, number) for number in itertools.count())
 
 
-def run_rounds(name: str, product: str, wanted: Iterable[Sequence[Strike]],
-               ends: float) -> Iterator[bool]:
+def run_rounds(product: str, wanted: Iterable[Sequence[Strike]], ends: float) -> Iterator[bool]:
     """Run rounds with these faults, and yield True for each round that passed.
 
-    name: the name of the lab. ends: no round starts after this time.monotonic().
+    ends: no round starts after this time.monotonic().
     """
     laboratory: Optional[Laboratory] = None
-    for number, strikes in enumerate(wanted):
-        if number and time.monotonic() > ends:
-            break
-        is_new = laboratory is None
-        laboratory = laboratory or Laboratory(product, name)
-        current = Round(strikes)
-        logs = evidence.PLACE / f"chaos-{product}-{time.strftime('%m%d-%H%M%S')}"
-        try:
-            if is_new:
-                print(f"{product}: creating the lab", flush=True)
-                laboratory.up(lambda line: None)
-            laboratory.send_home()
-            current.run(laboratory, product, logs)
-        except TROUBLE as error:
-            current.findings.append(f"{type(error).__name__}: {error}")
-            current.beyond_repair = True
-        if current.findings and laboratory.lab.is_up():
-            current.keep(laboratory, logs)
-        print("\n".join(report(product, current, logs)), flush=True)
-        yield not current.findings
-        if current.beyond_repair:
+    try:
+        for number, strikes in enumerate(wanted):
+            if number and time.monotonic() > ends:
+                break
+            is_new = laboratory is None
+            laboratory = laboratory or Laboratory(product)
+            current = Round(strikes)
+            logs = evidence.PLACE / f"chaos-{product}-{time.strftime('%m%d-%H%M%S')}"
+            try:
+                if is_new:
+                    print(f"{product}: mailha setup in the lab {laboratory.lab.name}", flush=True)
+                    laboratory.set_up()
+                    laboratory.send_home()
+                current.run(laboratory, product, logs)
+                if current.findings:
+                    current.keep(laboratory, logs)
+                if not current.beyond_repair:
+                    laboratory.send_home()
+            except TROUBLE as error:
+                current.findings.append(f"{type(error).__name__}: {error}")
+                current.beyond_repair = True
+                current.keep(laboratory, logs)
+            print("\n".join(report(product, current, logs)), flush=True)
+            yield not current.findings
+            if current.beyond_repair:
+                laboratory.down()
+                laboratory = None
+    finally:
+        if laboratory:
             laboratory.down()
-            laboratory = None
-    if laboratory:
-        laboratory.down()
 
 
 def report(product: str, current: Round, logs: Path) -> List[str]:
@@ -124,6 +114,8 @@ def report(product: str, current: Round, logs: Path) -> List[str]:
     lines = [f"{time.strftime('%H:%M:%S')}  {'FAILED' if current.findings else 'passed'}  "
              f"{faults}: {current.silence:.0f} s without mail, "
              f"recovered after {current.took:.0f} s"]
+    if current.asked:
+        lines[0] += f"; the status was asked {current.asked} times during the outage"
     if current.findings:
         lines += [f"    {finding}" for finding in current.findings]
         lines += [f"    logs of the nodes: {logs}",

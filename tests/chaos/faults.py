@@ -11,10 +11,11 @@ import math
 import random
 import re
 import signal
-from typing import Dict, List, NamedTuple, Union
+from typing import Dict, List, NamedTuple, Tuple, Union
 
 from chaos import harm, scarcity
 from chaos.harm import NODES, Harm
+from chaos.judge import GREEN_FOR
 from twonode.lab import Lab
 
 NOTHING_HERE = 3
@@ -28,6 +29,9 @@ UNTIL_HEALED = math.inf
 DISK_AWAY = 240.0
 """Allowed outage in seconds. After a failed monitor, a hung disk has two minutes to recover."""
 
+LONG = GREEN_FOR + 40
+"""Seconds for a fault that the status must report before it is healed."""
+
 CABLES = ("management", "lan", "interconnect")
 
 
@@ -40,6 +44,7 @@ class Fault(NamedTuple):
         again, so that the cluster must recover without help.
     away: the allowed mail outage in seconds before it is healed.
     fenced: True if the fault may cause fencing.
+    finish: for a task, the command that its administrator repeats until it succeeds.
     """
 
     text: str
@@ -48,6 +53,7 @@ class Fault(NamedTuple):
     lasts: float = 0.0
     away: float = 120.0
     fenced: bool = False
+    finish: str = ""
 
 
 class Strike(NamedTuple):
@@ -61,21 +67,16 @@ class Strike(NamedTuple):
         return f"{self.name}:{self.node}" + (f"@{self.after:g}" if self.after else "")
 
 
-# NODE and OTHER are the names of the nodes. NAME is a shared mail disk that is mounted on this
-# node, and DISK is its mount point.
+# NODE and OTHER are the names of the nodes. TESTER, LOGIN and PASSWORD belong to the test mailbox.
+# DISK is the mount point of the mail disk.
 PREAMBLE = r"""
-disks() { sed -n 's!^/dev/san-\([^ ]*\) \([^ ]*\) .*!\1 \2!p' /proc/mounts; }
-mail=$(disks | grep -v ^mysql | head -n 1)
-NAME=${mail% *} DISK=${mail#* }
-group_of() {    # NAME of a shared disk
-    cibadmin --query --xpath "//group[.//nvpair[@value='/dev/san-$1']]" |
-        sed -n 's/^<group id="\([^"]*\)".*/\1/p'
-}
-mail_is_here() { [ "$mail" ] || exit 3; }
-move() { mail_is_here; crm_resource --move --resource "$(group_of "$NAME")" --node "$OTHER"; }
+DISK=/var/lib/mailha-disk
+group() { cibadmin --query --xpath //group | sed -n 's/^ *<group id="\([^"]*\)".*/\1/p'; }
+mail_is_here() { grep -q " $DISK " /proc/mounts || exit 3; }
+move() { mail_is_here; crm_resource --move --resource "$(group)" --node "$OTHER"; }
 restart() {
     mail_is_here
-    setsid crm_resource --restart --resource "$(group_of "$NAME")" >/dev/null 2>&1 &
+    setsid crm_resource --restart --resource "$(group)" >/dev/null 2>&1 &
 }
 units() {
     systemctl list-units --plain --no-legend --state=active "$1.service" "$1@*.service" |
@@ -102,7 +103,7 @@ kill_agent() {
 }
 """
 
-EMPTY = 'disks | while read -r group disk; do rm -rf "$disk"/chaos-fill*; done'
+EMPTY = 'rm -rf "$DISK"/chaos-fill*'
 
 # 20 clients that connect and disconnect twice a second, as a webmail server does.
 CROWD = r"""
@@ -143,14 +144,10 @@ READ_ONLY_RUN = "mount --bind --make-private /run /run && mount -o remount,bind,
 WRITABLE_RUN = "findmnt -n -o OPTIONS /run | grep -q ^ro && umount -l /run"
 
 MOUNT_BY_HAND = r"""
-for device in /dev/san-*; do
-    grep -q "^$device " /proc/mounts && continue
-    mkdir -p /run/chaos-disk
-    mount -o ro,noload "$device" /run/chaos-disk
-    crm_resource --move --resource "$(group_of "${device#/dev/san-}")" --node "$NODE"
-    exit
-done
-exit 3
+grep -q " $DISK " /proc/mounts && exit 3
+mkdir -p /run/chaos-disk
+mount -o ro,noload /dev/san-mail /run/chaos-disk
+crm_resource --move --resource "$(group)" --node "$NODE"
 """
 
 LOCK_ACCOUNT = """
@@ -199,6 +196,13 @@ mail_is_here
 cp /etc/resolv.conf /etc/resolv.conf.chaos
 echo nameserver 198.51.100.77 >/etc/resolv.conf
 """
+
+
+def postfix_setting(name: str, value: str) -> Tuple[str, str]:
+    """Return the scripts that change a setting of Postfix, and restore it on the active node."""
+    return (f"mail_is_here; postconf {name} >$DISK/chaos-{name}; sync; "
+            f"postconf -e {name}={value}; postfix reload",
+            f'mail_is_here; postconf -e "$(cat $DISK/chaos-{name})"; postfix reload; postqueue -f')
 
 
 FAULTS: Dict[str, Fault] = {
@@ -295,6 +299,17 @@ FAULTS: Dict[str, Fault] = {
                                    f"{WRITABLE_RUN} && crm_resource --refresh", 20),
     "no-inodes": Fault("has a mail disk with free space, but no free inode", NO_INODES, EMPTY, 40,
                        UNTIL_HEALED),
+    # -- long outages in which every resource runs, so that only the status can report them
+    "full-disk-for-long": Fault("has a full mail disk for minutes", 'mail_is_here; fill "$DISK"',
+                                EMPTY, LONG, UNTIL_HEALED),
+    "missing-table": Fault("has a Postfix that lacks a lookup table",
+                           *postfix_setting("virtual_alias_maps", "hash:/etc/postfix/gone"), LONG,
+                           UNTIL_HEALED),
+    "dead-milter": Fault("has a Postfix whose milter is not running",
+                         *postfix_setting("smtpd_milters", "inet:127.0.0.1:9"), LONG, UNTIL_HEALED),
+    "deferred-delivery": Fault("has a Postfix that accepts mail, and delivers none",
+                               *postfix_setting("defer_transports", "lmtp,local"), LONG,
+                               UNTIL_HEALED),
     # -- processes, memory, processor
     "no-processes": Fault("can start hardly any process", scarcity.limit_processes(60),
                           away=UNTIL_HEALED, fenced=True),
@@ -352,21 +367,52 @@ FAULTS: Dict[str, Fault] = {
                          RESTART_ALL),
 }
 
+# Kills the task as soon as it has begun the step with this text.
+KILL_TASK = r"""
+rm -f /run/mailha/task/log
+mailha %s --yes &
+timeout 120 sh -c 'until grep -qs "%s" /run/mailha/task/log; do sleep 0.1; done'
+systemctl kill --signal=KILL mailha-task
+"""
+
+TASKS: Dict[str, Fault] = {
+    "switchover": Fault("runs mailha switchover", "mailha switchover --yes"),
+    "killed-switchover": Fault("has mailha switchover killed",
+                               KILL_TASK % ("switchover", "switch over")),
+    "maintenance": Fault("is taken out of service", "mailha maintenance on --yes",
+                         finish="mailha maintenance off --yes"),
+    "backup": Fault("stops the services for a backup",
+                    "mail_is_here; mailha backup --stop -- sh -c 'sleep 10'"),
+    "drill": Fault("powers off its peer in a drill",
+                   'mailha here && exit 3; echo "$PASSWORD" | '
+                   'mailha drill --yes --account "$LOGIN" --mail-to "$TESTER"', fenced=True),
+    "takeover": Fault("loses power together with its BMC, and its peer runs mailha takeover",
+                      harm.take_over, harm.plug_in, away=UNTIL_HEALED, fenced=True),
+    "change": Fault("changes the node timeout with mailha setup",
+                    "echo node-timeout: $(shuf -i 8-12 -n 1) >/root/change; "
+                    "mailha setup --answers /root/change", away=HARDLY,
+                    finish="echo node-timeout: 10 >/root/change; "
+                           "mailha setup --answers /root/change"),
+    "update": Fault("runs mailha update for a new Postfix", harm.update("postfix"),
+                    finish="mailha update --yes"),
+    "update-and-reboot": Fault("runs mailha update for a new Pacemaker, which reboots both nodes",
+                               harm.update("pacemaker"), finish="mailha update --yes"),
+}
+"""The tasks of the administrator. Every third round disturbs one of them with another fault."""
+
 DAEMONS = ("corosync", "pacemakerd", "pacemaker-based", "pacemaker-fenced", "pacemaker-execd",
            "pacemaker-attrd", "pacemaker-schedulerd", "pacemaker-controld")
 
 SERVICES: Dict[str, List[str]] = {
-    "kopano": ["kopano-server", "kopano-dagent", "kopano-spooler", "kopano-gateway", "apache2",
-               "mariadb"],
+    "kopano": ["kopano-server", "kopano-dagent", "kopano-spooler", "kopano-gateway", "mariadb"],
     "cyrus": ["cyrus-imapd", "imapd", "lmtpd", "postfix"],
-    "buddies": ["mailha-cyrus", "master", "imapd", "lmtpd", "idled"],
-    "dovecot": ["dovecot", "auth", "lmtp", "postfix"],
+    "dovecot": ["dovecot", "auth", "lmtp", "postfix", "opendkim", "redis-server"],
     "bluemind": ["bm-core", "bm-node", "bm-cyrus-imapd", "bm-lmtpd", "bm-nginx", "postfix",
                  "postgresql"],
 }
 """Product -> names of units, or of processes without a unit. systemctl-stop uses the first."""
 
-PACKAGES = {"kopano": "mariadb-server", "cyrus": "cyrus-common postfix", "buddies": "cyrus-common",
+PACKAGES = {"kopano": "mariadb-server", "cyrus": "cyrus-common postfix",
             "dovecot": "dovecot-core postfix", "bluemind": "postgresql-common postfix"}
 """Product -> the Debian packages whose upgrade restarts some of its services."""
 
@@ -379,15 +425,24 @@ Its monitor, the stop of the mail server and its stop take up to three more minu
 """
 
 
+def tasks_of(product: str) -> Dict[str, Fault]:
+    """Return the tasks of a product by their names. `mailha update` refuses BlueMind."""
+    return {name: task for name, task in TASKS.items()
+            if product != "bluemind" or not name.startswith("update")}
+
+
 def of(product: str) -> Dict[str, Fault]:
     """Return the faults of a product by their names."""
-    faults = dict(FAULTS)
+    faults = {**FAULTS, **tasks_of(product)}
     for name in (*DAEMONS, *SERVICES[product]):
         fenced = name in DAEMONS
         away = DATABASE_AWAY if name in DATABASES else 120.0
         faults[f"kill-{name}"] = Fault(f"has {name} killed", f"signal KILL {name}", fenced=fenced)
         faults[f"freeze-{name}"] = Fault(f"has {name} frozen", f"signal STOP {name}",
                                          f"signal CONT {name}", 60, away, fenced)
+    faults["kill-corosync"] = Fault(
+        "has corosync killed; by design, nothing starts it again if its peer cannot fence it",
+        "signal KILL corosync", "systemctl start corosync", 60, fenced=True)
     unit = SERVICES[product][0]
     for verb in ("stop", "restart"):
         faults[f"systemctl-{verb}"] = Fault(f"runs systemctl {verb} {unit}",
@@ -428,15 +483,22 @@ def parse(text: str, product: str) -> List[Strike]:
 def draw(product: str, seed: int, number: int) -> List[Strike]:
     """Return the strikes of a round. The same seed gives the same strikes.
 
-    Odd rounds have two random faults. Even rounds go through a shuffled list, so that each fault
-    occurs once before any occurs twice.
+    The rounds take turns: one fault, a task with a fault, two faults. Single faults and tasks come
+    from shuffled lists, so that each occurs once before any occurs twice.
     """
     names = sorted(of(product))
     generator = random.Random(f"{seed} {number}")
-    if number % 2:
-        first, second = generator.sample(names, 2)
-        return [Strike(first, generator.choice(NODES)),
-                Strike(second, generator.choice(NODES), round(generator.uniform(0, 20), 1))]
-    deal, place = divmod(number // 2, len(names))
-    cards = random.Random(f"{seed} cards {deal}").sample(names, len(names))
-    return [Strike(cards[place], generator.choice(NODES))]
+    turn, kind = divmod(number, 3)
+    if kind == 0:
+        return [Strike(_deal(names, seed, turn), generator.choice(NODES))]
+    first = _deal(sorted(tasks_of(product)), seed, turn) if kind == 1 else generator.choice(names)
+    names.remove(first)
+    return [Strike(first, generator.choice(NODES)),
+            Strike(generator.choice(names), generator.choice(NODES),
+                   round(generator.uniform(0, 20), 1))]
+
+
+def _deal(names: List[str], seed: int, turn: int) -> str:
+    """Return the next name from a list that is shuffled again whenever it is used up."""
+    deal, place = divmod(turn, len(names))
+    return random.Random(f"{seed} cards {deal}").sample(names, len(names))[place]

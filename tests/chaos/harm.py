@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 from typing import Callable, Sequence
 
+import newer_packages
 from twonode import bmc, cgroup, package
 from twonode.lab import Lab
 
@@ -37,6 +38,11 @@ done
 pkill -KILL dpkg
 """
 """Install the package again, and kill dpkg as soon as it has unpacked something."""
+
+TAKE_OVER = """
+timeout 240 sh -c 'until mailha status | grep -q "mailha takeover"; do sleep 2; done' </dev/null
+mailha takeover --yes
+"""
 
 STRANGER = r"""
 ip link add eth0 type veth peer name stranger netns "/proc/$$/fd/0"
@@ -290,3 +296,21 @@ def restart_alone(lab: Lab, node: str) -> None:
 def start_other(lab: Lab, node: str) -> None:
     """Give the other node power."""
     lab.poweron(other(node))
+
+
+# -- tasks that need a preparation ---------------------------------------------------------------
+
+def take_over(lab: Lab, node: str) -> None:
+    """Pull the plug of a node, and confirm on its peer that it is off."""
+    lab.pull_plug(node)
+    lab.execute(other(node), ["sh", "-c", TAKE_OVER], input=f"{node}\n", timeout=900)
+
+
+def update(name: str) -> Harm:
+    """Return a function that offers a newer build of a package, and runs `mailha update`."""
+    def do(lab: Lab, node: str) -> None:
+        newer_packages.add_repository(lab)
+        newer_packages.publish(lab, name)
+        # Exit code 3 means that the other node continues the update.
+        lab.execute(node, ["sh", "-c", "mailha update --yes || [ $? = 3 ]"], timeout=900)
+    return do

@@ -4,12 +4,24 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Iterator, List, Sequence, Set, Tuple
+from typing import Iterator, List, NamedTuple, Sequence, Set, Tuple
 
 from twonode.chassislog import POWER, Entry
 
 FENCING_TAKES = 180.0
 """Maximum seconds from the power loss to the report of the fencing; the examples allow 120."""
+
+GREEN_FOR = 180.0
+"""Seconds without a delivered message after which `mailha status` must not exit with 0."""
+
+
+class Green(NamedTuple):
+    """An answer of `mailha status` with exit code 0. without_mail: seconds until then."""
+
+    when: float
+    node: str
+    without_mail: float
+    text: str
 
 
 @dataclass
@@ -30,6 +42,7 @@ class Seen:
     lost: Set[str] = field(default_factory=set)
     unread: str = ""                            # why the messages cannot be read
     spells: Sequence[Spell] = ()
+    greens: Sequence[Green] = ()
     fencings: Sequence[Tuple[float, str]] = ()  # time and target of each reported success
     chassis: Sequence[Entry] = ()
     tracebacks: Sequence[str] = ()
@@ -46,6 +59,11 @@ def judge(seen: Seen) -> List[str]:
         findings.append(f"{len(seen.lost)} acknowledged messages are lost or damaged: "
                         f"{' '.join(sorted(seen.lost)[:3])}")
     findings += active_twice(seen.spells, seen.began)
+    for green in seen.greens:
+        if green.when >= seen.began and green.without_mail > GREEN_FOR:
+            findings.append(f"the status on {green.node} was green after "
+                            f"{green.without_mail:.0f} s without a delivered message")
+            break
     for when, node in seen.fencings:
         if not was_off(node, when, seen.chassis):
             findings.append(f"the fencing of {node} reported success, but {node} had power")

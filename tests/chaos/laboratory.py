@@ -1,154 +1,124 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A cluster with continuous mail delivery, and a record of each node's disks and addresses."""
+"""A pair that `mailha setup` has made, with continuous mail delivery."""
 
 from __future__ import annotations
 
-import json
+import contextlib
 import re
 import subprocess
 import threading
 import time
-from typing import Callable, Dict, List, Set, Tuple
+from typing import Callable, List, Set, Tuple
+from xml.etree import ElementTree
 
+from bare_machines import ADDRESS, set_up_unattended
 from chaos.harm import NODES, wake
 from chaos.judge import Spell
-from failover import products, record
-from failover.cluster import Cluster, NotInTime
-from failover.faults import NotPassed, switchover
-from failover.mail import MailSender
-from failover.product import CannotLook, Move, places
-from twonode.lab import LabError
+from chaos.observers import FlowWatch, Witness
+from chaos.sites import SITES
+from failover import mailboxes, record
+from failover.guardian import Guardian
+from failover.mail import MailSender, Smtp
+from failover.product import once_delivered
+from mirrored import query
+from twonode.lab import LabError, members
+from waiting import wait_for
 
 MESSAGES_PER_SECOND = 1.0
-"""For each address. Each round reads all messages since the start."""
+"""Each round reads all messages since the start."""
 
 CALM = 10.0
 """Seconds for which the cluster must be healthy without a break."""
 
 SILENCE = 5.0
-"""An address counts as down after this many seconds without an acknowledgement."""
+"""The address counts as down after this many seconds without an acknowledgement."""
+
+DELIVERY = 20.0
+"""Mail counts as stuck after this many seconds without a new message in the mailbox."""
+
+QUEUE_LIMIT = 420.0
+"""Seconds for Postfix to deliver what it has deferred. It retries after five minutes."""
 
 REPAIRED_WITHIN = 240.0
 
-OVER = {"kopano": ("../config-sync/kopano.crm",)}
-"""Configurations that are added to an example, so that their agents are tested too."""
+HOME = "bob"
+"""The active node at the beginning of each round."""
 
-BOOTED = time.time() - time.monotonic()
-"""When the monotonic clock began. The nodes share it with us, whatever their time of day is."""
-
-TROUBLE = (LabError, NotInTime, NotPassed, subprocess.SubprocessError)
-
-# Prints several times a second: the start and end of the scan, the shared disks that are mounted
-# read-write in any mount namespace, and the local addresses.
-WITNESS = r"""
-import json, os, re, time
-while True:
-    before, held, seen = time.monotonic(), set(), set()
-    for process in filter(str.isdigit, os.listdir("/proc")):
-        try:
-            namespace = os.readlink(f"/proc/{process}/ns/mnt")
-            if namespace in seen:
-                continue
-            with open(f"/proc/{process}/mountinfo") as mounts:
-                for line in mounts:
-                    source, options = line.split(" - ")[1].split()[1:3]
-                    if source.startswith("/dev/san-") and options.split(",")[0] == "rw":
-                        held.add(source)
-            seen.add(namespace)
-        except OSError:
-            pass
-    with open("/proc/net/fib_trie") as routes:
-        held.update(re.findall(r"\|-- (?!127\.)([\d.]+)\n\s+/32 host LOCAL", routes.read()))
-    print(json.dumps([before, time.monotonic(), sorted(held)]), flush=True)
-    time.sleep(0.3)
+# A cleanup during a resource's first monitor would make the transition wait for two minutes.
+TIDY_UP = """
+cibadmin --delete-all --force --xpath '//rsc_location[starts-with(@id, "cli-")]'
+crm_resource --wait --timeout 60s
+crm_resource --cleanup
+stonith_admin --cleanup --history '*'
 """
 
-
-class Witness(threading.Thread):
-    """Records the disks and addresses of a node. spells: in order; append-only."""
-
-    def __init__(self, cluster: Cluster, node: str) -> None:
-        super().__init__(name=f"witness on {node}", daemon=True)
-        self.spells: List[Spell] = []
-        self.dismissed = False
-        self._cluster = cluster
-        self._node = node
-
-    def run(self) -> None:
-        """Run the script on the node, and start it again after each reboot."""
-        while not self.dismissed:
-            try:
-                with self._cluster.lab.door(self._node) as door, door.popen(
-                        ["python3", "-c", WITNESS], stdin=subprocess.DEVNULL,
-                        stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as child:
-                    self._listen(child)
-            except (LabError, subprocess.SubprocessError):
-                time.sleep(0.3)
-
-    def _listen(self, child: "subprocess.Popen[bytes]") -> None:
-        now: Dict[str, Spell] = {}
-        assert child.stdout is not None
-        for line in child.stdout:
-            if not line.endswith(b"\n"):
-                return      # the node died in the middle of a line
-            before, after, held = json.loads(line)
-            before, after = before + BOOTED, after + BOOTED
-            now = {item: now.get(item) or Spell(self._node, item, after) for item in held}
-            for spell in now.values():
-                if not spell.until:
-                    self.spells.append(spell)
-                spell.until = before
+TROUBLE = (LabError, AssertionError, subprocess.SubprocessError)
 
 
 class Laboratory:
-    """The cluster of a product's example, with mail to each of its addresses."""
+    """The pair of a product's site, with mail to its floating address."""
 
-    def __init__(self, product: str, name: str) -> None:
-        """Describe the lab; `up` creates it."""
-        server = products.load(product)
-        server.over = server.over or OVER.get(product, ())
-        self.cluster = Cluster(server, name)
-        self.lab = self.cluster.lab
-        self.senders: List[MailSender] = []
-        self._witnesses: List[Witness] = []
+    def __init__(self, product: str) -> None:
+        """Create the single server and the empty second machine."""
+        self.site = SITES[product]
+        self._cleanups = contextlib.ExitStack()
+        self.lab = self._cleanups.enter_context(self.site.single_server())
+        self._guardian = Guardian(self.lab.name)
+        self.sender = MailSender(self._port(25), [self.site.user.address], MESSAGES_PER_SECOND,
+                                 protocol=Smtp)
+        self.flow = FlowWatch(self.lab, lambda: mailboxes.log_in(
+            self._port(143), self.site.user.login, self.site.user.password, SILENCE))
+        self._witnesses = [Witness(self.lab, node) for node in NODES]
         self._lost: Set[str] = set()
 
-    def up(self, say: Callable[[str], None]) -> None:
-        """Create the lab, and start the senders."""
-        self.cluster.up(say)
-        self.senders = self.cluster.product.senders(self.cluster.connect)
-        self._witnesses = [Witness(self.cluster, node) for node in NODES]
+    def _port(self, number: int) -> mailboxes.Connect:
+        return lambda timeout: self.lab.connect(ADDRESS, number, timeout)
+
+    def set_up(self) -> None:
+        """Run `mailha setup`, and start the sender and the observers. Raises one of TROUBLE."""
+        tester = self.site.tester
+        with contextlib.redirect_stdout(None):
+            result = set_up_unattended(self.lab, f"test-mailbox: {tester.address}",
+                                       f"test-user: {tester.login}",
+                                       f"test-password: {tester.password}")
+        assert result.returncode == 0, f"setup has failed: {result.stderr}"
         threading.Thread(target=self._wake, name="waker", daemon=True).start()
-        for sender in self.senders:
-            sender.per_second = MESSAGES_PER_SECOND
-        for thread in (*self.senders, *self._witnesses):
+        self.flow.arrived = time.time()
+        for thread in (self.sender, self.flow, *self._witnesses):
             thread.start()
 
     def _wake(self) -> None:
-        while not any(witness.dismissed for witness in self._witnesses):
+        while not self.flow.dismissed:
             for node in NODES:
                 wake(self.lab, node)
             time.sleep(1)
 
     def down(self) -> None:
-        """Stop the senders, and remove the lab."""
-        for witness in self._witnesses:
-            witness.dismissed = True
-        for sender in self.senders:
-            sender.finish(0)
-        self.lab.down()
+        """Stop the sender and the observers, and remove the lab."""
+        for observer in (self.flow, *self._witnesses):
+            observer.dismissed = True
+        if self.sender.is_alive():
+            self.sender.finish(0)
+        self._cleanups.close()
+        self._guardian.dismiss(keep=False)
 
     # -- state --------------------------------------------------------------------------------
 
     def trouble(self) -> str:
         """Return what is wrong, or "" if the cluster is healthy."""
-        if not self.cluster.all_run():
-            return self.cluster.summary()
-        return "" if self.mail_flows() else "an address accepts no mail"
+        monitor = query(self.lab, HOME, "crm_mon -1 --inactive --output-as=xml")
+        if missing := set(NODES) - members(monitor):
+            return f"not online: {', '.join(sorted(missing))}"
+        for resource in ElementTree.fromstring(monitor).iterfind("resources//resource"):
+            if resource.get("role") != "Started" or resource.get("failed") == "true":
+                return f"{resource.get('id')} is not running"
+        if not self.mail_flows():
+            return "the address accepts no mail"
+        return "" if time.time() - self.flow.arrived < DELIVERY else "no mail is delivered"
 
     def mail_flows(self) -> bool:
-        """Return True if each address has accepted a message in the last seconds."""
-        return all(sender.acknowledged_since(time.time() - SILENCE) for sender in self.senders)
+        """Return True if the address has accepted a message in the last seconds."""
+        return bool(self.sender.acknowledged_since(time.time() - SILENCE))
 
     def wait_until_well(self, within: float) -> str:
         """Return "" once the cluster has been healthy for CALM, or the problem at the timeout."""
@@ -163,7 +133,7 @@ class Laboratory:
                 well_since = well_since or time.monotonic()
                 if time.monotonic() - well_since >= CALM:
                     return ""
-            time.sleep(0.5)
+            time.sleep(1)
 
     # -- observations -------------------------------------------------------------------------
 
@@ -193,16 +163,15 @@ class Laboratory:
 
         Raises CannotLook.
         """
-        wanted = {receipt.message_id for sender in self.senders
-                  for receipt in list(sender.receipts)}
-        state = self.cluster.state()
-        if state is None:
-            raise CannotLook("no node answers")
-        readable = self.cluster.product.look_for(wanted, self.lab, places(state.active),
-                                                 self.cluster.connect, say)
-        new = wanted - readable - self._lost
-        self._lost |= new
-        return new
+        wanted = {receipt.message_id for receipt in list(self.sender.receipts)} - self._lost
+        for node in NODES:
+            query(self.lab, node, "mailha here && postqueue -f")
+        user = self.site.user
+        readable = once_delivered(
+            lambda: mailboxes.by_imap(self._port(143), [(user.login, user.password)]), wanted,
+            QUEUE_LIMIT, say)
+        self._lost |= wanted - readable
+        return wanted - readable
 
     # -- manual repair ------------------------------------------------------------------------
 
@@ -221,29 +190,31 @@ class Laboratory:
         return ""
 
     def _clean_up(self) -> None:
-        for node in self.cluster.running_nodes():
-            self.lab.execute(node, ["crm_resource", "--cleanup"], timeout=60, check=False)
+        for node in NODES:
+            query(self.lab, node, "crm_resource --cleanup")
 
     def _reset(self) -> None:
         for node in NODES:
             self.lab.reset(node)
 
     def send_home(self) -> None:
-        """Clean up all failures, and move each group to its preferred node.
+        """Clean up all failures and constraints, and make HOME the active node of a green pair.
 
         This makes a round independent of the earlier ones. Raises one of TROUBLE.
         """
-        self.cluster.clean_up()
-        # A group would leave again a node whose pings get no reply yet.
-        self.cluster.wait_until("the pings of both nodes are answered", lambda: all(
-            self.lab.execute(NODES[0], ["crm_attribute", "--query", "--quiet", "--lifetime",
-                                        "reboot", "--node", node, "--name", "pingd"],
-                             timeout=60, check=False).stdout.strip() != "0" for node in NODES))
-        for group, home in re.findall(r"(?m)^location \S+ (\S+) \d+: (\S+)$", self.cluster.text):
-            self.lab.execute(NODES[0], ["crm_resource", "--clear", "--resource", group], timeout=60)
-            members = re.search(rf"(?m)^group {group} ((?:.*\\\n)*.*)$", self.cluster.text)
-            assert members, f"{group} is not a group"
-            last = members[1].split()[-1]
-            state = self.cluster.state()
-            if state is None or state.only_place(last) != home:
-                switchover(self.cluster, self.senders, Move(group, last, home), lambda line: None)
+        self.lab.execute(HOME, ["sh", "-c", TIDY_UP], timeout=300, check=False)
+        self._repeat_until_success("status", "--probe")
+        self._repeat_until_success("switchover", HOME, "--yes")
+
+    def _repeat_until_success(self, *arguments: str) -> None:
+        results = []
+
+        def succeeds() -> bool:
+            results.append(self.lab.execute(HOME, ["mailha", *arguments], timeout=900, check=False))
+            return results[-1].returncode == 0
+
+        try:
+            wait_for("", succeeds, max_pause=5)
+        except AssertionError:
+            raise AssertionError(f"'mailha {' '.join(arguments)}' keeps failing after the cleanup: "
+                                 f"{results[-1].stdout}{results[-1].stderr}") from None

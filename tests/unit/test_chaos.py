@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "lab"))
 
 from chaos import faults  # noqa: E402
-from chaos.judge import Seen, Spell, judge  # noqa: E402
+from chaos.judge import Green, Seen, Spell, judge  # noqa: E402
 from twonode.chassislog import BUTTON, POWER, Entry  # noqa: E402
 
 BEGAN = 1000.0
@@ -36,6 +36,7 @@ def test_round_without_violation_passes():
     (dict(unread="no answer"), "cannot be read: no answer"),
     (dict(trouble="bob is offline"), "did not recover by itself: bob is offline"),
     (dict(silence=121.0), "121 s without mail"),
+    (dict(greens=[Green(BEGAN + 190, "bob", 185, "Mail flows")]), "bob was green after 185 s"),
     (dict(tracebacks=["alice: Traceback"]), "1 tracebacks"),
     (dict(spells=[Spell("bob", DISK, BEGAN - 50, BEGAN + 6),
                   Spell("alice", DISK, BEGAN + 4, BEGAN + 90)]), "at once, for 2.0 s"),
@@ -66,3 +67,14 @@ def test_fault_scripts_have_valid_shell_syntax(product):
     assert scripts
     for script in scripts:
         subprocess.run(["sh", "-n"], input=script, text=True, check=True)
+
+
+def test_green_status_of_an_earlier_round_is_not_reported_again():
+    assert judge(Seen(BEGAN, greens=[Green(BEGAN - 10, "bob", 185, "Mail flows")])) == []
+
+
+@pytest.mark.parametrize("product", sorted(faults.SERVICES))
+def test_each_task_meets_a_fault_before_any_task_is_repeated(product):
+    tasks = faults.tasks_of(product)
+    rounds = [faults.draw(product, 7, number) for number in range(1, 3 * len(tasks), 3)]
+    assert sorted(task.name for task, _ in rounds) == sorted(tasks)
