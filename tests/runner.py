@@ -4,11 +4,13 @@
 Each file runs in a separate pytest process, several at a time. With pytest-xdist each worker would
 import every file, and keep its labs until the whole run ends.
 
-A skipped or xfailed test counts as failed. Otherwise a machine that can test nothing would pass.
+A skipped or xfailed test counts as failed. Otherwise a machine that can test nothing would pass. No
+test is ever repeated: a test that fails now and then is a defect.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import signal
@@ -27,15 +29,19 @@ PYTHONPATH = os.pathsep.join(str(CHECKOUT / folder) for folder in ("lib", "lab",
 
 sys.path.insert(0, str(CHECKOUT / "lab"))
 
-from twonode import image  # noqa: E402
+from ledger import book  # noqa: E402
+from twonode import evidence, image  # noqa: E402
+
+_ONLY_ON_REQUEST = "matrix or slow or tools or kernels"
 
 WAITING = {
-    "lab": (["tests/lab"], "not matrix and not slow and not tools and not kernels"),
+    "lab": (["tests/lab"], f"not (extended or journey or {_ONLY_ON_REQUEST})"),
     "kernels": (["tests/lab"], "kernels"),
     "tools": (["tests/lab"], "tools"),
-    "contract": (["tests/contract"], "not matrix and not slow"),
+    "contract": (["tests/contract"], f"not (extended or {_ONLY_ON_REQUEST})"),
     "anywhere": (["tests/contract"], "anywhere"),
     "matrix": (["tests/lab", "tests/contract"], "matrix or releases or slow"),
+    "all": (["tests/lab", "tests/contract"], f"not (journey or {_ONLY_ON_REQUEST})"),
 }
 """The parts that mostly wait, with their folders and marks (see setup.cfg).
 
@@ -52,6 +58,15 @@ ONE_LABORATORY = ("test_agent_", "test_cluster_")
 LONGEST = ("test_site_town.py", "test_site_power_cuts.py", "test_watchdog_faults.py",
            "test_watchdog_stalls.py")
 """Files that take much longer than their size suggests. They start first."""
+
+JOURNEY = "test_journey_"
+"""The prefix of the journeys' files; see tests/lab/journeys.py."""
+
+LONG_JOURNEYS = ("drbd", "dovecot", "previous", "watchdog")
+"""They start first, in this order."""
+
+JOURNEYS_AT_A_TIME = 3
+"""On two cores, more labs make the monitors of a pair time out."""
 
 MOST_AT_A_TIME = 6
 """The nodes of all labs share the 128 inotify instances that Linux allows root."""
@@ -71,7 +86,7 @@ plugins and the output capture cost time for each of thousands of tests, and cha
 """
 
 OPTIONS = ["-q", "-pno:cacheprovider", "--continue-on-collection-errors", "--timeout=1200"]
-"""The slowest test takes a quarter of that timeout."""
+"""The timeout ends a test that hangs. A test that needs longer has its own."""
 
 NO_TESTS = 5            # pytest's exit code where no test of a file has the marks
 
@@ -84,6 +99,21 @@ class Job(NamedTuple):
     verbose: bool = True
 
 
+class Lane(NamedTuple):
+    """Jobs that start in order, and how many of them may run at a time."""
+
+    jobs: Sequence[Job]
+    at_a_time: int
+
+
+class Result(NamedTuple):
+    """The result of one test."""
+
+    seconds: float
+    verdict: str
+    name: str
+
+
 class Run:
     """The results of the jobs so far."""
 
@@ -91,25 +121,29 @@ class Run:
         """Begin a run."""
         self.passed: List[str] = []
         self.failed: List[str] = []
+        self.results: List[Result] = []
         self._seconds: Dict[str, float] = Counter()     # by file
         self._started = time.monotonic()
         self._running: List["subprocess.Popen[bytes]"] = []
-        self._interrupted = False
+        self.is_interrupted = False
 
     def say(self, text: str) -> None:
         """Print a line with the time since the beginning."""
         print(f"{time.monotonic() - self._started:7.1f} s  {text}", flush=True)
 
-    def all(self, jobs: Sequence[Job], at_a_time: int) -> None:
-        """Run the jobs in order. After an interrupt, each job removes its labs."""
-        with ThreadPoolExecutor(at_a_time) as pool:
-            waiting = [pool.submit(self.job, job) for job in jobs]
+    def all(self, *lanes: Lane) -> None:
+        """Run the lanes side by side. After an interrupt, each job removes its labs."""
+        with contextlib.ExitStack() as pools:
+            waiting = []
+            for lane in lanes:
+                pool = pools.enter_context(ThreadPoolExecutor(lane.at_a_time))
+                waiting += [pool.submit(self.job, job) for job in lane.jobs]
             try:
                 for future in waiting:
                     future.result()
             except BaseException as error:
                 self.failed.append(f"the run itself: {error!r}")
-                self._interrupted = True
+                self.is_interrupted = True
                 for future in waiting:
                     future.cancel()
                 for process in list(self._running):
@@ -128,7 +162,7 @@ class Run:
                          "HYPOTHESIS_STORAGE_DIRECTORY": "/dev/null/none", **job.environment},
                     start_new_session=True)     # or Ctrl-C would interrupt it twice
             self._running.append(process)
-            if self._interrupted:
+            if self.is_interrupted:
                 process.send_signal(signal.SIGINT)
             code = process.wait()
             self._running.remove(process)
@@ -152,12 +186,17 @@ class Run:
             self.failed.append(f"{name}: {problems[0].tag}: {why}")
         else:
             self.passed.append(name)
+        verdict = "FAILED" if problems else "passed"
+        self.results.append(Result(seconds, verdict, name))
         if problems or job.verbose:
-            self.say(f"{'FAILED' if problems else 'passed'} {seconds:6.1f} s  {name}")
+            self.say(f"{verdict} {seconds:6.1f} s  {name}")
         return not problems
 
     def conclude(self) -> bool:
-        """Print the slowest files, the failures and the totals. Return True if all tests passed."""
+        """Print what was slowest, the failures and the totals. Return True if all tests passed."""
+        print("\nSlowest tests:")
+        for result in sorted(self.results, reverse=True)[:20]:
+            print(f"{result.seconds:7.1f} s  {result.name}")
         print("\nSlowest files:")
         for file, seconds in Counter(self._seconds).most_common(20):
             print(f"{seconds:7.1f} s  {file}")
@@ -206,6 +245,17 @@ def waiting(part: str, suite: str) -> List[Job]:
     return [Job(["-m", marks, *group], {"LAB_SUITE": suite}) for group in groups]
 
 
+def journey_names() -> List[str]:
+    """Return the names of all journeys, the longest first."""
+    names = {path.stem[len(JOURNEY):] for path in (CHECKOUT / "tests/lab").glob(f"{JOURNEY}*.py")}
+    return [*LONG_JOURNEYS, *sorted(names - set(LONG_JOURNEYS))]
+
+
+def journey(name: str) -> Job:
+    """Return the job of a journey. It ends at a failed stage, on which the later ones build."""
+    return Job(["--exitfirst", f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": USUAL})
+
+
 def longest_first(jobs: Sequence[Job]) -> List[Job]:
     """Return the jobs in an order in which none of the longest runs alone at the end."""
     return sorted(jobs, key=lambda job: Path(job.arguments[-1]).name not in LONGEST)
@@ -216,8 +266,48 @@ def jobs_at_a_time(cores: int, mebibytes: int) -> int:
     return max(2, min(5 * cores // 2, MOST_AT_A_TIME, mebibytes // MEBIBYTES_EACH))
 
 
-def main(parts: Sequence[str]) -> int:
-    """Run the parts and return the exit code."""
+def lanes_of(parts: Sequence[str], journeys: Sequence[str], directory: str, run: Run) -> List[Lane]:
+    """Return the jobs of the parts, and those of the journeys. Build the images that they need."""
+    jobs = [job for part in parts if part not in WAITING for job in computing(part, directory)]
+    for part in WAITING:
+        for suite in (image.SUITES if part == "matrix" else [USUAL]) if part in parts else []:
+            if part != "anywhere":
+                image.ensure(suite, run.say)
+            jobs += waiting(part, suite)
+    with open("/proc/meminfo", encoding="ascii") as lines:
+        free = next(int(line.split()[1]) >> 10 for line in lines if "MemAvailable" in line)
+    cores = len(os.sched_getaffinity(0))
+    at_a_time = jobs_at_a_time(cores, free)
+    if "kernels" in parts:
+        # With less than a core for each pair of emulated machines, their monitors time out.
+        at_a_time = min(at_a_time, cores)
+    if not journeys:
+        return [Lane(longest_first(jobs), at_a_time)]
+    for_journeys = min(JOURNEYS_AT_A_TIME, at_a_time - 1)
+    return [Lane([journey(name) for name in journeys], for_journeys),
+            Lane(longest_first(jobs), at_a_time - for_journeys)]
+
+
+def save_records(run: Run) -> None:
+    """Keep the duration of each test and the ledger, next to the logs of the nodes."""
+    evidence.PLACE.mkdir(parents=True, exist_ok=True)
+    (evidence.PLACE / "durations.tsv").write_text(
+        "".join(f"{seconds:.1f}\t{verdict}\t{name}\n" for seconds, verdict, name in run.results))
+    (evidence.PLACE / "ledger.txt").write_text(
+        "".join(f"{entry}\n" for entry in sorted(book.read())))
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the parts, or "journey" with the names of journeys. Return the exit code."""
+    parts, journeys = list(arguments), []
+    if arguments[0] == "journey":
+        parts, journeys = [], list(arguments[1:]) or journey_names()
+        if unknown := set(journeys) - set(journey_names()):
+            print(f"tests/run: unknown journey {min(unknown)}; use one of "
+                  f"{', '.join(sorted(journey_names()))}", file=sys.stderr)
+            return 2
+    elif "all" in parts:
+        parts, journeys = ["unit", "lint", "all"], journey_names()
     # Set SIGINT too. A shell starts background jobs with SIGINT ignored, and the pytest processes
     # would inherit that.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -227,21 +317,14 @@ def main(parts: Sequence[str]) -> int:
     memory = "/dev/shm"
     roomy = os.access(memory, os.W_OK) and shutil.disk_usage(memory).free >= 512 << 20
     with tempfile.TemporaryDirectory(prefix="mailha-", dir=memory if roomy else None) as directory:
-        jobs = [job for part in parts if part not in WAITING for job in computing(part, directory)]
-        for part in WAITING:
-            for suite in (image.SUITES if part == "matrix"
-                          else [USUAL]) if part in parts else []:
-                if part != "anywhere":
-                    image.ensure(suite, run.say)
-                jobs += waiting(part, suite)
-        with open("/proc/meminfo", encoding="ascii") as lines:
-            free = next(int(line.split()[1]) >> 10 for line in lines if "MemAvailable" in line)
-        cores = len(os.sched_getaffinity(0))
-        at_a_time = jobs_at_a_time(cores, free)
-        if "kernels" in parts:
-            # With less than a core for each pair of emulated machines, their monitors time out.
-            at_a_time = min(at_a_time, cores)
-        run.all(longest_first(jobs), at_a_time)
+        ledger = Path(directory, "ledger")
+        ledger.touch()
+        os.environ[book.VARIABLE] = str(ledger)
+        run.all(*lanes_of(parts, journeys, directory, run))
+        if "all" in parts and not run.is_interrupted:
+            run.all(Lane([Job(["tests/ledger"])], 1))
+        if journeys or set(parts) - {"unit", "lint", "anywhere"}:       # these need no root
+            save_records(run)
     return 0 if run.conclude() else 1
 
 

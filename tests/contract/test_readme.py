@@ -88,7 +88,7 @@ def test_readme_has_one_command_each_for_demo_and_tests() -> None:
 
 
 def test_continuous_integration_calls_the_test_command() -> None:
-    assert " tests/run\n" in (CHECKOUT / ".ci/run").read_text()
+    assert " tests/run all\n" in (CHECKOUT / ".ci/run").read_text()
 
 
 def anchors(page: Path) -> Set[str]:

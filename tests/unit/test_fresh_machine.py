@@ -276,5 +276,5 @@ def test_unknown_part_is_reported() -> None:
     result = subprocess.run([str(FRAGMENT.parents[1] / "tests/run"), "unti"], timeout=LIMIT,
                             stderr=subprocess.PIPE, encoding="utf-8")
     assert result.returncode == 2
-    assert result.stderr == ("tests/run: unknown part unti; use unit, lint, contract, lab, tools, "
-                             "matrix or kernels\n")
+    assert result.stderr == ("tests/run: unknown part unti; use all, unit, lint, contract, lab, "
+                             "journey, tools, matrix or kernels\n")

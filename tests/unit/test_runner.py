@@ -42,7 +42,7 @@ def test_only_a_successful_test_counts_as_passed(
     for name, text in files.items():
         (tmp_path / f"test_{name}.py").write_text(text)
     run = runner.Run()
-    run.all([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 4)
+    run.all(runner.Lane([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 4))
     assert not run.conclude()
     output = capfd.readouterr().out
     assert output.splitlines()[-1] == "1 passed, 8 failed"
@@ -101,3 +101,43 @@ def test_each_file_runs_once_and_shared_labs_are_grouped() -> None:
         return {file for file in runner.files("tests/lab") if Path(file).name.startswith(start)}
 
     assert sharing("test_cluster_") in groups and sharing("test_agent_") in groups
+
+
+STAGES = """
+from pathlib import Path
+def test_setup(): pass
+def test_switchover():
+    with Path(__file__).with_name("attempts").open("a") as attempts:
+        attempts.write("x")
+    assert False
+def test_undo(): pass
+"""
+
+
+def test_journey_ends_at_the_failed_stage_and_does_not_repeat_it(
+        tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "test_stages.py").write_text(STAGES)
+    options = runner.journey("dovecot").arguments[:-1]
+    run = runner.Run()
+    run.job(runner.Job([*options, str(tmp_path / "test_stages.py")]))
+    assert not run.conclude() and (tmp_path / "attempts").read_text() == "x"
+    output = capfd.readouterr().out
+    assert re.search(r"(?m)^FAILED \S*test_stages::test_switchover", output)
+    assert re.search(r"Slowest tests:\n(.* s  \S*test_stages::test_\w+\n){2}\n", output)
+    assert output.endswith("\n1 passed, 1 failed\n")
+
+
+def test_help_names_every_journey() -> None:
+    text = subprocess.check_output([runner.CHECKOUT / "tests/run", "--help"], text=True)
+    assert [name for name in runner.journey_names() if name not in text] == []
+
+
+def test_unknown_journey_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
+    assert runner.main(["journey", "dovcot"]) == 2
+    assert "unknown journey dovcot; use one of bluemind, cyrus," in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("name", runner.journey_names())
+def test_journey_ends_by_reading_back_every_message(name: str) -> None:
+    source = (runner.CHECKOUT / runner.journey(name).arguments[-1]).read_text()
+    assert "traffic.require_all()" in source.rpartition("\ndef test_")[2]
