@@ -303,7 +303,8 @@ def test_shared_disk_grows_when_both_nodes_see_new_size(lab, node, traffic):
     assert mebibytes(lab, standby) == before + 160
 
 
-def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node, relay):
+def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node):
+    """The fencing of an earlier stage suspends the grace period; test_update counts the alerts."""
     add_repository(lab)
     before, started = boots(lab), starts(lab)
     for name in ("pacemaker", "corosync", "postfix"):
@@ -314,7 +315,7 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node,
     finish(lab)
     assert active(lab) == other(lab, node) and starts(lab) == started + 1
     assert all(boots(lab)[name] != before[name] for name in before)
-    require_finished(lab, relay)
+    require_finished(lab)
 
 
 def test_approved_release_is_installed_with_switchover(lab, node):

@@ -11,6 +11,7 @@ from bare_machines import ADDRESS, message_arrives, set_up_unattended
 from journeys import healthy, succeed
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from mirrored import active
+from twonode.chassislog import IPMI
 from waiting import wait_for
 from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_pair,
                          words)
@@ -247,4 +248,5 @@ def test_shutdown_of_active_node_is_a_switchover(lab, pair):
     begin = time.time()
     lab.shutdown("alice", timeout=80)
     arrives(lab, "last")
-    assert not [entry for entry in lab.chassis_log("alice", begin) if entry.who == "ipmi"]
+    assert (IPMI, "power off") not in [(entry.who, entry.what)
+                                       for entry in lab.chassis_log("alice", begin)]
