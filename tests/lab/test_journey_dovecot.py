@@ -338,7 +338,7 @@ dpkg-query -W -f '${source:Upstream-Version}' dovecot-core
 
 
 def test_undo_leaves_one_server_that_needs_no_mailha(lab, node, traffic):
-    assert "is running on this node" in task(lab, node, "removal").stderr
+    assert "are running on this node" in task(lab, node, "removal").stderr
     assert f"Dovecot is running on {node} alone" in succeed(lab, node, "setup", "--undo", "--yes")
     sh(lab, node, "dpkg --remove mailha; systemctl restart dovecot postfix@-")
     traffic.flows("without the cluster")

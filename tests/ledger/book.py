@@ -63,7 +63,8 @@ def collect(lab: Lab) -> None:
     """Add the entries of the machines that are up. The others keep theirs for the next call."""
     for machine in lab.plan.machines:
         try:
-            add(_output(lab, machine, "sort", "--unique", recorder.ENTRIES).splitlines())
+            entries = _output(lab, machine, "sort", "--unique", recorder.ENTRIES)
+            add(entries.replace("\0", "").splitlines())     # a power cut can leave zeros
             if machine in lab.plan.nodes and not _has_other_release(lab, machine):
                 add(agent_actions(_output(lab, machine, "cibadmin", "--query"), machine))
         except LabError:
