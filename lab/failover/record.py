@@ -108,7 +108,7 @@ def since(lab: Lab, nodes: Sequence[str], when: float, witness: str) -> List[Hap
     """Return the events on the nodes since a given time, in order.
 
     witness: membership events come only from this node, because a rebooted node logs all members as
-    new. A node without power is skipped. A later call returns its events.
+    new. A node that is off, or loses power meanwhile, is skipped. A later call returns its events.
     """
     events: List[Happening] = []
     for node in nodes:
@@ -116,8 +116,8 @@ def since(lab: Lab, nodes: Sequence[str], when: float, witness: str) -> List[Hap
                 "--output-fields=MESSAGE,SYSLOG_IDENTIFIER,_SOURCE_REALTIME_TIMESTAMP",
                 *[f"--unit={unit}" for unit in UNITS]]
         try:
-            output = lab.execute(node, argv, timeout=30, check=False).stdout
-        except (LabError, subprocess.TimeoutExpired):
+            output = lab.execute(node, argv, timeout=30).stdout
+        except (LabError, subprocess.SubprocessError):
             continue
         entries = (json.loads(line) for line in output.splitlines() if line.startswith("{"))
         events += [event for event in happenings(entries, node)

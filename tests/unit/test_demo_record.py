@@ -7,7 +7,9 @@ version.
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
 from typing import Dict, List
 from xml.etree import ElementTree
 
@@ -193,3 +195,16 @@ def test_drawing_shows_each_step_and_each_message() -> None:
                           "alice starts the mail service", "9.0 s"]
     marks = svg.find("{http://www.w3.org/2000/svg}path")
     assert marks is not None and marks.get("d", "").count("M") == 3, "the last one is out of range"
+
+
+def test_node_that_is_fenced_while_its_journal_is_read_is_skipped() -> None:
+    line = json.dumps(entry(" notice: Node alice state is now lost"))
+
+    class SplitLab:
+        def execute(self, node, argv, *, timeout, check=True):
+            script = 'printf %.40s "$0"; kill -9 $$' if node == "alice" else 'echo "$0"'
+            return subprocess.run(["sh", "-c", script, line], check=check, capture_output=True,
+                                  text=True)
+
+    [event] = record.since(SplitLab(), ["alice", "bob"], 0, "bob")
+    assert event.text == "bob: alice is lost"
