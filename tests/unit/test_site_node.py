@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import sys
 
 import pytest
 from fake_machine import FakeMachine
@@ -48,6 +49,13 @@ def test_a_request_of_another_release_is_refused():
     for wrong in (request("product"), request("gone"), '{"do": "move"}', ""):
         with pytest.raises(errors.Failed, match="install the same release"):
             node.serve_request(FakeMachine(), wrong)
+
+
+def test_request_does_not_load_all_of_setup():
+    script = f"import sys; sys.path[:0] = {sys.path!r}; from mailha.cli import main; " \
+        "main.parser(sys.argv[1:])[0].parse_args(); print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", script, "setup", "--answer"], text=True)
+    assert "mailha.site.node" in loaded and "mailha.setup" not in loaded
 
 
 def test_reason_of_a_failed_mount_is_shown():

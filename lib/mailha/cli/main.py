@@ -164,7 +164,7 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
     for name in COMMANDS:
         subparser = parsers[name] = commands.add_parser(name, prog=program or None)
         if name in (argv[:1] if program else argv):
-            module = importlib.import_module(f"mailha.cli.{name.replace('-', '_')}")
+            module = importlib.import_module(_module_name(name, argv))
             subparser.description = module.DESCRIPTION
             if hasattr(module, "EPILOG"):       # keep its line breaks
                 subparser.epilog = module.EPILOG.replace(f"mailha {name}", program
@@ -180,6 +180,13 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
                              help=f"one of {', '.join(COMMANDS)}, and a verb if it has verbs")
     help_parser.set_defaults(run=None)
     return top, parsers
+
+
+def _module_name(command: str, argv: Sequence[str]) -> str:
+    """Return the name of the module that implements a subcommand for this command line."""
+    if list(argv) == ["setup", "--answer"]:
+        return "mailha.cli.setup_answer"
+    return f"mailha.cli.{command.replace('-', '_')}"
 
 
 def remainder(words: Sequence[str]) -> list[str]:

@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 from mailha.operations import move, task, unit
 from mailha.setup import answers_file, session, undo_pair
 from mailha.site import access
-from mailha.site.node import LOG, authorize_key, serve_request
+from mailha.site.node import LOG, authorize_key
 from mailha.sync import peers
 
 DESCRIPTION = """\
@@ -52,7 +52,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="show every command that runs on either machine")
     # Internal options, for setup's systemd units and for its calls to the other node. run() shows
     # what each one does.
-    for name in ("--answer", "--join-task", "--move", "--put-back", unit.SUCCESSOR_OPTION):
+    for name in ("--join-task", "--move", "--put-back", unit.SUCCESSOR_OPTION):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -66,10 +66,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.debug:
         logging.basicConfig(format="debug: %(message)s")
         LOG.setLevel(logging.DEBUG)
-    # --answer serves a request from the other node. It has nothing to do with --answers.
-    if options.answer:
-        terminal.line(serve_request(machine, sys.stdin.read()))
-    elif options.join_task:
+    if options.join_task:
         access.accept(machine, sys.stdin.read(peers.LARGEST))
     elif options.move:
         return 0 if move.run(machine, terminal.line) else 1
