@@ -174,7 +174,8 @@ class Pair:
 
     def _is_idle(self):
         outputs = [self.sh(node, "crm_mon -1 --output-as=xml --include=fencing") for node in NODES]
-        views = [ElementTree.fromstring(text) for text in outputs if "<nodes>" in text]
+        views = [ElementTree.fromstring(text) for text in outputs
+                 if "<nodes>" in text and "</pacemaker-result>" in text]    # a node may just die
         return views and not any(view.find(path) is not None for view in views for path in (
             "nodes/node[@unclean='true']", ".//fence_event[@status='pending']",
             ".//resource[@id='postfix'][@active='false']"))
