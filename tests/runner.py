@@ -10,7 +10,6 @@ test is ever repeated: a test that fails now and then is a defect.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shutil
 import signal
@@ -26,6 +25,7 @@ from xml.etree import ElementTree
 
 CHECKOUT = Path(__file__).resolve().parents[1]
 PYTHONPATH = os.pathsep.join(str(CHECKOUT / folder) for folder in ("lib", "lab", "tests"))
+ENVIRONMENT = {"PYTHONPATH": PYTHONPATH, "HYPOTHESIS_STORAGE_DIRECTORY": "/dev/null/none"}
 
 sys.path.insert(0, str(CHECKOUT / "lab"))
 
@@ -48,6 +48,9 @@ WAITING = {
 The slowest part comes first, so that it does not run alone at the end.
 """
 
+WITHOUT_ROOT = {"unit", "lint", "anywhere"}
+"""The parts that any user can run. They keep no records."""
+
 USUAL = os.environ.get("LAB_SUITE", "bookworm")
 """The Debian release for all tests. Other releases run only the tests that depend on the
 release."""
@@ -65,8 +68,8 @@ JOURNEY = "test_journey_"
 LONG_JOURNEYS = ("drbd", "dovecot", "previous", "watchdog")
 """They start first, in this order."""
 
-JOURNEYS_AT_A_TIME = 3
-"""On two cores, more labs make the monitors of a pair time out."""
+JOBS_PER_CORE_WITH_JOURNEYS = 2
+"""A journey keeps half a core busy. More jobs would only add the cost of their monitors."""
 
 MOST_AT_A_TIME = 6
 """The nodes of all labs share the 128 inotify instances that Linux allows root."""
@@ -88,6 +91,9 @@ plugins and the output capture cost time for each of thousands of tests, and cha
 OPTIONS = ["-q", "-pno:cacheprovider", "--continue-on-collection-errors", "--timeout=1200"]
 """The timeout ends a test that hangs. A test that needs longer has its own."""
 
+LONGEST_REASON = 1000
+"""Characters of a failure's message in the summary. A CI service may keep only the end of a log."""
+
 NO_TESTS = 5            # pytest's exit code where no test of a file has the marks
 
 
@@ -99,19 +105,13 @@ class Job(NamedTuple):
     verbose: bool = True
 
 
-class Lane(NamedTuple):
-    """Jobs that start in order, and how many of them may run at a time."""
-
-    jobs: Sequence[Job]
-    at_a_time: int
-
-
 class Result(NamedTuple):
     """The result of one test."""
 
     seconds: float
     verdict: str
     name: str
+    file: str
 
 
 class Run:
@@ -122,7 +122,6 @@ class Run:
         self.passed: List[str] = []
         self.failed: List[str] = []
         self.results: List[Result] = []
-        self._seconds: Dict[str, float] = Counter()     # by file
         self._started = time.monotonic()
         self._running: List["subprocess.Popen[bytes]"] = []
         self.is_interrupted = False
@@ -131,13 +130,10 @@ class Run:
         """Print a line with the time since the beginning."""
         print(f"{time.monotonic() - self._started:7.1f} s  {text}", flush=True)
 
-    def all(self, *lanes: Lane) -> None:
-        """Run the lanes side by side. After an interrupt, each job removes its labs."""
-        with contextlib.ExitStack() as pools:
-            waiting = []
-            for lane in lanes:
-                pool = pools.enter_context(ThreadPoolExecutor(lane.at_a_time))
-                waiting += [pool.submit(self.job, job) for job in lane.jobs]
+    def all(self, jobs: Sequence[Job], at_a_time: int) -> None:
+        """Start the jobs in order. After an interrupt, each job removes its labs."""
+        with ThreadPoolExecutor(at_a_time) as pool:
+            waiting = [pool.submit(self.job, job) for job in jobs]
             try:
                 for future in waiting:
                     future.result()
@@ -158,8 +154,7 @@ class Run:
                     [sys.executable, "-m", "pytest", *OPTIONS, f"--junitxml={report}",
                      *job.arguments],
                     cwd=CHECKOUT, stdin=subprocess.DEVNULL, stdout=stream, stderr=stream,
-                    env={**os.environ, "PYTHONPATH": PYTHONPATH,
-                         "HYPOTHESIS_STORAGE_DIRECTORY": "/dev/null/none", **job.environment},
+                    env={**os.environ, **ENVIRONMENT, **job.environment},
                     start_new_session=True)     # or Ctrl-C would interrupt it twice
             self._running.append(process)
             if self.is_interrupted:
@@ -180,14 +175,13 @@ class Run:
         file, seconds = case.get("classname", ""), float(case.get("time", 0))
         name = f"{job.environment.get('LAB_SUITE', '')} {file}::{case.get('name')}".lstrip()
         problems = [element for element in case if element.tag in ("failure", "error", "skipped")]
-        self._seconds[file] += seconds
         if problems:
-            why = (problems[0].get("message") or "").partition("\n")[0]
+            why = " ".join(problems[0].get("message", "").split())[:LONGEST_REASON]
             self.failed.append(f"{name}: {problems[0].tag}: {why}")
         else:
             self.passed.append(name)
         verdict = "FAILED" if problems else "passed"
-        self.results.append(Result(seconds, verdict, name))
+        self.results.append(Result(seconds, verdict, name, file))
         if problems or job.verbose:
             self.say(f"{verdict} {seconds:6.1f} s  {name}")
         return not problems
@@ -198,7 +192,10 @@ class Run:
         for result in sorted(self.results, reverse=True)[:20]:
             print(f"{result.seconds:7.1f} s  {result.name}")
         print("\nSlowest files:")
-        for file, seconds in Counter(self._seconds).most_common(20):
+        by_file = Counter()
+        for result in self.results:
+            by_file[result.file] += result.seconds
+        for file, seconds in by_file.most_common(20):
             print(f"{seconds:7.1f} s  {file}")
         for failure in self.failed:
             print(f"FAILED {failure}")
@@ -208,11 +205,24 @@ class Run:
         return bool(self.passed) and not self.failed
 
 
-def files(*folders: str) -> List[str]:
-    """Return the files of tests in these folders, the largest first."""
-    paths = [str(path.relative_to(CHECKOUT))
-             for folder in folders for path in (CHECKOUT / folder).glob("test_*.py")]
+def files(folder: str) -> List[str]:
+    """Return the files of tests in a folder, the largest first."""
+    paths = [str(path.relative_to(CHECKOUT)) for path in (CHECKOUT / folder).glob("test_*.py")]
     return sorted(paths, key=lambda file: (-size(file), file))
+
+
+def files_with_marks(folder: str, marks: str, suite: str) -> List[str]:
+    """Return the files of a folder in which the marks select a test.
+
+    One process for all files is faster than a job for each file that then finds nothing to run.
+    """
+    listing = subprocess.run(
+        [sys.executable, "-m", "pytest", *OPTIONS, "--collect-only", "--assert=plain", "-m", marks,
+         folder], cwd=CHECKOUT, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+        env={**os.environ, **ENVIRONMENT, "LAB_SUITE": suite})
+    if listing.returncode not in (0, NO_TESTS):
+        return files(folder)        # the job of a broken file reports the error
+    return [file for file in files(folder) if file in listing.stdout]
 
 
 def size(file: str) -> int:
@@ -237,10 +247,11 @@ def waiting(part: str, suite: str) -> List[Job]:
     if part == "matrix" and suite != USUAL:
         marks = "releases and not matrix"
     together: Dict[str, List[str]] = {}
-    for file in files(*folders):
-        name = Path(file).name
-        kind = next((start for start in ONE_LABORATORY if name.startswith(start)), file)
-        together.setdefault(kind, []).append(file)
+    for folder in folders:
+        for file in files_with_marks(folder, marks, suite):
+            name = Path(file).name
+            kind = next((start for start in ONE_LABORATORY if name.startswith(start)), file)
+            together.setdefault(kind, []).append(file)
     groups = sorted(together.values(), key=lambda group: sum(map(size, group)), reverse=True)
     return [Job(["-m", marks, *group], {"LAB_SUITE": suite}) for group in groups]
 
@@ -266,8 +277,8 @@ def jobs_at_a_time(cores: int, mebibytes: int) -> int:
     return max(2, min(5 * cores // 2, MOST_AT_A_TIME, mebibytes // MEBIBYTES_EACH))
 
 
-def lanes_of(parts: Sequence[str], journeys: Sequence[str], directory: str, run: Run) -> List[Lane]:
-    """Return the jobs of the parts, and those of the journeys. Build the images that they need."""
+def run_parts(parts: Sequence[str], journeys: Sequence[str], directory: str, run: Run) -> None:
+    """Build the images, and run the journeys and the parts. The short jobs fill the end."""
     jobs = [job for part in parts if part not in WAITING for job in computing(part, directory)]
     for part in WAITING:
         for suite in (image.SUITES if part == "matrix" else [USUAL]) if part in parts else []:
@@ -281,18 +292,16 @@ def lanes_of(parts: Sequence[str], journeys: Sequence[str], directory: str, run:
     if "kernels" in parts:
         # With less than a core for each pair of emulated machines, their monitors time out.
         at_a_time = min(at_a_time, cores)
-    if not journeys:
-        return [Lane(longest_first(jobs), at_a_time)]
-    for_journeys = min(JOURNEYS_AT_A_TIME, at_a_time - 1)
-    return [Lane([journey(name) for name in journeys], for_journeys),
-            Lane(longest_first(jobs), at_a_time - for_journeys)]
+    if journeys:
+        at_a_time = min(at_a_time, JOBS_PER_CORE_WITH_JOURNEYS * cores)
+    run.all([*map(journey, journeys), *longest_first(jobs)], at_a_time)
 
 
 def save_records(run: Run) -> None:
     """Keep the duration of each test and the ledger, next to the logs of the nodes."""
     evidence.PLACE.mkdir(parents=True, exist_ok=True)
     (evidence.PLACE / "durations.tsv").write_text(
-        "".join(f"{seconds:.1f}\t{verdict}\t{name}\n" for seconds, verdict, name in run.results))
+        "".join(f"{test.seconds:.1f}\t{test.verdict}\t{test.name}\n" for test in run.results))
     (evidence.PLACE / "ledger.txt").write_text(
         "".join(f"{entry}\n" for entry in sorted(book.read())))
 
@@ -320,10 +329,10 @@ def main(arguments: Sequence[str]) -> int:
         ledger = Path(directory, "ledger")
         ledger.touch()
         os.environ[book.VARIABLE] = str(ledger)
-        run.all(*lanes_of(parts, journeys, directory, run))
+        run_parts(parts, journeys, directory, run)
         if "all" in parts and not run.is_interrupted:
-            run.all(Lane([Job(["tests/ledger"])], 1))
-        if journeys or set(parts) - {"unit", "lint", "anywhere"}:       # these need no root
+            run.all([Job(["tests/ledger"])], 1)
+        if journeys or set(parts) - WITHOUT_ROOT:
             save_records(run)
     return 0 if run.conclude() else 1
 

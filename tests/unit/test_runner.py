@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -42,7 +43,7 @@ def test_only_a_successful_test_counts_as_passed(
     for name, text in files.items():
         (tmp_path / f"test_{name}.py").write_text(text)
     run = runner.Run()
-    run.all(runner.Lane([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 4))
+    run.all([runner.Job([str(tmp_path / f"test_{name}.py")]) for name in files], 4)
     assert not run.conclude()
     output = capfd.readouterr().out
     assert output.splitlines()[-1] == "1 passed, 8 failed"
@@ -87,12 +88,31 @@ def test_parallel_jobs_depend_on_cores_and_memory(
     assert runner.jobs_at_a_time(cores, mebibytes) == number
 
 
-def test_run_does_not_end_with_a_long_file_that_runs_alone() -> None:
+def test_file_gets_no_job_only_if_its_tests_have_other_marks(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "CHECKOUT", tmp_path)
+    shutil.copy(Path(runner.__file__).parents[1] / "setup.cfg", tmp_path)
+    folder = tmp_path / "some"
+    folder.mkdir()
+    (folder / "test_quick.py").write_text("def test_it(): pass")
+    (folder / "test_slow.py").write_text("import pytest\n@pytest.mark.slow\ndef test_it(): pass")
+    (folder / "test_skip.py").write_text("import pytest\npytest.importorskip('missing')")
+    assert sorted(runner.files_with_marks("some", "not slow", runner.USUAL)) == [
+        "some/test_quick.py", "some/test_skip.py"]
+    (folder / "test_broken.py").write_text("import missing")
+    assert "some/test_broken.py" in runner.files_with_marks("some", "not slow", runner.USUAL)
+
+
+@pytest.fixture
+def all_files(monkeypatch):
+    monkeypatch.setattr(runner, "files_with_marks", lambda folder, *_: runner.files(folder))
+
+
+def test_run_does_not_end_with_a_long_file_that_runs_alone(all_files) -> None:
     first = runner.longest_first(runner.waiting("matrix", runner.USUAL))[:len(runner.LONGEST)]
     assert {Path(job.arguments[-1]).name for job in first} == set(runner.LONGEST)
 
 
-def test_each_file_runs_once_and_shared_labs_are_grouped() -> None:
+def test_each_file_runs_once_and_shared_labs_are_grouped(all_files) -> None:
     groups = [set(job.arguments[2:]) for job in runner.waiting("lab", "bookworm")]
     assert set().union(*groups) == set(runner.files("tests/lab"))
     assert sum(map(len, groups)) == len(runner.files("tests/lab"))
