@@ -12,11 +12,12 @@ from fake_machine import FakeUnit
 from test_cli_check import REFUSED, answer_for_bob, fill, node, proof_result, probed  # noqa: F401
 
 from mailha.alerts import delivery, records
-from mailha.cluster import pacemaker
+from mailha.cluster import pacemaker, probes
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
 from mailha.flow import probe
 from mailha.flow.result import MESSAGE, SMTP, Outcome
+from mailha.node.commands import ChildResult
 from mailha.operations import watch
 from mailha.site import watch_settings
 
@@ -356,3 +357,41 @@ def test_the_timer_writes_the_metrics(pair):
     pair.minutes(1)
     assert b"\nmailha_mail_down 0" in pair.machine.files.read("/metrics/mailha.prom")
     assert "\nmailha_mail_down 0" in pair.status("--prometheus").out
+
+
+def clean_up(machine, probes_take):
+    """Show the mail server as stopped, until its probe on alice has finished."""
+    running = pacemaker.run_tool(machine, pacemaker.MONITOR, 1)
+    stopped = running.replace(b'"imapd"><node name="alice"/>', b'"imapd">')
+    end = machine.clock.monotonic() + probes_take
+
+    def answer(command, before, after):
+        machine.children.answer(command, function=lambda ran: ChildResult(
+            0, before if machine.clock.monotonic() < end else after, b""))
+
+    history = b"""<status><node_state uname="alice"><lrm_resource id="imapd">
+<lrm_rsc_op op-status="%d"/></lrm_resource></node_state></status>"""
+    answer(pacemaker.MONITOR, stopped, running)
+    answer(probes.HISTORY, history % -1, history % 0)
+
+
+@pytest.mark.parametrize("command", ["status", "check"])
+def test_mail_is_not_reported_as_down_just_after_a_cleanup(pair, command):
+    clean_up(pair.machine, probes_take=5)
+    result = call(pair.machine, command)
+    assert result.code == 0, result.out
+
+
+def test_status_does_not_wait_for_a_probe_that_never_ends(pair):
+    clean_up(pair.machine, probes_take=3600)
+    assert "'imapd' is not running" in pair.status().out
+
+
+@pytest.mark.parametrize("command", ["status", "check"])
+def test_crashed_corosync_is_named_with_its_remedy(pair, command):
+    pair.machine.children.answer(QUERY, code=102)
+    pair.machine.systemd.add("pacemaker.service", FakeUnit(active="active"))
+    pair.machine.systemd.add("corosync.service", FakeUnit(active="failed"))
+    result = call(pair.machine, command)
+    assert result.code != 0 and "Corosync has failed on" in result.out
+    assert "systemctl start corosync" in " ".join(result.out.split())

@@ -14,13 +14,16 @@ from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, LEVELS, Finding
 from mailha.check.node import Facts, collect, collect_quickly, parse, read_text
 from mailha.cluster import cib as cibs
-from mailha.cluster import pacemaker, quorum, stonith, witness
+from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.common import errors
 from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
+from mailha.products.catalog import mail_servers
 from mailha.sync import link, peers, ssh
+
+PACEMAKER, COROSYNC = "pacemaker.service", "corosync.service"
 
 QUERY_TIMEOUT = 5.0
 """Timeout for one Pacemaker or Corosync query, in seconds. An idle node needs a few hundredths of a
@@ -91,7 +94,8 @@ def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> Safet
         if is_pacemaker_active(machine):
             raise
         return _without_cluster(machine, supplied)
-    situation = _situation(machine, cib, timeout, quick=False)
+    situation = _situation(machine, cib, timeout, quick=False,
+                           wait=probes.WAIT if login else NAGIOS_QUERY_TIMEOUT)
     situation.facts.update((facts.node, facts) for facts in supplied)
     report = SafetyReport(situation.here)
     with ThreadPoolExecutor(2) as executor:
@@ -138,13 +142,23 @@ def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
 
 
 def is_pacemaker_active(machine: Machine) -> bool:
-    """Return True if systemd reports Pacemaker as active."""
-    unit = "pacemaker.service"
-    return machine.systemd.running() and machine.systemd.units([unit])[unit].active == "active"
+    """Return True if Pacemaker should answer. Its unit stays active after a crash of Corosync."""
+    return _unit_state(machine, PACEMAKER) == "active" \
+        and _unit_state(machine, COROSYNC) != "failed"
+
+
+def _unit_state(machine: Machine, unit: str) -> str:
+    """Return the ActiveState of a unit; "" without systemd."""
+    return machine.systemd.units([unit])[unit].active if machine.systemd.running() else ""
 
 
 def no_cluster(machine: Machine, node: str) -> Finding:
     """Return the finding that Pacemaker is not running on this node."""
+    if _unit_state(machine, COROSYNC) == "failed" and _unit_state(machine, PACEMAKER) == "active":
+        return Finding("no-cluster", CRITICAL, f"Corosync has failed on {node}",
+                       "Its services keep running, but are not monitored, and no node takes over.",
+                       "when the other node is up: systemctl start corosync (without the other "
+                       "node, Pacemaker has no quorum and stops the services)", node)
     return Finding("no-cluster", CRITICAL, f"Pacemaker is not running on {node}",
                    "This node is not monitoring the mail service, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)
@@ -152,13 +166,15 @@ def no_cluster(machine: Machine, node: str) -> Finding:
                    f"'mailha replace {node}' on the other node", node)
 
 
-def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Situation:
+def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
+               wait: float = probes.WAIT) -> Situation:
     """Return the state of the cluster and the facts about this node.
 
     timeout: the limit for each query, in seconds.
+    wait: how long to wait for Pacemaker's probes in a cluster with a mail server, in seconds.
     """
     here = pacemaker.own_name(machine, timeout)
-    status = pacemaker.status(machine, timeout)
+    status = probes.status_after_probes(machine, timeout, wait if mail_servers(cib) else 0)
     facts = collect_quickly(machine, cib, here) if quick \
         else collect(machine, cib, here, mailha.__version__)
     situation = Situation(here, cib, status, {here: facts},

@@ -7,7 +7,7 @@ import re
 from datetime import datetime
 from typing import NamedTuple
 
-from mailha.cluster import pacemaker, power
+from mailha.cluster import pacemaker, power, probes
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.devices import configured_devices, ways_to_fence
@@ -53,7 +53,7 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
     If there are several mail servers, use the last one, because it starts after the others.
     Raises errors.Failed if no mail server is running.
     """
-    places = pacemaker.status(machine, QUERY_TIMEOUT).places
+    places = probes.status_after_probes(machine, QUERY_TIMEOUT).places
     group = None
     for name in (server.identifier for server in mail_servers(cib)):
         nodes = places.get(name)
