@@ -20,9 +20,9 @@ from failover import mailboxes, record
 from failover.guardian import Guardian
 from failover.mail import MailSender, Smtp
 from failover.product import once_delivered
+from journeys import repeat_until_success
 from mirrored import query
 from twonode.lab import LabError, members
-from waiting import wait_for
 
 MESSAGES_PER_SECOND = 1.0
 """Each round reads all messages since the start."""
@@ -203,18 +203,6 @@ class Laboratory:
         This makes a round independent of the earlier ones. Raises one of TROUBLE.
         """
         self.lab.execute(HOME, ["sh", "-c", TIDY_UP], timeout=300, check=False)
-        self._repeat_until_success("status", "--probe")
-        self._repeat_until_success("switchover", HOME, "--yes")
-
-    def _repeat_until_success(self, *arguments: str) -> None:
-        results = []
-
-        def succeeds() -> bool:
-            results.append(self.lab.execute(HOME, ["mailha", *arguments], timeout=900, check=False))
-            return results[-1].returncode == 0
-
-        try:
-            wait_for("", succeeds, max_pause=5)
-        except AssertionError:
-            raise AssertionError(f"'mailha {' '.join(arguments)}' keeps failing after the cleanup: "
-                                 f"{results[-1].stdout}{results[-1].stderr}") from None
+        with contextlib.redirect_stdout(None):
+            repeat_until_success(self.lab, HOME, "status", "--probe")
+            repeat_until_success(self.lab, HOME, "switchover", HOME, "--yes")

@@ -152,7 +152,7 @@ def drill(lab, user, password, *options, node="bob"):
     result = lab.execute(node, ["mailha", "drill", "--yes", "--account", user, *options],
                          input=f"{password}\n", timeout=1200, check=False)
     print(result.stdout, result.stderr)
-    assert result.returncode == 0
+    assert result.returncode == 0, result.stderr
     assert re.search(r"^0 of \d+ acknowledged messages lost$", result.stdout, re.M)
     assert " s  first IMAP message accepted again\n" in result.stdout
     return result.stdout

@@ -17,7 +17,7 @@ from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mirrored import LONG_TIMEOUT, Traffic, active, other, task
 from waiting import wait_for
-from whole_sites import sh, tar_succeeded, wait_for_pair
+from whole_sites import sh, tar_succeeded, wait_for_pair, words
 
 
 @contextlib.contextmanager
@@ -36,9 +36,22 @@ def messages_to(lab, recipient, login, password, address=lambda: ADDRESS):
 def healthy(lab):
     """Wait until the status is green, and return the active node."""
     wait_for_pair(lab)
-    wait_for("a healthy pair", lambda: task(lab, "alice", "status", "--probe").returncode == 0,
-             timeout=LONG_TIMEOUT / 2)
+    repeat_until_success(lab, "alice", "status", "--probe")
     return active(lab)
+
+
+def repeat_until_success(lab, node, *arguments):
+    """Run `mailha` on a node until it exits with 0. A timeout reports its last output."""
+    results = []
+
+    def succeeds():
+        results.append(task(lab, node, *arguments))
+        return results[-1].returncode == 0
+
+    try:
+        wait_for(f"'mailha {' '.join(arguments)}' on {node}", succeeds, timeout=LONG_TIMEOUT / 2)
+    except AssertionError as error:
+        raise AssertionError(f"{error}: {words(results[-1])}") from None
 
 
 def succeed(lab, node, *arguments, answer=""):
@@ -56,8 +69,8 @@ def switch_over(lab, traffic, caller):
     traffic.flows("after the switchover")
 
 
-def back_up(lab, node, *options):
+def back_up(lab, node):
     """Run `mailha backup` with tar, and return the names in the archive."""
-    result = task(lab, node, "backup", *options, "--", "tar", "-cf", "/root/backup.tar")
+    result = task(lab, node, "backup", "--", "tar", "-cf", "/root/backup.tar")
     assert tar_succeeded(result), result.stderr
     return sh(lab, node, "tar -tf /root/backup.tar")

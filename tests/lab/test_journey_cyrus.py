@@ -116,7 +116,7 @@ def test_certbot_runs_only_on_active_node(lab):
 
 
 def test_switchover_drill_fences_no_node(lab):
-    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
+    healthy(lab)
     assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
     # A leftover constraint would cause a failback after a failure, and so a second outage.
     assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout
@@ -127,6 +127,12 @@ def test_switchover_moves_cyrus_and_its_storage(lab, traffic):
     switch_over(lab, traffic, node)
     assert "block /var/spool/cyrus ext4" in succeed(lab, other(lab, node), "storage")
     assert task(lab, node, "storage").returncode == 1
+
+
+def test_mail_is_not_reported_as_down_just_after_a_cleanup(lab):
+    node = healthy(lab)
+    status = sh(lab, node, f"crm_resource --refresh --force -r {RESOURCE}; mailha status || :")
+    assert f"Cyrus is running on {node}" in status
 
 
 def test_damaged_mailbox_is_repaired(lab):

@@ -131,6 +131,7 @@ def test_sync_keeps_a_file_that_it_overwrites_on_the_standby(lab, node):
     succeed(lab, node, "sync", "push")
     assert "carl@" in sh(lab, standby, f"cat {file}")
     succeed(lab, standby, "sync", "kept", "--all-seen")
+    succeed(lab, node, "sync", "push")      # the active node learns of it at its next comparison
     assert file not in succeed(lab, node, "sync", "diff")
     wait_for("the end of the pause", lambda: task(lab, node, "sync", "status").returncode == 0)
     assert re.search(r"\d", succeed(lab, standby, "sync", "accept-generation"))

@@ -59,13 +59,14 @@ def test_mail_is_deferred_while_server_restarts(lab, traffic):
 
 
 def test_drill_loses_no_message(lab):
+    healthy(lab)
     output = drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email,
                    node="alice")
     assert " s  MariaDB\n" in output and " s  first SMTP message accepted again\n" in output
 
 
 def test_mail_is_delivered_soon_after_switchover(lab):
-    wait_for("bob in the cluster", lambda: lab.online("alice") == {"alice", "bob"})
+    healthy(lab)
     drill(lab, USERS[0].login, USERS[0].password, "--mail-to", USERS[0].email, "--switchover",
           node="alice")
     message_arrives(lab, "after")

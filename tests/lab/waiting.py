@@ -12,7 +12,7 @@ PATIENCE = 240.0
 """The default timeout in seconds. It is generous, because the machine may be busy."""
 
 COSTLY = 3.0
-"""A condition that takes more seconds than this is waiting, and not computing."""
+"""The most seconds of one call that count as its cost. A slower call is waiting, not computing."""
 
 
 def wait_for(what: str, condition: Callable[[], Result], *, timeout: float = PATIENCE,
