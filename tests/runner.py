@@ -294,6 +294,8 @@ def run_parts(parts: Sequence[str], journeys: Sequence[str], directory: str, run
         at_a_time = min(at_a_time, cores)
     if journeys:
         at_a_time = min(at_a_time, JOBS_PER_CORE_WITH_JOURNEYS * cores)
+        run.say(f"starting the journeys {', '.join(journeys)}. Each takes many minutes, and prints "
+                "its stages when it has ended")
     run.all([*map(journey, journeys), *longest_first(jobs)], at_a_time)
 
 
