@@ -16,6 +16,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -68,6 +69,9 @@ JOURNEY = "test_journey_"
 LONG_JOURNEYS = ("drbd", "dovecot", "previous", "watchdog")
 """They start first, in this order."""
 
+EMULATED_JOURNEYS = ("drbd",)
+"""Their machines run their own kernels, and need as much CPU time as two other journeys."""
+
 JOBS_PER_CORE_WITH_JOURNEYS = 2
 """A journey keeps half a core busy. More jobs would only add the cost of their monitors."""
 
@@ -98,11 +102,16 @@ NO_TESTS = 5            # pytest's exit code where no test of a file has the mar
 
 
 class Job(NamedTuple):
-    """One pytest process. verbose: print a line for each test."""
+    """One pytest process.
+
+    verbose: print a line for each test.
+    slots: the number of ordinary jobs whose place it takes.
+    """
 
     arguments: Sequence[str]
     environment: Mapping[str, str] = {}
     verbose: bool = True
+    slots: int = 1
 
 
 class Result(NamedTuple):
@@ -132,16 +141,20 @@ class Run:
 
     def all(self, jobs: Sequence[Job], at_a_time: int) -> None:
         """Start the jobs in order. After an interrupt, each job removes its labs."""
+        free = threading.Semaphore(at_a_time)
+        waiting = []
         with ThreadPoolExecutor(at_a_time) as pool:
-            waiting = [pool.submit(self.job, job) for job in jobs]
             try:
+                for job in jobs:
+                    for _ in range(job.slots):
+                        free.acquire()
+                    waiting.append(pool.submit(self.job, job))
+                    waiting[-1].add_done_callback(lambda _, slots=job.slots: free.release(slots))
                 for future in waiting:
                     future.result()
             except BaseException as error:
                 self.failed.append(f"the run itself: {error!r}")
                 self.is_interrupted = True
-                for future in waiting:
-                    future.cancel()
                 for process in list(self._running):
                     process.send_signal(signal.SIGINT)
 
@@ -264,7 +277,8 @@ def journey_names() -> List[str]:
 
 def journey(name: str) -> Job:
     """Return the job of a journey. It ends at a failed stage, on which the later ones build."""
-    return Job(["--exitfirst", f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": USUAL})
+    return Job(["--exitfirst", f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": USUAL},
+               slots=2 if name in EMULATED_JOURNEYS else 1)
 
 
 def longest_first(jobs: Sequence[Job]) -> List[Job]:

@@ -20,6 +20,9 @@ from waiting import wait_for
 
 ADDRESS = "198.51.100.100"
 
+CHEAP_LOGINS = "KexAlgorithms -sntrup*\n"
+"""For sshd. Debian 12 prefers this key exchange, which takes much of the CPU time of a login."""
+
 INTERRUPT = "\x03"
 """The character that Ctrl-C sends."""
 
@@ -74,6 +77,8 @@ def machines(suffix, provision, *, disks, layers=(), kind=Lab, **options):
         for file in ("etc/corosync/corosync.conf", "etc/corosync/authkey",
                      "var/lib/pacemaker/cib/cib.xml"):
             (disk / file).unlink()
+        (disk / "etc/ssh/sshd_config.d").mkdir(parents=True, exist_ok=True)
+        (disk / "etc/ssh/sshd_config.d/lab.conf").write_text(CHEAP_LOGINS)
 
     def recorder(node, disk):
         book.install(disk, SUITE)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+from xml.etree import ElementTree
 
 import dovecot_site
 from bare_machines import let_in, machines, set_up_unattended
@@ -15,6 +16,11 @@ from whole_sites import sh
 
 USER = "anna@town.example"
 MOUNT_POINT, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
+
+AWAITED_AGENTS = ("drbd", "fencing-guard", "config-sync")
+"""A task may have to wait for their next monitor."""
+
+SLOWER = 5
 
 
 @contextlib.contextmanager
@@ -36,6 +42,23 @@ def set_up(lab):
     result = set_up_unattended(lab, "disk.alice: data", "disk.bob: data", disk="drbd")
     assert result.returncode == 0 and "Dovecot is running in the cluster, on alice" in result.stdout
     disable_throttling(lab)
+
+
+def slow_down_operations(lab):
+    """Lengthen the timeouts and most monitor intervals, as for very slow hardware.
+
+    On a busy host, the usual monitors fill a machine's only core. Then they time out during a task,
+    and the machine is fenced.
+    """
+    resources = ElementTree.fromstring(sh(lab, "alice", "cibadmin --query --scope resources"))
+    for resource in resources.iterfind(".//primitive[@class='ocf']"):
+        names = ["timeout"] if resource.get("type") in AWAITED_AGENTS else ["timeout", "interval"]
+        for operation in resource.iter("op"):
+            for name in names:
+                operation.set(name, f"{SLOWER * int(operation.get(name).removesuffix('s'))}s")
+    lab.execute("alice", ["cibadmin", "--modify", "--scope", "resources", "--xml-pipe"], timeout=60,
+                input=ElementTree.tostring(resources))
+    sh(lab, "alice", "crm_resource --wait --timeout 600s")
 
 
 def shows(lab, node, script, text):

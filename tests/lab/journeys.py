@@ -21,15 +21,19 @@ from whole_sites import sh, tar_succeeded, wait_for_pair, words
 
 
 @contextlib.contextmanager
-def messages_to(lab, recipient, login, password, address=lambda: ADDRESS):
-    """Send messages by SMTP, and yield their Traffic. address: returns the floating address."""
+def messages_to(lab, recipient, login, password, address=lambda: ADDRESS, **options):
+    """Send messages by SMTP, and yield their Traffic.
+
+    address: returns the floating address. options: for Traffic.
+    """
     def port(number):
         return lambda timeout: lab.connect(address(), number, timeout)
 
     sender = MailSender(port(25), [recipient], 1, protocol=Smtp)
     with pytest.MonkeyPatch.context() as monkeypatch:
         yield Traffic(monkeypatch, sender,
-                      lambda: mailboxes.by_imap(port(143), [(login, password)]), enough=4)
+                      lambda: mailboxes.by_imap(port(143), [(login, password)]), enough=4,
+                      **options)
         sender.finish(0)
 
 

@@ -89,10 +89,10 @@ class Traffic:
     enough: the messages after which mail counts as flowing.
     """
 
-    def __init__(self, monkeypatch, sender, read, enough=MIN_MESSAGES):
+    def __init__(self, monkeypatch, sender, read, enough=MIN_MESSAGES, per_second=0.5):
         monkeypatch.setattr(mail, "ANSWER_LIMIT", REPLY_TIMEOUT)
         self._sender, self._read, self._enough = sender, read, enough
-        sender.per_second = 0.5
+        sender.per_second = per_second
         sender.start()
 
     def flows(self, when):

@@ -11,7 +11,7 @@ from bluemind.layout import USERS
 from journeys import back_up, healthy, messages_to, switch_over
 from mirrored import task
 from pip_install import ALL_START, INSTALL, PIP, VENV, install
-from whole_sites import sh
+from whole_sites import check, sh
 
 pytestmark = pytest.mark.journey
 
@@ -41,7 +41,7 @@ def test_setup_creates_a_working_pair(lab):
     result = answer(lab)
     assert result.returncode == 0 \
         and "BlueMind is running in the cluster, on alice" in result.stdout
-    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
     assert "/opt/mailha" not in sh(lab, "alice", "findmnt --list")
 

@@ -15,7 +15,7 @@ from foreign_server import ForeignServer
 from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mirrored import other, task
 from waiting import wait_for
-from whole_sites import sh, succeeds
+from whole_sites import check, sh, succeeds
 
 pytestmark = [pytest.mark.journey, pytest.mark.releases]
 
@@ -56,7 +56,7 @@ def test_setup_creates_a_working_pair(lab, remote_server):
     client = log_in(lab, USER, PASSWORD)
     client.select("INBOX")
     assert client.search(None, "SUBJECT", "mailha-rehearsal")[1] == [b""]
-    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
 
 

@@ -6,7 +6,8 @@ from __future__ import annotations
 import pytest
 
 from dovecot_site import PASSWORD
-from drbd_pair import USER, VOLUME, file_system, set_up, single_server, volumes
+from drbd_pair import (USER, VOLUME, file_system, set_up, single_server, slow_down_operations,
+                       volumes)
 from journeys import messages_to
 from ledger import book
 from mirrored import active, other, task, wait_for_both_copies
@@ -23,7 +24,7 @@ def lab(image):
 
 @pytest.fixture(scope="module")
 def traffic(lab):
-    with messages_to(lab, USER, USER, PASSWORD) as sent:
+    with messages_to(lab, USER, USER, PASSWORD, per_second=0.2) as sent:
         yield sent
 
 
@@ -35,6 +36,7 @@ def node(lab, traffic):
 
 def test_setup_creates_a_mirrored_pair(lab):
     set_up(lab)
+    slow_down_operations(lab)
 
 
 def test_switchover_needs_the_second_copy(lab, node, traffic):

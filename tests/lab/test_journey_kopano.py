@@ -14,7 +14,7 @@ from bare_machines import answer, answer_until_restart, booted, drill, log_in
 from journeys import back_up, healthy, messages_to, switch_over
 from kopano.provision import USERS
 from waiting import wait_for
-from whole_sites import sh, succeeds
+from whole_sites import check, sh, succeeds
 
 pytestmark = pytest.mark.journey
 
@@ -47,7 +47,7 @@ def test_setup_creates_a_working_pair(lab):
     result = answer(lab)
     assert result.returncode == 0 and "Kopano is running in the cluster, on bob" in result.stdout
     log_in(lab, USERS[0].login, USERS[0].password).logout()
-    check_result = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
+    check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
 
 

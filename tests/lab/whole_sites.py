@@ -50,8 +50,19 @@ def words(result):
 
 
 def check(lab, node):
-    """Run `mailha check` on a node, and return the result."""
-    return lab.execute(node, ["mailha", "check"], timeout=120, check=False)
+    """Run `mailha check` on a node, and return the first result that covers its peer.
+
+    The command waits 15 s for the peer's facts. On a busy host that is not always enough, and it
+    rightly reports that it could not check them.
+    """
+    def complete_result():
+        result = lab.execute(node, ["mailha", "check"], timeout=120, check=False)
+        if "it did not answer within" in result.stderr:
+            print(result.stderr)
+            return None
+        return result
+
+    return wait_for(f"a check on {node} that its peer answers in time", complete_result)
 
 
 def subjects(lab, user, address=ADDRESS):

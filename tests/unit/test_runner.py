@@ -147,6 +147,20 @@ def test_journey_ends_at_the_failed_stage_and_does_not_repeat_it(
     assert output.endswith("\n1 passed, 1 failed\n")
 
 
+def test_emulated_machines_take_the_place_of_two_jobs(monkeypatch):
+    run, events = runner.Run(), []
+
+    def job(started):
+        events.append(started)
+        subprocess.run([sys.executable, "-c", "pass"])
+        events.append("end")
+
+    monkeypatch.setattr(run, "job", job)
+    drbd, cyrus = runner.journey("drbd"), runner.journey("cyrus")
+    run.all([drbd, cyrus], 2)
+    assert events == [drbd, "end", cyrus, "end"]
+
+
 def test_help_names_every_journey() -> None:
     text = subprocess.check_output([runner.CHECKOUT / "tests/run", "--help"], text=True)
     assert [name for name in runner.journey_names() if name not in text] == []
