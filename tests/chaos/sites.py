@@ -18,6 +18,7 @@ from mailserver import sites
 from mailserver.recipe import MAIL
 from twonode import layer
 from twonode.lab import Lab
+from waiting import wait_for
 
 
 class Account(NamedTuple):
@@ -46,6 +47,11 @@ def _cyrus() -> Iterator[Lab]:
 @contextlib.contextmanager
 def _bluemind() -> Iterator[Lab]:
     with bluemind_site.single_server() as lab:
+        # Setup logs in to the test mailbox, so the single server must be running.
+        whole_sites.sh(lab, "alice", "systemctl start postgresql bluemind.target bm-nginx postfix")
+        tester = SITES["bluemind"].tester
+        wait_for("a login on the single server", lambda: whole_sites.succeeds(
+            lab, "alice", f"curl --user {tester.login}:{tester.password} imap://127.0.0.1"))
         let_in(lab)
         yield lab
 
