@@ -16,7 +16,7 @@ from bare_machines import ADDRESS
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mirrored import LONG_TIMEOUT, Traffic, active, other, task
-from waiting import wait_for
+from waiting import PATIENCE, wait_for
 from whole_sites import sh, tar_succeeded, wait_for_pair, words
 
 
@@ -40,11 +40,11 @@ def messages_to(lab, recipient, login, password, address=lambda: ADDRESS, **opti
 def healthy(lab):
     """Wait until the status is green, and return the active node."""
     wait_for_pair(lab)
-    repeat_until_success(lab, "alice", "status", "--probe")
+    repeat_until_success(lab, "alice", "status", "--probe", timeout=LONG_TIMEOUT / 2)
     return active(lab)
 
 
-def repeat_until_success(lab, node, *arguments):
+def repeat_until_success(lab, node, *arguments, timeout=PATIENCE):
     """Run `mailha` on a node until it exits with 0. A timeout reports its last output."""
     results = []
 
@@ -53,7 +53,7 @@ def repeat_until_success(lab, node, *arguments):
         return results[-1].returncode == 0
 
     try:
-        wait_for(f"'mailha {' '.join(arguments)}' on {node}", succeeds, timeout=LONG_TIMEOUT / 2)
+        wait_for(f"'mailha {' '.join(arguments)}' on {node}", succeeds, timeout=timeout)
     except AssertionError as error:
         raise AssertionError(f"{error}: {words(results[-1])}") from None
 
