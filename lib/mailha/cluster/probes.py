@@ -30,8 +30,8 @@ def status_after_probes(machine: Machine, timeout: float, wait: float = WAIT) ->
     timeout: the limit for each query, in seconds.
     """
     status = pacemaker.status(machine, timeout)
-    if all(status.places.values()) or status.lost or not status.quorate:
-        return status       # nothing is stopped, or the outage is real
+    if not wait or all(status.places.values()) or status.lost or not status.quorate:
+        return status       # with a lost node or without quorum, the outage is real
     deadline = machine.clock.monotonic() + wait
     while machine.clock.monotonic() < deadline and _lacks_probe(machine, status, timeout):
         machine.clock.sleep(PAUSE)
