@@ -15,7 +15,7 @@ from mailha.check.finding import WARNING, Finding
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
-from mailha.site.history import Failover
+from mailha.site.history import BackupResult, Failover
 from mailha.site.watch_settings import WatchSettings
 
 SETTINGS = "watch-settings"
@@ -30,12 +30,14 @@ class WatchFacts:
         release does not have these settings.
     drill: the time of the last drill that this node has recorded.
     failover: the last failover that this node has recorded.
+    backup: the result of the last backup on this node.
     """
 
     faults: list[list[str]] = field(default_factory=list)
     digest: str = ""
     drill: float | None = None
     failover: Failover | None = None
+    backup: BackupResult | None = None
 
 
 def collect(machine: Machine) -> WatchFacts:
@@ -46,7 +48,8 @@ def collect(machine: Machine) -> WatchFacts:
     return WatchFacts([[fault.reason, fault.remedy]
                        for fault in (*faults, *_faults(machine, settings))],
                       hashlib.sha256(non_secret_settings.encode()).hexdigest()[:16],
-                      history.last_drill(machine), history.last_failover(machine))
+                      history.last_drill(machine), history.last_failover(machine),
+                      history.last_backup(machine))
 
 
 def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed]:

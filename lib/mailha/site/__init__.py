@@ -21,7 +21,7 @@ addresses           the files that contain the floating address
 observation         the listeners, banners and certificates of a running site
 messages            the site's mailboxes and test messages
 backup              the paths and databases to back up
-history             the last failover and the last drill
+history             the last failover, drill and backup
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
 node, access        run commands on either node; get a temporary root login for that
 """

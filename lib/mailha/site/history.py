@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last failover and the last drill, as far as this node has seen them.
+"""The last failover, drill and backup, as far as this node has seen them.
 
 They are kept in files, because Pacemaker forgets a fencing action once both nodes have restarted,
 and `mailha why` takes too long to find it in the logs.
@@ -8,7 +8,8 @@ and `mailha why` takes too long to find it in the logs.
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Iterable
 
 from mailha.node import documents
 from mailha.node.machine import Machine
@@ -19,6 +20,10 @@ DRILL_PAGE = "%Y-%m-%d-%H%M.html"
 """The directory where each drill leaves a page, and the strftime(3) format of the page name."""
 
 FAILOVER = f"{STATE_DIRECTORY}/failover.json"
+BACKUP = f"{STATE_DIRECTORY}/backup.json"
+
+BACKUP_LOCK = f"{STATE_DIRECTORY}/backup.lock"
+"""Exists during a backup, which holds a lock on it. A backup that is killed leaves it behind."""
 
 
 @dataclass(order=True)
@@ -28,6 +33,20 @@ class Failover:
     time: float
     source: str
     target: str
+
+
+@dataclass
+class BackupResult:
+    """The result of a run of `mailha backup`.
+
+    time: when it ended; if it was killed, when it began.
+    failure: why it failed; "" after a success.
+    last_success: when the last successful backup ended, which may be this one.
+    """
+
+    time: float
+    failure: str = ""
+    last_success: float | None = None
 
 
 def last_drill(machine: Machine) -> float | None:
@@ -43,3 +62,22 @@ def last_drill(machine: Machine) -> float | None:
 def last_failover(machine: Machine) -> Failover | None:
     """Return the last failover to this node."""
     return documents.read(machine, FAILOVER, Failover)
+
+
+def last_backup(machine: Machine) -> BackupResult | None:
+    """Return the result of the last backup on this node. A running backup has no result yet."""
+    results = [documents.read(machine, BACKUP, BackupResult)]
+    if machine.files.exists(BACKUP_LOCK) and not machine.files.is_locked(BACKUP_LOCK):
+        began = machine.files.modified(BACKUP_LOCK)
+        if began is not None:
+            results.append(BackupResult(began, "it was killed, or its node went down"))
+    return latest_backup(results)
+
+
+def latest_backup(results: Iterable[BackupResult | None]) -> BackupResult | None:
+    """Return the latest of several results, with the latest success of them all."""
+    known = sorted(filter(None, results), key=lambda result: result.time)
+    if not known:
+        return None
+    successes = [result.last_success for result in known if result.last_success]
+    return replace(known[-1], last_success=max(successes, default=None))

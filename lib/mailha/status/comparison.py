@@ -13,7 +13,7 @@ from mailha.check.finding import NOTE, Finding
 from mailha.cluster.pacemaker import Status
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.history import Failover
+from mailha.site.history import BackupResult, Failover, latest_backup
 from mailha.site.service import MailService
 from mailha.site.watch_settings import RUN_DIRECTORY
 
@@ -43,6 +43,7 @@ class Comparison:
     certificates: dict[str, float] = field(default_factory=dict)
     drill: float | None = None
     failover: Failover | None = None
+    backup: BackupResult | None = None
 
     def is_current(self, now: float, present_layout: str) -> bool:
         """Return True if the comparison is recent and describes the cluster as it is now."""
@@ -73,5 +74,6 @@ def run(machine: Machine, service: MailService) -> None:
         machine.clock.wall(), layout(service, situation.status), report.findings, report.unknown,
         list(situation.facts), situation.facts[situation.here].certificates,
         max(filter(None, (node.watch.drill for node in facts)), default=None),
-        max(filter(None, (node.watch.failover for node in facts)), default=None))
+        max(filter(None, (node.watch.failover for node in facts)), default=None),
+        latest_backup(node.watch.backup for node in facts))
     documents.write(machine, FILE, result)

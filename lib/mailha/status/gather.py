@@ -19,7 +19,7 @@ from mailha.flow import probe
 from mailha.node.machine import Machine
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import comparison, hardware, parts
+from mailha.status import backups, comparison, hardware, parts
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE_PERIOD, Topics
 from mailha.why.record import parse_time
@@ -135,6 +135,9 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     watch_facts = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
+    last_backup = backups.part(
+        [watch_facts.backup, last.backup if last else None],
+        backups.known_since(situation, service, compared), settings.ignored, now)
     findings = [finding for finding in dict.fromkeys([
         *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
         *safety.cluster_findings(situation),
@@ -152,5 +155,6 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         certificate=parts.certificate(last, findings),
         last_failover=parts.last_failover(
             [watch_facts.failover, last.failover if last else None], now),
-        last_drill=parts.last_drill([watch_facts.drill, last.drill if last else None], now))
+        last_drill=parts.last_drill([watch_facts.drill, last.drill if last else None], now),
+        last_backup=last_backup)
     return result, topics

@@ -43,6 +43,8 @@ def _states(report: StatusReport) -> Iterator[str]:
                  {(node.name, role): node.role == role
                   for node in report.nodes if node.state != UNKNOWN
                   for role in (ACTIVE, STANDBY, OFFLINE, LOST)})
+    yield _unlabelled_gauge("last_backup_failed", "1 if the last run of 'mailha backup' failed.",
+                            report.last_backup.has_failed)
 
 
 def _times(report: StatusReport) -> Iterator[str]:
@@ -56,7 +58,8 @@ def _times(report: StatusReport) -> Iterator[str]:
             ("mail_start", "When the mail server started on the active node.", report.mail.since),
             ("certificate_expiry", "When the first certificate expires.", report.certificate.time),
             ("last_failover", "When the last failover happened.", report.last_failover.time),
-            ("last_drill", "When the last drill ran.", report.last_drill.time)):
+            ("last_drill", "When the last drill ran.", report.last_drill.time),
+            ("last_backup", "When the last successful backup ended.", report.last_backup.time)):
         yield _unlabelled_gauge(f"{name}_timestamp_seconds", text, time)
 
 

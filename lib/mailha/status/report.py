@@ -98,6 +98,17 @@ class TimedPart(Part):
 
 
 @dataclass
+class BackupPart(TimedPart):
+    """The backups that `mailha backup` has made.
+
+    time: when the last successful backup ended.
+    has_failed: True if the last run has failed; None if that is unknown, or if there was no run.
+    """
+
+    has_failed: bool | None = None
+
+
+@dataclass
 class HardwarePart(Part):
     """What a node's BMC reports.
 
@@ -139,6 +150,7 @@ class StatusReport:
     alerts: Part = field(default_factory=Part)
     last_failover: TimedPart = field(default_factory=TimedPart)
     last_drill: TimedPart = field(default_factory=TimedPart)
+    last_backup: BackupPart = field(default_factory=BackupPart)
     hardware: list[HardwarePart] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)

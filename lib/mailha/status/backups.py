@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The line "Last backup".
+
+A failed backup is a warning, because it is otherwise noticed only when a restore is needed. A
+missing or old backup is none: the site may make its backups without `mailha backup`.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Collection, Iterable
+
+from mailha.check.cluster import Situation
+from mailha.flow.result import OK, UNKNOWN, WARNING
+from mailha.site.history import BackupResult, latest_backup
+from mailha.site.service import MailService
+from mailha.status.comparison import Comparison
+from mailha.status.parts import when
+from mailha.status.report import BackupPart
+
+
+def known_since(situation: Situation, service: MailService, compared: Comparison | None) -> float:
+    """Return the time from which this node knows of all backups.
+
+    Each node records only its own backups. A node's last one may have failed months ago, while the
+    other node has succeeded every night since.
+    """
+    status = situation.status
+    if compared and set(status.nodes) <= set(compared.nodes):
+        return 0.0
+    if service.node(status) != situation.here:
+        return math.inf
+    return service.since(status) or math.inf
+
+
+def part(recorded: Iterable[BackupResult | None], since: float, ignored: Collection[str],
+         now: float) -> BackupPart:
+    """Return the line for the results that the nodes have recorded.
+
+    since: the result of known_since().
+    ignored: the names of the findings that the administrator ignores.
+    """
+    last = latest_backup(recorded)
+    if last is None:
+        return BackupPart(OK, "none recorded; 'mailha backup' makes one")
+    if not last.failure:
+        return BackupPart(OK, when(last.time, now), last.time, False)
+    text = f"failed at {when(last.time, now)}: {last.failure}"
+    if last.time < since:
+        return BackupPart(UNKNOWN, f"{text}; the other node may have made a later one",
+                          last.last_success)
+    if last.last_success:
+        text += f"; the last success was at {when(last.last_success, now)}"
+    return BackupPart(OK if "backup-failed" in ignored else WARNING, text, last.last_success, True)
