@@ -14,6 +14,7 @@ why         the analysis of past incidents, for every Pacemaker cluster
 site        the model of a pair, the inventory of its site, and the two agents that run a site
 flow        the probe of the mail path
 alerts      the rules for alerts, and their delivery
+findings    the catalog of findings, and what each means for a takeover
 check       the facts that are collected from a running cluster, and the rules about them
 status      the state of the pair as text, JSON and metrics
 drill       a test failover with test messages

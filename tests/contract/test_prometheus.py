@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from sample_reports import of_active, of_standby
 
-from mailha.check.finding import Finding
+from mailha.findings.finding import Finding
 from mailha.node.space import Space
 from mailha.status.prometheus import render
 from mailha.status.report import BackupPart, HardwarePart, Part, StatusReport, TimedPart
@@ -46,7 +46,7 @@ def promtool(machine, *arguments, text=None):
 
 
 def finding(check, level="critical"):
-    return Finding(check, level, "", "", "")
+    return Finding.from_members(dict(check=check, level=level, found="", why="", remedy=""))
 
 
 def full_report():

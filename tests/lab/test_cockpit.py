@@ -20,7 +20,9 @@ from twonode import package
 from waiting import wait_for
 from whole_sites import power_cut, sh, site, wait_for_pair
 
-from mailha.check.finding import Finding
+from mailha.findings import catalog
+from mailha.findings.effects import NO_EFFECT
+from mailha.findings.finding import Finding
 from mailha.flow.result import Outcome
 from mailha.site import watch_settings
 from mailha.status import report as model
@@ -171,7 +173,8 @@ def test_markup_from_the_cluster_stays_text(lab, browser):
             part.state = part.text = MARKUP
     report.nodes[0].name = report.nodes[0].role = MARKUP
     report.flow.tests = [Outcome(*[MARKUP] * 5)]
-    report.findings, report.unknown = [Finding(*[MARKUP] * 6)], [MARKUP]
+    kind = catalog.Kind(MARKUP, catalog.OWN, NO_EFFECT)
+    report.findings, report.unknown = [Finding(kind, *[MARKUP] * 5)], [MARKUP]
     incident = {"begin": 0, "text": MARKUP, "causes": [{"more": MARKUP}], "away": [],
                 "left": [{"text": MARKUP, "command": MARKUP}]}
     with stand_in(lab, printing(report, [incident])):

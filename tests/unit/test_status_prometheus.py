@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import sample_reports
 
-from mailha.check.finding import Finding
+from mailha.findings import catalog
+from mailha.findings.finding import Finding
 from mailha.flow.result import Outcome
 from mailha.node.space import Space
 from mailha.status import prometheus
@@ -63,7 +64,8 @@ def test_mail_that_runs_nowhere_is_down_without_a_probe():
 def test_equal_names_are_counted_and_texts_are_omitted():
     report = sample_reports.of_active(NOW)
     report.summary = report.takeover.text = "private"
-    report.findings = [Finding("certificate", "warning", "private", "private", "private", node)
+    report.findings = [Finding(catalog.CERTIFICATE, "warning",
+                               "private", "private", "private", node)
                        for node in ("alice", "bob")]
     report.flow.tests = [Outcome("table", f"inline:{{private={n}}}", "ok", "private") for n in "12"]
     assert series(report).items() >= {

@@ -14,15 +14,16 @@ from test_cli_check import CRM_MON, answer_for_bob, node, proof_result  # noqa: 
 from test_cli_tasks import MIRROR, newest
 
 from mailha.check import services
-from mailha.check.finding import WARNING, Finding
 from mailha.cluster import pacemaker, stonith
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult
 from mailha.operations import unit, update
 from mailha.site import access
 from mailha.site.node import SiteNode
-from mailha.status.topics import GRACE_PERIOD, Topics
+from mailha.status.topics import GRACE_PERIOD, problems
 from mailha.steps import upgrades
 from mailha.steps.upgrades import InstalledVersion, UpgradeOffer
 
@@ -249,8 +250,9 @@ def test_update_of_systemd_is_not_reported_as_an_interrupted_task(pair):
     assert not replies
 
 
-@pytest.mark.parametrize("topics, grace", [
-    (Topics({}), 0), (Topics({}, is_updating=True), GRACE_PERIOD), (Topics({}, True, True), 0)])
-def test_different_versions_send_no_alert_during_an_update(topics, grace):
-    [problem] = topics.problems([Finding("version-differs", WARNING, "it differs", "", "")])
+@pytest.mark.parametrize("was_fault, is_updating, grace", [
+    (False, False, 0), (False, True, GRACE_PERIOD), (True, True, 0)])
+def test_different_versions_send_no_alert_during_an_update(was_fault, is_updating, grace):
+    [problem] = problems([Finding(catalog.VERSION_DIFFERS, WARNING, "it differs", "", "")],
+                         was_fault=was_fault, is_updating=is_updating)
     assert problem.grace == grace

@@ -10,11 +10,12 @@ from typing import Iterator
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
-from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.check.nodes import active_nodes
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
@@ -55,7 +56,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     for node, facts in situation.facts.items():
         if facts.old_addresses:
             yield Finding(
-                "address-old", WARNING,
+                catalog.ADDRESS_OLD, WARNING,
                 f"{errors.join_names(sorted(facts.old_addresses))} on {node} "
                 f"{'contains' if len(facts.old_addresses) == 1 else 'contain'} "
                 f"{' and '.join(sorted(set(facts.old_addresses.values())))}, which is not a "
@@ -72,7 +73,7 @@ def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
         if places and places.isdisjoint(active_nodes(situation)) \
                 and on_same_node(situation.cib, name) <= floating.keys():
             yield Finding(
-                "address-apart", WARNING, f"the floating address {address} ('{name}') is on "
+                catalog.ADDRESS_APART, WARNING, f"the floating address {address} ('{name}') is on "
                 f"{min(places)}, but the mail server is running on {active}",
                 "Clients cannot reach the mail server at that address.",
                 "mailha setup --change     # enter it as the IPv6 address" if ":" in address
@@ -91,7 +92,7 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
             continue        # the address is moving right now
         if address in situation.foreign_owners and not holders - places:
             yield Finding(
-                "address-foreign", WARNING, f"a machine with the MAC address "
+                catalog.ADDRESS_FOREIGN, WARNING, f"a machine with the MAC address "
                 f"{situation.foreign_owners[address]} also answers for {address} ('{name}')",
                 "Some clients reach that machine and get no mail.",
                 "find the machine and remove the address from it; if it is a router that answers "
@@ -99,7 +100,7 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
         for node in sorted(holders - maintenance.places(situation, name)):
             where = f"in addition to {sorted(places)[0]}" if places else "outside the cluster"
             yield Finding(
-                "address-twice", CRITICAL, f"{node} has the address {address} {where}",
+                catalog.ADDRESS_TWICE, CRITICAL, f"{node} has the address {address} {where}",
                 f"Clients reach the wrong node and get no mail ('{name}').",
                 f"ip address flush to {address}; also remove the address from the node's network "
                 "configuration", node)

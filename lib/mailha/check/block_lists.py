@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from typing import Iterator, Mapping, Sequence
 
-from mailha.check.finding import CRITICAL, Finding
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, Finding
 from mailha.products.postfix.settings import MAIN_CF
 
 
@@ -14,10 +15,11 @@ def find_problems(lists_by_node: Mapping[str, Sequence[str]]) -> Iterator[Findin
 
     lists_by_node: for each node, the block lists that report every sender as listed.
     """
+    kind = catalog.BLOCK_LIST if all(lists_by_node.values()) else catalog.BLOCK_LIST_ON_NODE
     for node, names in lists_by_node.items():
         if names:
             yield Finding(
-                "block-list", CRITICAL,
+                kind, CRITICAL,
                 f"when queried from {node}, {' and '.join(names)} "
                 f"{'reports' if len(names) == 1 else 'report'} every sender as listed",
                 f"Postfix on {node} rejects all mail from outside.",

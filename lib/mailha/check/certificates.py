@@ -8,8 +8,9 @@ import ssl
 import time
 from typing import Iterable, Iterator, Mapping
 
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.common.errors import join_names
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS
 from mailha.products.postfix.settings import MAIN_CF
@@ -64,7 +65,7 @@ def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -
     if differing:
         # config-sync does not copy a certificate that a package has generated for one machine.
         # The remedy is therefore a certificate of the administrator's own.
-        yield Finding("certificate-differs", NOTE,
+        yield Finding(catalog.CERTIFICATE_DIFFERS, NOTE,
                       f"the nodes have different certificates in {join_names(differing)}",
                       "After a failover, mail clients ask their users to trust the certificate.",
                       "configure your own certificate on the active node; config-sync copies it")
@@ -78,8 +79,8 @@ def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -
             remedy = "renew it on the active node; see 'A certificate' in the manual of your " \
                      "mail server, such as 'man mailha-cyrus'"
             if expiry <= now:
-                yield Finding("certificate", CRITICAL, f"{path} expired on {day}",
+                yield Finding(catalog.CERTIFICATE, CRITICAL, f"{path} expired on {day}",
                               "Mail clients refuse to connect.", remedy, node)
             else:
-                yield Finding("certificate", WARNING, f"{path} expires on {day}",
+                yield Finding(catalog.CERTIFICATE, WARNING, f"{path} expires on {day}",
                               "Mail clients will then refuse to connect.", remedy, node)

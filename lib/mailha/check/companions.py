@@ -13,9 +13,10 @@ from fnmatch import fnmatch
 from itertools import permutations
 from typing import Collection, Iterator, Mapping, Sequence
 
-from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import text_files
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
 from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS, in_cluster
@@ -165,7 +166,7 @@ def find_problems(companions: Mapping[str, Mapping[str, CompanionFacts]], one_no
             names = [name for name in absent if absent[name] == verb and name not in one_node]
             if names:
                 predicate = verb if len(names) == 1 else _PLURAL[verb]
-                yield Finding("neighbour", WARNING,
+                yield Finding(catalog.NEIGHBOUR, WARNING,
                               f"{', '.join(names)} {predicate} on {active} but not on {node}",
                               f"After a failover to {node}, this service is unavailable.",
                               *((BY_CONVERSION, active) if remedy == BY_SETUP else (remedy, node)))

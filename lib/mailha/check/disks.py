@@ -8,11 +8,12 @@ from typing import Iterable, Iterator
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.check.node import local_disks
 from mailha.cluster import disks
 from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.constraints import on_same_node, started_after
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node import drbd
 from mailha.products.catalog import in_cluster, of_resource
 
@@ -51,7 +52,7 @@ def _mounted_elsewhere(situation: Situation) -> Iterator[Finding]:
             mount = disk.mounted[-1].partition(" (process ")
             namespace = f"--namespace {mount[2][:-1]} " if mount[2] else ""
             yield Finding(
-                "disk-mounted", CRITICAL,
+                catalog.DISK_MOUNTED, CRITICAL,
                 f"{disk.device} is mounted on {node} at {', '.join(disk.mounted)}{where}",
                 DOUBLE_MOUNT_HARM, f"umount {namespace}{shlex.quote(mount[0])}", node)
 
@@ -71,7 +72,7 @@ def _named_twice(situation: Situation) -> Iterator[Finding]:
             if first.value("device") == second.value("device") \
                     and second.identifier not in colocated:
                 yield Finding(
-                    "disk-named-twice", CRITICAL,
+                    catalog.DISK_NAMED_TWICE, CRITICAL,
                     f"'{first.identifier}' and '{second.identifier}' mount the same disk, "
                     f"{first.value('device')}", DOUBLE_MOUNT_HARM,
                     f"stop and delete the wrong resource: crm_resource -r {second.identifier} "
@@ -85,7 +86,7 @@ def _per_node_problems(situation: Situation) -> Iterator[Finding]:
         for name, disk in facts.disks.items():
             if disk.at_boot:
                 yield Finding(
-                    "disk-in-fstab", CRITICAL,
+                    catalog.DISK_IN_FSTAB, CRITICAL,
                     f"{disk.device} is in /etc/fstab on {node}, and '{name}' also mounts it",
                     f"When {node} boots, it mounts a disk that another node is using. "
                     f"{DOUBLE_MOUNT_HARM}",
@@ -93,13 +94,14 @@ def _per_node_problems(situation: Situation) -> Iterator[Finding]:
             if not disk.present and name in resources \
                     and not _needs_other_resource(situation, resources[name]):
                 yield Finding(
-                    "disk-missing", WARNING, f"{disk.device} does not exist on {node} ('{name}')",
+                    catalog.DISK_MISSING, WARNING,
+                    f"{disk.device} does not exist on {node} ('{name}')",
                     f"The mail service cannot move to {node}.",
                     "connect the disk, or use a device name that exists on all nodes, such as one "
                     "in /dev/disk/by-id", node)
             if disk.errors:
                 yield Finding(
-                    "disk-errors", CRITICAL,
+                    catalog.DISK_ERRORS, CRITICAL,
                     f"the file system on {disk.device} has recorded {disk.errors} errors",
                     "It is damaged, and may be losing mail.",
                     f"make sure that you have a backup, stop '{name}' in the cluster now, and run: "
@@ -117,7 +119,7 @@ def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
                      key=lambda item: item[1].endswith(drbd.STAND_ALONE))
     for name, reason in dict(reasons).items():
         if reason.startswith(drbd.COPIES_DIFFER):
-            yield Finding("mirror-differs", WARNING, f"DRBD's '{name}': {reason}",
+            yield Finding(catalog.MIRROR_DIFFERS, WARNING, f"DRBD's '{name}': {reason}",
                           "One disk contains damaged data, which may be served after a failover.",
                           "see 'man mailha-drbd', The copies differ")
             continue
@@ -128,7 +130,7 @@ def _mirrors_out_of_sync(situation: Situation) -> Iterator[Finding]:
             remedy = "if a resync is running, wait; otherwise find the affected node with " \
                 f"'drbdadm status {name}', and run 'drbdadm adjust {name}' there to attach and " \
                 "connect its disk"
-        yield Finding("mirror-behind", WARNING, f"DRBD's '{name}': {reason}",
+        yield Finding(catalog.MIRROR_BEHIND, WARNING, f"DRBD's '{name}': {reason}",
                       "If the active node fails, a failover may be impossible.", remedy)
 
 
@@ -158,7 +160,7 @@ def _start_order_problems(situation: Situation) -> Iterator[Finding]:
             if name not in started_after(situation.cib, disk.identifier) \
                     or disk.identifier not in colocated:
                 yield Finding(
-                    "service-before-disk", CRITICAL,
+                    catalog.SERVICE_BEFORE_DISK, CRITICAL,
                     f"'{name}' ({product.name}) may start without its disk, '{disk.identifier}'",
                     "With an empty data directory, the server has no users and bounces all mail.",
                     f"put '{disk.identifier}' before '{name}' in the same group")
@@ -172,7 +174,7 @@ def _start_order_problems(situation: Situation) -> Iterator[Finding]:
                  if resource.identifier in with_a_product - guarded]
     if unguarded:
         yield Finding(
-            "no-guard", WARNING if guards else NOTE,
+            catalog.NO_GUARD, WARNING if guards else NOTE,
             f"no {GUARD} starts before {', '.join(unguarded)}",
             "Without the guard, the disk is mounted even if fencing does not work or another node "
             "still uses it.", "put a fencing-guard first in the group; that restarts the group")

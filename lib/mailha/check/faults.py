@@ -6,22 +6,24 @@ from __future__ import annotations
 from typing import Iterator
 
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.safety import SafetyReport
 from mailha.cluster import quorum
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.prove import proof, reading, verdict
 
 SIMULATION_TIMEOUT = 20.0
 """Time limit for the simulation, in seconds. A pair with one mail server needs two seconds."""
 
+_FENCING = (catalog.FENCING_BROKEN, catalog.FENCING_UNRELIABLE)
 _RULES_BY_CAUSE = {
-    verdict.DOUBLED: ("fencing", "starts-without-fencing"),
-    verdict.UNFENCED: ("fencing", "fence-device-name"),
-    verdict.WATCHDOG: ("fencing", "watchdog-two-node"),
-    verdict.MANUAL: ("manual-changeover",),
-    verdict.QUORUM: ("two-node",), verdict.ONE_NODE: ("move-left-behind",)}
+    verdict.DOUBLED: (*_FENCING, catalog.STARTS_WITHOUT_FENCING),
+    verdict.UNFENCED: (*_FENCING, catalog.FENCE_DEVICE_NAME),
+    verdict.WATCHDOG: (*_FENCING, catalog.WATCHDOG_TWO_NODE),
+    verdict.MANUAL: (catalog.MANUAL_CHANGEOVER,),
+    verdict.QUORUM: (catalog.TWO_NODE,), verdict.ONE_NODE: (catalog.MOVE_LEFT_BEHIND,)}
 """For each cause that the simulation can find, the rules that find it without a simulation. If one
 of those rules has reported the cause, the simulation does not report it again.
 """
@@ -31,16 +33,16 @@ def add_to(machine: Machine, report: SafetyReport) -> None:
     """Add the findings of the simulation to a report about a running cluster."""
     if report.situation:
         report.findings += find_problems(machine, report.situation,
-                                         {finding.check for finding in report.findings},
+                                         {finding.kind for finding in report.findings},
                                          SIMULATION_TIMEOUT)
         report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
 
 
-def find_problems(machine: Machine, situation: Situation, reported: set[str], seconds: float
-                  ) -> Iterator[Finding]:
+def find_problems(machine: Machine, situation: Situation, reported: set[catalog.Kind],
+                  seconds: float) -> Iterator[Finding]:
     """Yield the effects of single faults.
 
-    reported: the names of the rules that have already produced a finding.
+    reported: the kinds that other rules have already reported.
     seconds: the time limit.
     """
     try:
@@ -56,7 +58,7 @@ def find_problems(machine: Machine, situation: Situation, reported: set[str], se
             endangers_data = example.severity == verdict.DATA
             level = CRITICAL if endangers_data else NOTE if example.depends_on else WARNING
             damage = "data is at risk" if endangers_data else "a service stays down"
-            yield Finding("fault", level, f"after this failure, {damage}: {fault}"
+            yield Finding(catalog.FAULT, level, f"after this failure, {damage}: {fault}"
                           + (f" (if {example.depends_on})" if example.depends_on else ""),
                           f"{effect}.",
                           "; ".join(filter(None, [example.remedy, "'mailha prove' shows more"])))
@@ -65,6 +67,6 @@ def find_problems(machine: Machine, situation: Situation, reported: set[str], se
 
 
 def _not_simulated(reason: str) -> Finding:
-    return Finding("faults-not-played", NOTE, reason,
+    return Finding(catalog.FAULTS_NOT_PLAYED, NOTE, reason,
                    "It is not known what the next node, power or service failure would cause.",
                    "mailha prove")

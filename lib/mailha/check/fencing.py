@@ -7,9 +7,10 @@ import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import all_resources, is_zero, property_values
 from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, unknown_node_warnings
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 
 TESTED_DEVICES = "/var/lib/mailha/setup/proved"
 """The file that lists the devices with which `mailha setup` has power-cycled a node. Each line has
@@ -36,17 +37,17 @@ def _fencing_guard_verdict(situation: Situation) -> Iterator[Finding]:
     manual_node = next((resource.value("manual_node") for resource in all_resources(situation.cib)
                         if resource.value("manual_node")), "")
     if verdict.reason and manual_node:
-        yield Finding("manual-changeover", NOTE,
+        yield Finding(catalog.MANUAL_CHANGEOVER, NOTE,
                       f"only '{manual_node}' is allowed to run the mail service (manual_node)",
                       "If it fails, no node takes over until an administrator intervenes.",
                       "give each node a fencing device, if there is any way to power it off")
     elif verdict.reason:
-        yield Finding("fencing", CRITICAL, verdict.reason,
+        yield Finding(catalog.FENCING_BROKEN, CRITICAL, verdict.reason,
                       "If that node fails, no other node can take over, and users get no mail.",
                       verdict.remedy)
     elif verdict.warning is not None \
             and "can fence nothing" not in verdict.warning.reason:      # see _wrong_node_names()
-        yield Finding("fencing", WARNING, verdict.warning.reason,
+        yield Finding(catalog.FENCING_UNRELIABLE, WARNING, verdict.warning.reason,
                       "A running node could be treated as off, or a dead node as running.",
                       verdict.warning.remedy)
 
@@ -63,7 +64,7 @@ def _failed_devices(situation: Situation) -> Iterator[Finding]:
         if name in situation.status.failed and not device.is_stopped and name not in answering:
             reason = situation.status.failed[name]
             yield Finding(
-                "fence-device-failed", WARNING,
+                catalog.FENCE_DEVICE_FAILED, WARNING,
                 f"the fencing device '{name}' has failed{': ' + reason if reason else ''}",
                 "If its node fails, fencing may fail, and then no node takes over.",
                 f"journalctl -t {device.agent} shows why; then: crm_resource --cleanup -r {name}")
@@ -72,14 +73,14 @@ def _failed_devices(situation: Situation) -> Iterator[Finding]:
 def _wrong_node_names(situation: Situation) -> Iterator[Finding]:
     """Yield the devices that are configured for no node, or for two different nodes."""
     for warning in unknown_node_warnings(situation.cib):
-        yield Finding("fence-device-name", CRITICAL, warning.reason,
+        yield Finding(catalog.FENCE_DEVICE_NAME, CRITICAL, warning.reason,
                       "If that node fails, it is not fenced, and no node takes over.",
                       warning.remedy)
     nodes = {node.name.lower() for node in situation.cib.nodes()}
     for name, device in devices(situation.cib).items():
         if device.node in nodes and device.nodes and device.node not in device.nodes:
             yield Finding(
-                "fence-device-name", CRITICAL,
+                catalog.FENCE_DEVICE_NAME, CRITICAL,
                 f"the fencing device '{name}' has node set to '{device.node}', but "
                 f"pcmk_host_list set to '{' '.join(sorted(device.nodes))}'",
                 "It refuses to power off either node.", "set both parameters to the same node")
@@ -89,7 +90,7 @@ def _shared_address(situation: Situation) -> Iterator[Finding]:
     """Yield each pair of devices that use the same BMC to fence different nodes."""
     for first, second, address in shared_addresses(situation.cib):
         yield Finding(
-            "fence-address-twice", CRITICAL,
+            catalog.FENCE_ADDRESS_TWICE, CRITICAL,
             f"'{first}' and '{second}' fence different nodes through the same address, {address}",
             "One of them powers off the wrong machine, perhaps the healthy one.",
             "give each device the address of its own node's BMC; 'ipmitool lan print' on a "
@@ -109,7 +110,7 @@ def _fence_race(situation: Situation) -> Iterator[Finding]:
             for name in _DELAY_PARAMETERS):
         return
     yield Finding(
-        "fence-race", WARNING, "no fencing delay is configured for either node",
+        catalog.FENCE_RACE, WARNING, "no fencing delay is configured for either node",
         "If the network between the nodes fails, they power each other off at the same time.",
         f"crm_resource -r {next(iter(configured))} --set-parameter pcmk_delay_base "
         "--parameter-value 5s")
@@ -121,7 +122,7 @@ def _without_fencing(situation: Situation) -> Iterator[Finding]:
         for value in resource.meta("requires"):
             if resource.agent == "ocf:heartbeat:Filesystem" and value in ("nothing", "quorum"):
                 yield Finding(
-                    "starts-without-fencing", CRITICAL,
+                    catalog.STARTS_WITHOUT_FENCING, CRITICAL,
                     f"'{resource.identifier}' may start before a lost node is fenced "
                     f"(requires={value})",
                     "Two nodes can mount the same disk and destroy its data.",
@@ -157,7 +158,7 @@ def _never_fenced(situation: Situation) -> Iterator[Finding]:
     names = [node.name for node in situation.cib.members() if node.name.lower() not in fenced]
     if names:
         yield Finding(
-            "never-fired", NOTE,
+            catalog.NEVER_FIRED, NOTE,
             f"{' and '.join(names)} {'has' if len(names) == 1 else 'have'} not been fenced since "
             "this cluster was started",
             "Only a test reveals that a device uses the address or password of the wrong BMC.",

@@ -10,12 +10,11 @@ from __future__ import annotations
 from typing import Iterator
 
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
 from mailha.site.watch_settings import TIMER
-
-MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
 
 FIRST_PROBE_LIMIT = 300.0
 """A missing probe is reported only after the mail server has run for this many seconds."""
@@ -44,14 +43,15 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     facts, probed = situation.facts[active], last_probe(situation)
     for test in probed[0].failed if probed else ():
         is_outage = test.state == result.CRITICAL
-        yield Finding(MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
+        yield Finding(catalog.MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
                       "This problem does not trigger a failover." if is_outage
                       else "Mail may be disrupted.", test.remedy, active)
     if facts.has_timer is False:
         yield not_probed(active)
     elif facts.has_timer and not probed and not service.is_changing(situation.status) \
             and facts.time - (service.since(situation.status) or 0) > FIRST_PROBE_LIMIT:
-        yield Finding(PROBE_OLD, WARNING, f"the timer on {active} has stopped checking mail flow",
+        yield Finding(catalog.PROBE_OLD, WARNING,
+                      f"the timer on {active} has stopped checking mail flow",
                       "No alert will be sent if mail stops flowing.",
                       f"systemctl restart {TIMER}; 'journalctl -u mailha-watch' shows its errors",
                       active)
@@ -59,6 +59,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
 
 def not_probed(node: str) -> Finding:
     """Return the note that the timer is not enabled on a node."""
-    return Finding(NOT_PROBED, NOTE, f"the timer that checks mail flow is not enabled on {node}",
+    return Finding(catalog.NOT_PROBED, NOTE,
+                   f"the timer that checks mail flow is not enabled on {node}",
                    "A dead filter or a missing table would stop mail without being noticed.",
                    ENABLE_TIMER_COMMAND, node)

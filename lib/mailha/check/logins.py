@@ -8,8 +8,9 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping
 
-from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.common.errors import join_names
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.cyrus import saslauthd
 from mailha.products.cyrus import users as cyrus
@@ -83,14 +84,14 @@ def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
     for node, facts in logins.items():
         if facts.silent and not facts.on_demand:
             yield Finding(
-                "no-logins", WARNING,
+                catalog.NO_LOGINS, WARNING,
                 f"saslauthd is not listening on {facts.saslauthd} on {node}",
                 "Cyrus needs it to verify every password, so no user can log in on that node.",
                 "systemctl enable saslauthd; systemctl restart saslauthd (on Debian 12, first set "
                 f"START=yes in {saslauthd.SETTINGS[0]})", node)
         if facts.unread:
             yield Finding(
-                "passwords-unread", WARNING,
+                catalog.PASSWORDS_UNREAD, WARNING,
                 f"passwords were changed in {facts.unread} on {node}, but Cyrus reads "
                 f"{facts.sasldb}",
                 "New users cannot log in, and deleted users still can.",
@@ -99,7 +100,7 @@ def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                 + "-c NAME", node)
         if facts.strange:
             yield Finding(
-                "passwords-unread", WARNING,
+                catalog.PASSWORDS_UNREAD, WARNING,
                 f"the passwords of {join_names(facts.strange)} are for the realm {node}, but Cyrus "
                 f"uses {facts.realm}", "Their passwords are refused.",
                 shlex.join(["saslpasswd2", "-u", facts.realm, "-c", facts.strange[0]]), node)
@@ -111,7 +112,8 @@ def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
         if missing:
             first = shlex.quote(missing[0])
             yield Finding(
-                "user-missing", WARNING, f"{join_names(missing)} can log in on the other node, but "
+                catalog.USER_MISSING, WARNING,
+                f"{join_names(missing)} can log in on the other node, but "
                 f"not on {node}", "After a failover they get no mail.", "create them there too: "
                 f"useradd -M -s /usr/sbin/nologin {first}; passwd {first}", node)
     all_users = sorted({name for names in users_by_node.values() for name in names})
@@ -120,7 +122,7 @@ def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                                           for names in users_by_node.values() if name in names])]
     if differing:
         yield Finding(
-            "user-password", NOTE,
+            catalog.USER_PASSWORD, NOTE,
             f"the password of {join_names(differing)} was changed on one node "
             "only", "The new password is refused after a failover.",
             "change it on the other node too: passwd " + shlex.quote(differing[0]))
@@ -133,7 +135,7 @@ def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                  if len({by_user[name] for by_user in uids if name in by_user}) > 1]
     if differing:
         first = shlex.quote(differing[0])
-        yield Finding("user-number", WARNING,
+        yield Finding(catalog.USER_NUMBER, WARNING,
                       f"{join_names(differing)} {'has' if len(differing) == 1 else 'have'} a "
                       "different uid on each node", "After a failover they cannot open their mail.",
                       f"on the standby: usermod --uid N {first}, with the uid that 'id -u {first}' "

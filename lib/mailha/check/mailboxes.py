@@ -5,8 +5,9 @@ from __future__ import annotations
 
 from typing import Iterable, Iterator, Mapping, Sequence
 
-from mailha.check.finding import CRITICAL, NOTE, Finding
 from mailha.cluster.cib import Cib
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.node.machine import Machine
 from mailha.products.product import MailboxState, Product
 
@@ -34,18 +35,18 @@ def find_problems(by_node: Mapping[str, Mapping[str, MailboxState]]) -> Iterator
     for node, states in by_node.items():
         for resource, state in states.items():
             if state.closed:
-                yield Finding("closed-mailbox", CRITICAL,
+                yield Finding(catalog.CLOSED_MAILBOX, CRITICAL,
                               f"cannot open {_names(state.closed)} of '{resource}'",
                               "Mail for these mailboxes is deferred, and bounces after a few days.",
                               f"mailha mailboxes --repair {resource}", node)
             if state.dropped:
-                yield Finding("dropped-mailbox", CRITICAL,
+                yield Finding(catalog.DROPPED_MAILBOX, CRITICAL,
                               f"an upgrade has dropped {_names(state.dropped)} of '{resource}'",
                               "Mail for these mailboxes bounces immediately.",
                               "restore them as described in 'man mailha-cyrus', or discard them: "
                               f"mailha mailboxes --forget {resource}", node)
             if state.mended:
-                yield Finding("mended-mailbox", NOTE,
+                yield Finding(catalog.MENDED_MAILBOX, NOTE,
                               f"a power cut damaged {_names(state.mended)} of '{resource}'",
                               "They were repaired with all flags intact. Backup copies are kept "
                               "for 14 days.", f"journalctl -u 'mailha-mailboxes@{resource}'", node)

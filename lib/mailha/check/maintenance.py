@@ -12,8 +12,9 @@ import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation, is_on
-from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib, Resource, all_resources, boolean, find, pairs
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
 from mailha.products.catalog import in_cluster
 
 MODE = "maintenance-mode"
@@ -28,12 +29,13 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     status = situation.status
     for node in status.online:
         if node not in status.watched and node not in status.standby:
-            yield Finding("node-standby", WARNING, f"{node} is in maintenance",
+            yield Finding(catalog.NODE_STANDBY, WARNING, f"{node} is in maintenance",
                           "Pacemaker does not recover resources on that node.",
                           f"crm_attribute --node {shlex.quote(node)} --name maintenance --delete")
     is_cluster_wide = is_on(situation.cib, MODE)
     if is_cluster_wide:
-        yield Finding(MODE, WARNING, f"{MODE} is on, so Pacemaker does not recover resources",
+        yield Finding(catalog.MAINTENANCE_MODE, WARNING,
+                      f"{MODE} is on, so Pacemaker does not recover resources",
                       "A service that fails now stays down.",
                       _end_maintenance(_offline(situation),
                                        f"crm_attribute --name {MODE} --delete"))
@@ -51,7 +53,7 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
             remedy = f"after fixing the cause: crm_resource --cleanup -r {name}"
         else:
             continue
-        yield Finding("unmanaged", WARNING, f"'{name}' is unmanaged",
+        yield Finding(catalog.UNMANAGED, WARNING, f"'{name}' is unmanaged",
                       "Pacemaker does not recover it.", remedy)
 
 

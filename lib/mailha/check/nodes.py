@@ -9,15 +9,13 @@ from typing import Callable, Iterator, Mapping
 from mailha.check import (block_lists, certificates, companions, flow, logins, postfix, settings,
                           site, space, watch_settings)
 from mailha.check.cluster import Situation
-from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.check.node import UNKNOWN, Facts
 from mailha.cluster.cib import all_resources
 from mailha.cluster.stonith import COROSYNC
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import MAIL_SERVERS, mail_servers
-
-NOT_COMPARED = "not-compared"
-"""The name of the finding that a node was not queried."""
 
 SAME_RELEASE = "install the same release, first on the standby"
 
@@ -46,7 +44,7 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     for node, answer_time in answer_times.items():
         difference = abs(situation.facts[node].time - answer_time)
         if difference > MAX_CLOCK_DIFFERENCE:
-            yield Finding("clock", WARNING, f"the clocks of {situation.here} and {node} are "
+            yield Finding(catalog.CLOCK, WARNING, f"the clocks of {situation.here} and {node} are "
                           f"{difference:.0f} s apart",
                           "Kerberos logins fail after a failover, and mail "
                           "gets wrong timestamps.",
@@ -93,10 +91,11 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
 
     update_remedy: the remedy for different versions.
     """
-    yield from _differing(facts, "version", lambda node_facts: node_facts.versions, "is {} on {}",
+    yield from _differing(facts, catalog.VERSION_DIFFERS, lambda node_facts: node_facts.versions,
+                          "is {} on {}",
                           "An older release cannot open data written by a newer one.",
                           update_remedy)
-    yield from _differing(facts, "user", lambda node_facts: node_facts.users,
+    yield from _differing(facts, catalog.USER_DIFFERS, lambda node_facts: node_facts.users,
                           "has uid:gid {} on {}",
                           "On the other node, the files on the mail disk belong to a different "
                           "user.",
@@ -110,7 +109,7 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
             missing = sorted(set().union(*memberships.values()) - groups)
             if missing:
                 yield Finding(
-                    "groups-differ", WARNING,
+                    catalog.GROUPS_DIFFER, WARNING,
                     f"{user} is in the group {' and '.join(missing)} on the other node, but not on "
                     f"{node}", "After a failover, a service may be unable to open the socket or "
                     "files of another service, so mail or logins are refused.",
@@ -128,12 +127,13 @@ def differences(facts: Mapping[str, Facts], update_remedy: str = SAME_RELEASE) -
 def not_compared(node: str, reason: str) -> Finding:
     """Return the note that the facts about a node are missing."""
     return Finding(
-        NOT_COMPARED, NOTE, f"{node} was not checked: {reason}",
+        catalog.NOT_COMPARED, NOTE, f"{node} was not checked: {reason}",
         "Its versions, files, mounts and units may differ, and cause errors in a failover.",
         f"ssh {shlex.quote(node)} sudo mailha check --facts | mailha check --with -")
 
 
-def _differing(facts: Mapping[str, Facts], check: str, select: Callable[[Facts], Mapping[str, str]],
+def _differing(facts: Mapping[str, Facts], kind: catalog.Kind,
+               select: Callable[[Facts], Mapping[str, str]],
                template: str, why: str, remedy: str) -> Iterator[Finding]:
     """Yield the names that have different values on the nodes, or are missing on one node."""
     for name in sorted({name for node_facts in facts.values() for name in select(node_facts)}):
@@ -141,7 +141,7 @@ def _differing(facts: Mapping[str, Facts], check: str, select: Callable[[Facts],
                   for node, node_facts in facts.items()}
         if len({*values.values()} - {UNKNOWN}) > 1:
             text = " and ".join(template.format(value, node) for node, value in values.items())
-            yield Finding(f"{check}-differs", WARNING, f"{name} {text}", why, remedy)
+            yield Finding(kind, WARNING, f"{name} {text}", why, remedy)
 
 
 def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
@@ -154,11 +154,11 @@ def _differing_files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     nodes = " and ".join(facts)
     if COROSYNC in differing:
         differing.remove(COROSYNC)
-        yield Finding("file-differs", WARNING, f"{COROSYNC} differs between {nodes}",
+        yield Finding(catalog.FILE_DIFFERS, WARNING, f"{COROSYNC} differs between {nodes}",
                       "After a restart, the nodes might not find each other.",
                       "copy the correct file to the other nodes, then: corosync-cfgtool -R")
     if differing:
-        yield Finding("file-differs", WARNING,
+        yield Finding(catalog.FILE_DIFFERS, WARNING,
                       f"{', '.join(differing)} {'differs' if len(differing) == 1 else 'differ'} "
                       f"between {nodes}",
                       "After a failover the mail server has different settings, "
@@ -177,7 +177,7 @@ def _local_passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
             continue
         if passwords.own or len(digests) > 1:
             yield Finding(
-                "passwords", WARNING,
+                catalog.PASSWORDS, WARNING,
                 f"the passwords of {passwords.users} users are in {passwords.file} on {node}",
                 "After a failover no user can log in.",
                 "run 'mailha setup' and let it convert the pair. Alternatively, recreate the "

@@ -13,12 +13,13 @@ import time
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
-from mailha.check.finding import CRITICAL, NOTE, Finding
 from mailha.cluster import constraints, mirrors, witness
 from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.devices import has_watchdog
 from mailha.cluster.pacemaker import DEGRADED
 from mailha.common.errors import join_names
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, Finding
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site import backup
 
@@ -39,7 +40,8 @@ def explain(situation: Situation, resource: Resource) -> Finding:
     needed = [resource, *(candidate for candidate in all_resources(situation.cib)
                           if candidate.identifier in dependencies - {name})]
     if backup.banned(situation.cib, time.time()).intersection(dependencies):
-        return Finding("stopped", NOTE, f"'{name}' is stopped for a backup", "Users get no mail.",
+        return Finding(catalog.STOPPED, NOTE,
+                       f"'{name}' is stopped for a backup", "Users get no mail.",
                        "wait for the backup to finish, or abort it with "
                        f"'systemctl stop {backup.UNIT}' on its node")
     disabled = [candidate for candidate in needed if candidate.is_stopped]
@@ -50,10 +52,10 @@ def explain(situation: Situation, resource: Resource) -> Finding:
     if server is not None:
         text = "at the administrator's request" if server is resource else \
             f"because the administrator has stopped '{server.identifier}'"
-        return Finding("stopped", NOTE, f"'{name}' is stopped, {text}", "Users get no mail.",
+        return Finding(catalog.STOPPED, NOTE, f"'{name}' is stopped, {text}", "Users get no mail.",
                        maintenance.delete_command(situation.cib, server, "target-role"))
     reason, remedy = _cause(situation, needed, disabled)
-    return Finding("not-running", CRITICAL,
+    return Finding(catalog.NOT_RUNNING, CRITICAL,
                    f"'{name}' is not running on any node{reason and f': {reason}'}",
                    "Users get no mail.", remedy)
 

@@ -10,9 +10,10 @@ from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.check import node
 from mailha.check.companions import BY_SETUP, CompanionFacts
-from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 
@@ -94,9 +95,11 @@ def find_problems(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts
         others = [unmanaged_units(services)
                   for node, services in companions.items() if node != active]
         if all(others):
-            yield Finding("postfix", NOTE, f"Postfix on {active} does not move with the mail",
+            yield Finding(catalog.POSTFIX_QUEUE_STAYS, NOTE,
+                          f"Postfix on {active} does not move with the mail",
                           "Messages that it has accepted but not yet delivered stay on a dead node "
                           "until the node is repaired.", remedy, active)
         else:
-            yield Finding("postfix", WARNING, f"Postfix on {active} does not move with the mail",
+            yield Finding(catalog.POSTFIX_MISSING, WARNING,
+                          f"Postfix on {active} does not move with the mail",
                           "After a failover, no mail arrives.", remedy, active)

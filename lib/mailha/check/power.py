@@ -11,13 +11,14 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from typing import Iterator, NamedTuple, Sequence
 
-from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.cluster import pacemaker, power
 from mailha.cluster.cib import Cib
 from mailha.cluster.devices import Device, devices
 from mailha.cluster.fence_agents import PLUG
 from mailha.cluster.pacemaker import Status
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.machine import Machine
 
 RECHECK_DELAY = 8.0
@@ -90,7 +91,8 @@ def find_problems(readings: Sequence[PowerReading], here: str, status: Status) -
     for reading in readings:
         if not reading.is_on:
             yield Finding(
-                "fence-power", CRITICAL, f"'{reading.device}' reports {reading.node} as off, but "
+                catalog.FENCE_POWER, CRITICAL,
+                f"'{reading.device}' reports {reading.node} as off, but "
                 "the node is running", "The device controls a different machine, or none at all. "
                 f"If the nodes lose contact, {reading.node} keeps writing to the disk that the "
                 "other node mounts.",
@@ -98,7 +100,7 @@ def find_problems(readings: Sequence[PowerReading], here: str, status: Status) -
         elif reading.failure and here in status.places.get(reading.device, ()) \
                 and reading.device not in status.failed:
             yield Finding(
-                "fence-silent", WARNING,
+                catalog.FENCE_SILENT, WARNING,
                 f"'{reading.device}' cannot read the power state of {reading.node}: "
                 f"{reading.failure}",
                 f"If {reading.node} fails, fencing may fail, and then no node takes over.",

@@ -8,10 +8,11 @@ from typing import Iterator
 
 from mailha.check import watchdog
 from mailha.check.cluster import Situation
-from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.cluster import boot
 from mailha.cluster.cib import all_resources, property_values
 from mailha.cluster.devices import devices
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, WARNING, Finding
 
 
 def find_problems(situation: Situation) -> Iterator[Finding]:
@@ -33,12 +34,14 @@ def _missing_boot_delay(situation: Situation) -> Iterator[Finding]:
         return
     for node, facts in situation.facts.items():
         if facts.boot_delay is False and is_diskless and situation.service:
-            yield Finding("boot-delay", WARNING, f"Corosync starts on {node} without a boot delay",
+            yield Finding(catalog.BOOT_DELAY, WARNING,
+                          f"Corosync starts on {node} without a boot delay",
                           "If the node is up again while Pacemaker is still waiting for its "
                           "watchdog, it is reset again and delays the failover.",
                           f"systemctl enable {boot.UNIT}", node)
         elif facts.boot_delay is False:
-            yield Finding("boot-delay", NOTE, f"Corosync starts on {node} without a boot delay",
+            yield Finding(catalog.BOOT_DELAY, NOTE,
+                          f"Corosync starts on {node} without a boot delay",
                           "If the node is up again before its fencing is reported, Pacemaker stops "
                           "there, and the node cannot take over.", f"systemctl enable {boot.UNIT}",
                           node)
@@ -57,7 +60,8 @@ def _resuming_devices(situation: Situation) -> Iterator[Finding]:
         remedy = f"crm_resource -r {shlex.quote(device.name)} --set-parameter pcmk_reboot_action " \
             "--parameter-value off; then start a fenced machine by hand, and never resume it"
         yield Finding(
-            "fence-resumes", WARNING, f"the fencing device '{device.name}' ({device.agent}) treats "
+            catalog.FENCE_RESUMES, WARNING,
+            f"the fencing device '{device.name}' ({device.agent}) treats "
             "a suspended virtual machine as off, and its reboot action resumes the machine",
             "That node still has the disk mounted, so two nodes write to it.",
             "use fence_libvirt: man fence_libvirt" if device.agent == "fence_virsh" else remedy)

@@ -11,12 +11,13 @@ import mailha
 from mailha.check import (addresses, cluster, disks, fencing, flow, mailboxes, nodes, power, reboot,
                           services, space, watchdog)
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, LEVELS, Finding
 from mailha.check.node import Facts, collect, collect_quickly, parse, read_text
 from mailha.cluster import cib as cibs
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, LEVELS, Finding
 from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
@@ -155,11 +156,11 @@ def _unit_state(machine: Machine, unit: str) -> str:
 def no_cluster(machine: Machine, node: str) -> Finding:
     """Return the finding that Pacemaker is not running on this node."""
     if _unit_state(machine, COROSYNC) == "failed" and _unit_state(machine, PACEMAKER) == "active":
-        return Finding("no-cluster", CRITICAL, f"Corosync has failed on {node}",
+        return Finding(catalog.NO_CLUSTER, CRITICAL, f"Corosync has failed on {node}",
                        "Its services keep running, but are not monitored, and no node takes over.",
                        "when the other node is up: systemctl start corosync (without the other "
                        "node, Pacemaker has no quorum and stops the services)", node)
-    return Finding("no-cluster", CRITICAL, f"Pacemaker is not running on {node}",
+    return Finding(catalog.NO_CLUSTER, CRITICAL, f"Pacemaker is not running on {node}",
                    "This node is not monitoring the mail service, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)
                    else "'mailha setup' creates a new pair; if this machine replaces a node, run "

@@ -10,9 +10,10 @@ from xml.etree.ElementTree import Element
 
 from mailha.check import maintenance, outages, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
@@ -25,7 +26,8 @@ LONG_START_SECONDS = 60.0
 """A start that takes this many seconds causes a warning. Shorter starts are normal in a
 failover."""
 
-_ONLY_FOR_FAILOVER = ("ocf:mailha:fencing-guard", "ocf:mailha:config-sync")
+_ONLY_FOR_FAILOVER = {"ocf:mailha:fencing-guard": catalog.GUARD_DEGRADED,
+                      SYNC: catalog.SYNC_DEGRADED}
 """Agents that matter only for a failover. If any other agent is degraded, users may be affected."""
 
 _BAN_PREFIX, _PREFER_PREFIX = "cli-ban-", "cli-prefer-"
@@ -46,32 +48,33 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
     """Yield nodes that cannot take over."""
     offline = [name for name in situation.status.nodes if name not in situation.status.online]
     if not situation.status.quorate and situation.votes.two_node and len(offline) == 1:
-        yield Finding("quorum", CRITICAL, f"{situation.here} started alone and is waiting for "
+        yield Finding(catalog.QUORUM, CRITICAL,
+                      f"{situation.here} started alone and is waiting for "
                       f"{offline[0]}", "It starts no resources until it has seen the other node.",
                       f"power on {offline[0]}; if it is dead: "
                       + outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate and situation.votes.device_votes and situation.is_pair \
             and offline:
-        yield Finding("quorum", CRITICAL,
+        yield Finding(catalog.QUORUM, CRITICAL,
                       f"{situation.here} can reach neither {offline[0]} nor the witness",
                       "It has no quorum, so it starts no resources.",
                       outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate:
-        yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
+        yield Finding(catalog.QUORUM, CRITICAL, "this part of the cluster has no quorum",
                       "It starts no resources, and stops all that are running.",
                       "'corosync-quorumtool' shows which nodes are missing")
     for name in situation.status.nodes:
         if name not in situation.status.online:
-            yield Finding("node-offline", WARNING, f"{name} is not online", NO_TAKEOVER,
+            yield Finding(catalog.NODE_OFFLINE, WARNING, f"{name} is not online", NO_TAKEOVER,
                           _bring_back(situation, name), name)
         elif name in situation.status.standby:
-            yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
+            yield Finding(catalog.NODE_STANDBY, WARNING, f"{name} is in standby", NO_TAKEOVER,
                           outages.leave_standby(situation, name))
     services = [resource.identifier for resource in all_resources(situation.cib)
                 if not resource.agent.startswith("stonith:")]
     for name, node in situation.status.at_threshold:
         if name in services and node not in situation.status.places.get(name, ()):
-            yield Finding("failed-too-often", WARNING,
+            yield Finding(catalog.FAILED_TOO_OFTEN, WARNING,
                           f"'{name}' has reached its migration-threshold on {node}, and no longer "
                           "starts there", NO_TAKEOVER,
                           f"after fixing the cause: crm_resource --cleanup -r {name}")
@@ -79,12 +82,12 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
         if failure.code in outages.HARD_EXIT_CODES and failure.resource in services \
                 and (failure.resource, failure.node) not in situation.status.at_threshold \
                 and failure.node not in situation.status.places.get(failure.resource, ()):
-            yield Finding("failed-too-often", WARNING,
+            yield Finding(catalog.FAILED_TOO_OFTEN, WARNING,
                           f"'{failure.resource}' is no longer allowed to start on {failure.node}: "
                           f"{failure.reason or 'it failed there'}", NO_TAKEOVER,
                           f"after fixing the cause: crm_resource --cleanup -r {failure.resource}")
     if is_on(situation.cib, "stop-all-resources"):
-        yield Finding("stop-all-resources", WARNING,
+        yield Finding(catalog.STOP_ALL_RESOURCES, WARNING,
                       "stop-all-resources is on, so Pacemaker runs no resources",
                       "A service that fails now stays down.", outages.RESUME_COMMAND)
 
@@ -115,19 +118,19 @@ def _resources(situation: Situation) -> Iterator[Finding]:
                     and failure.node in places
                     and not watchdog.is_about_witness(situation, failure)]
         if name in managed and len(places) > 1:
-            yield Finding("active-twice", CRITICAL,
+            yield Finding(catalog.ACTIVE_TWICE, CRITICAL,
                           f"'{name}' is active on {' and '.join(places)}",
                           "Two servers write to the same data.",
                           f"on {places[-1]}: systemctl stop pacemaker")
         elif name in managed and unseen_nodes and not resource.is_stopped:
-            yield Finding("not-seen", WARNING,
+            yield Finding(catalog.NOT_SEEN, WARNING,
                           f"'{name}' might be running on {unseen_nodes[0]}, which is in "
                           "maintenance and offline",
                           "Pacemaker does not monitor it there, and no node takes over.",
                           "when the work is done: systemctl start corosync pacemaker",
                           unseen_nodes[0])
         elif name in managed and places and places[0] not in situation.status.online:
-            yield Finding("not-running", CRITICAL,
+            yield Finding(catalog.NOT_RUNNING, CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
                           "Users get no mail. It starts elsewhere once that node is fenced.",
                           outages.remedy_for_dead_node(situation, places[0]))
@@ -135,7 +138,8 @@ def _resources(situation: Situation) -> Iterator[Finding]:
             yield outages.explain(situation, resource)
         elif name in managed and places \
                 and situation.status.starting.get(name, 0) >= LONG_START_SECONDS:
-            yield Finding("starting", WARNING, f"'{name}' has been starting on {places[0]} for "
+            yield Finding(catalog.STARTING, WARNING,
+                          f"'{name}' has been starting on {places[0]} for "
                           f"{situation.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
                           "wait; 'journalctl -e' shows what it is waiting for", places[0])
@@ -158,7 +162,7 @@ def find_restart_after_failure(situation: Situation, service: MailService, now: 
                    if now - failure.time < max_failure_age),
                   default=None, key=lambda failure: failure.time)
     if restarting and failure:
-        yield Finding("not-running", CRITICAL,
+        yield Finding(catalog.NOT_RUNNING, CRITICAL,
                       f"Pacemaker is restarting '{restarting[0]}' because "
                       f"'{failure.resource}' has failed on {failure.node}"
                       f"{failure.reason and f': {failure.reason}'}",
@@ -169,11 +173,12 @@ def find_restart_after_failure(situation: Situation, service: MailService, now: 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:
     """Return the finding for a resource whose monitor has reported it as degraded."""
+    kind = _ONLY_FOR_FAILOVER.get(resource.agent, catalog.DEGRADED)
     subject = f"'{failure.resource}' on {failure.node}"
     detail = failure.reason and f": {failure.reason}"
     cleanup = f"crm_resource --cleanup -r {failure.resource}"
     if not failure.is_monitored:
-        return Finding("degraded", WARNING,
+        return Finding(kind, WARNING,
                        f"{subject} has not been monitored since it became degraded{detail}",
                        "Pacemaker does not restart this monitor after maintenance, so a failure "
                        "would go unnoticed.", cleanup, resource=failure.resource)
@@ -181,7 +186,7 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason until the exit code changes
         why += f" This reason dates from {failure.since}; the journal has the latest one."
-    return Finding("degraded", WARNING, f"{subject} is degraded{detail}", why,
+    return Finding(kind, WARNING, f"{subject} is degraded{detail}", why,
                    f"after fixing the cause: {cleanup}", resource=failure.resource)
 
 
@@ -192,12 +197,12 @@ def _units(situation: Situation) -> Iterator[Finding]:
             absent = [unit.name for unit in units if unit.load == "not-found"]
             masked = [unit.name for unit in units if unit.load == "masked"]
             if absent:
-                yield Finding("not-installed", WARNING,
+                yield Finding(catalog.NOT_INSTALLED, WARNING,
                               f"{', '.join(absent)} is not installed on {node}",
                               f"The mail service cannot move to {node}.",
                               "install the missing software", node)
             if masked:
-                yield Finding("masked", WARNING, f"{', '.join(masked)} is masked on {node}",
+                yield Finding(catalog.MASKED, WARNING, f"{', '.join(masked)} is masked on {node}",
                               f"The cluster cannot start it there, so {node} cannot take over.",
                               f"systemctl unmask {shlex.join(masked)}", node)
             if node in maintenance.places(situation, name) or name in situation.status.changing:
@@ -205,14 +210,14 @@ def _units(situation: Situation) -> Iterator[Finding]:
             running = [unit.name for unit in units if unit.active in ("active", "activating")]
             unguarded = [unit.name for unit in units if unit.load == "loaded" and not unit.held]
             if running:
-                yield Finding("runs-outside", CRITICAL,
+                yield Finding(catalog.RUNS_OUTSIDE, CRITICAL,
                               f"{', '.join(running)} is running on {node}, but '{name}' is not",
                               BOUNCES_MAIL, f"systemctl stop {shlex.join(running)}", node)
             if unguarded:
                 enabled = [unit.name for unit in units if unit.at_boot == "enabled"
                            and unit.name in unguarded]
                 yield Finding(
-                    "unguarded", WARNING,
+                    catalog.UNGUARDED, WARNING,
                     f"{', '.join(unguarded)} can be started on {node} outside the cluster"
                     + (", and starts at each boot" if enabled else ""), BOUNCES_MAIL,
                     (f"systemctl disable {shlex.join(enabled)}; and " if enabled else "")
@@ -246,7 +251,7 @@ def _constraints(situation: Situation) -> Iterator[Finding]:
             text = f"'{resource}' is bound to {node}"
             why = f"After a failover it moves back as soon as {node} is online, which causes a " \
                 "second outage."
-        yield Finding("move-left-behind", WARNING, f"{text} by an earlier move ({name})", why,
+        yield Finding(catalog.MOVE_LEFT_BEHIND, WARNING, f"{text} by an earlier move ({name})", why,
                       f"crm_resource --clear -r {resource}"
                       + "     # 'mailha switchover' leaves no constraint" * situation.is_pair)
 
@@ -258,7 +263,7 @@ def _has_lifetime(constraint: Element) -> bool:
 def _corosync(situation: Situation) -> Iterator[Finding]:
     """Yield findings about the connection between the nodes."""
     for link, trouble in broken_links(situation.links):
-        yield Finding("link-down", WARNING, f"Corosync's link {link} is down: {trouble}",
+        yield Finding(catalog.LINK_DOWN, WARNING, f"Corosync's link {link} is down: {trouble}",
                       "If another link fails, the nodes lose contact and one is fenced.",
                       "check cable, switch and firewall, and 'corosync-cfgtool -s'")
     text = situation.corosync
@@ -269,18 +274,18 @@ def _corosync(situation: Situation) -> Iterator[Finding]:
             and "ignore" not in property_values(situation.cib, "no-quorum-policy"):
         tie_breakers = votes.tie_breakers({node.name: node.identifier for node in members})
         if tie_breakers:
-            yield Finding("two-node", WARNING, "corosync.conf contains 'auto_tie_breaker: 1'",
+            yield Finding(catalog.TWO_NODE, WARNING, "corosync.conf contains 'auto_tie_breaker: 1'",
                           f"If {tie_breakers[0]} fails, the other node loses quorum and stops "
                           "the mail service.",
                           "on both nodes, replace it with 'two_node: 1' or a quorum "
                           "device, and restart Corosync")
         else:
-            yield Finding("two-node", WARNING, "corosync.conf does not contain 'two_node: 1'",
+            yield Finding(catalog.TWO_NODE, WARNING, "corosync.conf does not contain 'two_node: 1'",
                           "If one node fails, the other loses quorum and stops the mail service.",
                           "add it to the 'quorum' section on both nodes; then, on one node: "
                           "corosync-cfgtool -R")
     addresses = re.findall(r"^\s*(?:ring(\d)_addr|linknumber):", text, re.M)
     if addresses and set(addresses) == {"0"}:
-        yield Finding("one-link", NOTE, "Corosync has only one link between the nodes",
+        yield Finding(catalog.ONE_LINK, NOTE, "Corosync has only one link between the nodes",
                       "If the link fails, one of two healthy nodes is fenced.",
                       "if there is a second network, give each node a ring1_addr in it")

@@ -5,10 +5,12 @@ from __future__ import annotations
 
 from typing import Iterable, Iterator, Mapping, Sequence
 
-from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.product import Product
+from mailha.services.validation import START_FAILS
 
 
 def collect(machine: Machine, cib: Cib | None, products: Iterable[Product]) -> list[list[str]]:
@@ -26,6 +28,7 @@ def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Fi
                                                  for danger in settings):
         nodes = [node
                  for node, settings in dangers.items() if [setting, damage, remedy] in settings]
-        yield Finding("setting", WARNING, f"{setting} on {' and '.join(nodes)}",
+        kind = catalog.SETTING_PREVENTS_START if damage == START_FAILS else catalog.SETTING
+        yield Finding(kind, WARNING, f"{setting} on {' and '.join(nodes)}",
                       f"{damage[:1].upper()}{damage[1:]}.", remedy, nodes[0] if len(nodes) == 1
                       else "")

@@ -16,9 +16,10 @@ from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
 from mailha.check.companions import BY_SETUP, started_by_agents
-from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common.errors import join_names
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
@@ -91,37 +92,37 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
     facts: the result of collect(), by node.
     """
     if len({report.digest for report in facts.values()}) > 1:
-        yield Finding("site-differs", WARNING, f"{contents.FILE} differs between "
+        yield Finding(catalog.SITE_DIFFERS, WARNING, f"{contents.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover services or data are missing.",
                       BY_SETUP)
     for node, report in facts.items():
         if report.units:
-            yield Finding("site-service", WARNING, f"{join_names(report.units)} on {node} "
+            yield Finding(catalog.SITE_SERVICE, WARNING, f"{join_names(report.units)} on {node} "
                           f"{'does' if len(report.units) == 1 else 'do'} not move with the mail",
                           "After a failover, this service is unavailable or has different data.",
                           BY_SETUP, node)
         if report.gone:
-            yield Finding("site-service", WARNING,
+            yield Finding(catalog.SITE_SERVICE, WARNING,
                           f"{join_names(report.gone)} is removed or masked on "
                           f"{node}, but is still listed as part of the site",
                           "The other node starts it after a failover.", BY_SETUP, node)
         if report.directories:
-            yield Finding("site-data", WARNING, f"{join_names(report.directories)} "
+            yield Finding(catalog.SITE_DATA, WARNING, f"{join_names(report.directories)} "
                           f"{'is' if len(report.directories) == 1 else 'are'} on a local disk of "
                           f"{node}",
                           "After a failover, this data is missing or out of date.", BY_SETUP, node)
         if report.files:
-            yield Finding("site-file", NOTE, f"{join_names(report.files)} on {node} "
+            yield Finding(catalog.SITE_FILE, NOTE, f"{join_names(report.files)} on {node} "
                           f"{'is' if len(report.files) == 1 else 'are'} not copied to the standby",
                           "A plugin or a patched program is missing after a failover.", BY_SETUP,
                           node)
         if report.bound:
-            yield Finding("site-address", WARNING,
+            yield Finding(catalog.SITE_ADDRESS, WARNING,
                           f"{report.bound[0]}, an address that only {node} has",
                           "Clients use the floating address, and after a failover the service "
                           "does not start.", "configure it to listen on all addresses", node)
         if report.unguarded:
-            yield Finding("site-unguarded", WARNING,
+            yield Finding(catalog.SITE_UNGUARDED, WARNING,
                           f"{join_names(report.unguarded)} can be started on "
                           f"{node} outside the cluster", "On the standby it would work on empty or "
                           "old data, and its jobs would run twice.", BY_SETUP, node)

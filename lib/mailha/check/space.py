@@ -5,11 +5,10 @@ from __future__ import annotations
 
 from typing import Iterator, Mapping, Sequence
 
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node.space import Space, format_size
 from mailha.services.data import MIN_FREE
-
-MAIL_DISK, LOCAL_DISK = "disk-space", "own-disk-space"
 
 WARNING_PERCENT = 90
 """The disk usage, in percent, at which a warning is reported."""
@@ -39,7 +38,7 @@ def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Findin
     """
     for node, space in _nearly_full(spaces):
         is_full = space.free < MIN_FREE or space.inodes and not space.free_inodes
-        yield Finding(MAIL_DISK, CRITICAL if is_full else _level(space),
+        yield Finding(catalog.DISK_SPACE, CRITICAL if is_full else _level(space),
                       f"the mail disk {describe(space)}",
                       "Mail is refused, and waits on the sending servers." if is_full
                       else "When it is full, mail is refused.",
@@ -54,7 +53,7 @@ def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Findi
     """
     for node, space in _nearly_full(spaces):
         if space.free < ENOUGH_LOCAL_SPACE or space.lacks_inodes:
-            yield Finding(LOCAL_DISK, _level(space), f"on {node}, {describe(space)}",
+            yield Finding(catalog.OWN_DISK_SPACE, _level(space), f"on {node}, {describe(space)}",
                           "When it is full, Pacemaker and the services cannot write their files.",
                           f"delete what is not needed; {_usage_hint(space)}", node)
 

@@ -11,14 +11,13 @@ from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
 from mailha.alerts import delivery
-from mailha.check.finding import WARNING, Finding
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.site.history import BackupResult, Failover
 from mailha.site.watch_settings import WatchSettings
-
-SETTINGS = "watch-settings"
 
 
 @dataclass
@@ -80,9 +79,9 @@ def find_problems(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
     """
     for node, report in facts.items():
         for reason, remedy in report.faults:
-            yield Finding(SETTINGS, WARNING, reason, "An alert or a probe may fail.",
+            yield Finding(catalog.WATCH_SETTINGS, WARNING, reason, "An alert or a probe may fail.",
                           remedy or f"correct {watch_settings.FILE}", node)
     if len({report.digest for report in facts.values() if report.digest}) > 1:
-        yield Finding("watch-differs", WARNING, f"{watch_settings.FILE} differs between "
+        yield Finding(catalog.WATCH_DIFFERS, WARNING, f"{watch_settings.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover, alerts might not be sent.",
                       "copy the correct file to the other node; then: mailha alert test")

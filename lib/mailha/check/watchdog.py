@@ -15,7 +15,6 @@ from typing import Iterator
 from mailha.agent.values import Invalid, Seconds
 from mailha.check import maintenance, sbd
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.check.node import local_disks
 from mailha.check.sbd import SbdFacts
 from mailha.cluster import boot
@@ -27,10 +26,10 @@ from mailha.cluster.devices import devices, has_watchdog, uses_watchdog
 from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.pacemaker import Failure
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.products.catalog import in_cluster, mail_servers
-
-AWAY, DISARMED = "witness-away", "watchdog-disarmed"
 
 STONITH_TIMEOUT = 60.0
 """Pacemaker's default, in seconds."""
@@ -95,15 +94,16 @@ def _witness_away(situation: Situation) -> Iterator[Finding]:
         return
     remedy = witness.no_vote_remedy(situation.corosync)
     if ballot.can_spare_a_node:
-        yield Finding("quorum-device", WARNING, ballot.witness_problem,
+        yield Finding(catalog.QUORUM_DEVICE, WARNING, ballot.witness_problem,
                       "The cluster can lose one node fewer before it loses quorum.", remedy)
         return
     without_vote = [node for node, has_vote in ballot.members.items() if not has_vote]
     reaction = "resets itself" if is_diskless(situation.cib) else "stops its services"
-    yield Finding(AWAY, WARNING, ballot.witness_problem,
+    node = without_vote[0] if len(without_vote) == 1 < len(ballot.members) else ""
+    kind = catalog.WITNESS_AWAY_FROM_NODE if node else catalog.WITNESS_AWAY
+    yield Finding(kind, WARNING, ballot.witness_problem,
                   "Do not stop or restart a node: without a quorum, "
-                  f"the remaining node {reaction}.", remedy,
-                  without_vote[0] if len(without_vote) == 1 < len(ballot.members) else "")
+                  f"the remaining node {reaction}.", remedy, node)
 
 
 def is_about_witness(situation: Situation, failure: Failure) -> bool:
@@ -125,7 +125,7 @@ def _missing_heuristic(situation: Situation) -> Iterator[Finding]:
             and any(name.startswith(f"{prefix}exec_") for name in values):
         return
     directory = next(iter(situation.service.directories if situation.service else ()), "DIRECTORY")
-    yield Finding("witness-heuristic", _level_for_defaults(situation),
+    yield Finding(catalog.WITNESS_HEURISTIC, _level_for_defaults(situation),
                   "the witness has no heuristic",
                   "If the nodes lose contact, the healthy active node may lose the vote.",
                   "add a 'heuristics' section to 'device' in corosync.conf on both nodes, with "
@@ -136,12 +136,12 @@ def _missing_heuristic(situation: Situation) -> Iterator[Finding]:
 
 def _wrong_properties(situation: Situation) -> Iterator[Finding]:
     for error in watchdog.wrong_reaction(situation.cib):
-        yield Finding("watchdog-reaction", _level_for_defaults(situation), error.reason,
+        yield Finding(catalog.WATCHDOG_REACTION, _level_for_defaults(situation), error.reason,
                       "A node that stalls and rejoins is treated as fenced, but writes to its disk "
                       "until its services have stopped.", error.remedy)
     policy = only_value(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
     if situation.votes.device_votes and policy not in ("suicide", "fence"):
-        yield Finding("watchdog-policy", _level_for_defaults(situation),
+        yield Finding(catalog.WATCHDOG_POLICY, _level_for_defaults(situation),
                       f"no-quorum-policy is {policy}",
                       "A node that regains the witness's vote keeps running, although the other "
                       "node treats it as fenced.",
@@ -156,7 +156,7 @@ def _two_node(situation: Situation) -> Iterator[Finding]:
     votes = situation.votes
     if votes.two_node and not votes.device_votes and len(situation.cib.members()) == 2 \
             and devices(situation.cib):
-        yield Finding("watchdog-two-node", WARNING, "sbd has neither a disk nor a witness",
+        yield Finding(catalog.WATCHDOG_TWO_NODE, WARNING, "sbd has neither a disk nor a witness",
                       "If one node stops, the other node resets itself, even after successful "
                       "fencing.", "add a witness or a disk for sbd, or disable the watchdog")
 
@@ -165,7 +165,7 @@ def _wrong_timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
     cib = situation.cib
 
     def finding(text: str, why: str, remedy: str) -> Finding:
-        return Finding("watchdog-timeouts", WARNING, text, why, remedy)
+        return Finding(catalog.WATCHDOG_TIMEOUTS, WARNING, text, why, remedy)
 
     if is_diskless(cib):
         for error in watchdog.wrong_timeouts(cib, situation.corosync, facts.settings):
@@ -220,7 +220,8 @@ def find_unused_sbd(cib: Cib | None, node: str, facts: SbdFacts,
             or not (two_node if facts.is_running else facts.is_enabled):
         return
     yield Finding(
-        "sbd-unused", WARNING, f"sbd is {'running' if facts.is_running else 'enabled'} on {node}, "
+        catalog.SBD_UNUSED, WARNING,
+        f"sbd is {'running' if facts.is_running else 'enabled'} on {node}, "
         "but the cluster is not configured for it",
         "With a watchdog it resets this node when the other one stops. Without a watchdog, "
         "Pacemaker does not start after the next boot.", "systemctl disable sbd"
@@ -228,7 +229,7 @@ def find_unused_sbd(cib: Cib | None, node: str, facts: SbdFacts,
 
 
 def _not_running(node: str) -> Finding:
-    return Finding("sbd-not-running", CRITICAL,
+    return Finding(catalog.SBD_NOT_RUNNING, CRITICAL,
                    f"sbd is not running on {node}, but the cluster relies on its watchdog",
                    f"When {node} is lost, nothing resets it. " + _TWO_WRITERS,
                    "systemctl enable sbd; then move all resources away, and reboot", node)
@@ -237,16 +238,16 @@ def _not_running(node: str) -> Finding:
 def _running_sbd_problems(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Finding]:
     cib = situation.cib
     if not facts.is_enabled:
-        yield Finding("sbd-disabled", WARNING, f"sbd is not enabled on {node}",
+        yield Finding(catalog.SBD_DISABLED, WARNING, f"sbd is not enabled on {node}",
                       "After the next boot the node has no watchdog, but the cluster relies on it.",
                       "systemctl enable sbd", node)
     if facts.delays_start and situation.service:
-        yield Finding("sbd-delay-start", WARNING if situation.votes.device_votes else NOTE,
+        yield Finding(catalog.SBD_DELAY_START, WARNING if situation.votes.device_votes else NOTE,
                       f"SBD_DELAY_START is set on {node}", "It delays only Pacemaker. As a result, "
                       "a booting node blocks the failover, and may take the witness's vote.",
                       "set SBD_DELAY_START=no, and enable mailha-boot-delay.service", node)
     if facts.is_softdog:
-        yield Finding("softdog", NOTE, f"the watchdog of {node} is softdog",
+        yield Finding(catalog.SOFTDOG, NOTE, f"the watchdog of {node} is softdog",
                       "softdog is a kernel timer, so it cannot reset a hung kernel.",
                       "if the machine has a hardware watchdog, set it in SBD_WATCHDOG_DEV", node)
     has_only_watchdog = not any(device.may_fence(node) and not device.is_stopped
@@ -255,7 +256,7 @@ def _running_sbd_problems(situation: Situation, node: str, facts: SbdFacts) -> I
                                 for device in devices(cib).values())
     is_mirrored = any(resource.agent == mirrors.AGENT for resource in all_resources(cib))
     if facts.is_virtual and has_only_watchdog and local_disks(cib) and not is_mirrored:
-        yield Finding("watchdog-virtual", _level_for_defaults(situation),
+        yield Finding(catalog.WATCHDOG_VIRTUAL, _level_for_defaults(situation),
                       f"{node} is a virtual machine on a "
                       "shared disk, and only its watchdog fences it",
                       "The watchdog of a paused machine is paused too. When the machine resumes, "
@@ -279,7 +280,8 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
     for node in sorted(nodes.difference(situation.status.lost)):
         has_corosync = ballot is None or len(ballot.members) == len(cib.members())
         if relies_on_sbd(cib, node) and (is_diskless(cib) or not has_corosync):
-            yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so the mail "
+            yield Finding(catalog.WATCHDOG_DISARMED, CRITICAL,
+                          f"the cluster is stopped on {node}, so the mail "
                           "service might be running there without a watchdog",
                           f"When the maintenance ends, this node treats {node} as fenced after a "
                           "timeout, and mounts the same disk.", _START_CLUSTER_REMEDY, node)
@@ -300,7 +302,8 @@ def find_disarmed_here(machine: Machine, node: str) -> list[Finding]:
         holders = disks.mounts_of(machine, numbers - {""})
     except errors.MailhaError:
         return []
-    return [Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so the mail service is "
+    return [Finding(catalog.WATCHDOG_DISARMED, CRITICAL,
+                    f"the cluster is stopped on {node}, so the mail service is "
                     f"running there without a watchdog: {mount.mount_point} is mounted",
                     _TWO_WRITERS, _START_CLUSTER_REMEDY, node) for _, mount in holders[:1]]
 

@@ -5,15 +5,14 @@ from __future__ import annotations
 
 import argparse
 import json
-from dataclasses import asdict
 from typing import Sequence
 
 from mailha.check import faults, node, safety
-from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.node import Facts
 from mailha.check.safety import SafetyReport
 from mailha.common import errors, text_files
 from mailha.console.terminal import Terminal
+from mailha.findings.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.flow.result import OK
 from mailha.node.machine import Machine
 from mailha.operations import move
@@ -95,7 +94,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             "format": FORMAT, "safe": report.safe, "node": report.node,
             "compared": report.compared, "unknown": report.unknown,
             "flow": report.probe_state,
-            "findings": [asdict(finding) for finding in report.findings]}, indent=2))
+            "findings": [finding.public_members() for finding in report.findings]}, indent=2))
     else:
         # Setup's SSH key exists only from the first run of setup until setup is complete.
         if machine.files.exists(KEY):

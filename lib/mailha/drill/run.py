@@ -10,7 +10,6 @@ import time
 from typing import Callable, Sequence
 
 from mailha.check import safety
-from mailha.check.finding import CRITICAL, WARNING
 from mailha.cluster import cib, pacemaker, witness
 from mailha.common import errors
 from mailha.drill import failover, final_check, probe_messages, report, watchdog
@@ -18,14 +17,11 @@ from mailha.drill.failover import TimelineEvent
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
 from mailha.drill.reasons import RefusalPrinter
 from mailha.drill.report import DrillReport
+from mailha.findings.finding import CRITICAL, WARNING
+from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
-from mailha.site import history
-
-RISKY_FINDINGS = ("fence-device-failed", "node-offline", "node-standby", "move-left-behind",
-                  "not-installed", "masked", "failed-too-often", "disk-missing", "maintenance-mode",
-                  "mirror-behind")
-"""Findings that prevent a drill from starting, because the mail service might not recover."""
+from mailha.site import history, watch_settings
 
 TIMEOUT = 900.0
 """How long to wait for the mail service, and then for the previously active node, in seconds. A
@@ -118,10 +114,13 @@ class Drill:
         Raises errors.Failed if the mail service might not recover.
         """
         result = safety.run_checks(self._machine, [], login=True)
-        for finding in result.findings:
-            if finding.level == CRITICAL or finding.check in RISKY_FINDINGS:
+        ignored = watch_settings.read(self._machine)[0].ignored
+        for finding in readiness(result.findings, self.target).drill:
+            is_certain = finding.level == CRITICAL or rules_out_takeover(finding)
+            if is_certain or finding.check not in ignored:
                 raise errors.Failed(f"the mail service might not recover: {finding.found}",
                                     remedy=finding.remedy)
+        for finding in result.findings:
             if finding.level == WARNING:
                 self._warn(f"{finding.found}; {finding.remedy}")
         if self.target not in pacemaker.status(self._machine, failover.QUERY_TIMEOUT).online:

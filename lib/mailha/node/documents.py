@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Convert dataclasses to and from JSON, for files on this node and replies from another node.
 
-Unknown keys are ignored, because a later release may add fields.
+Unknown keys are ignored, because a later release may add fields. A class that needs more than that
+to read the documents of other releases has a class method from_members().
 """
 
 from __future__ import annotations
@@ -51,6 +52,8 @@ def _convert(kind: Any, value: Any) -> Any:
         return [_convert(arguments[0], item) for item in value]
     if container is dict and isinstance(value, dict):
         return {name: _convert(arguments[1], item) for name, item in value.items()}
+    if hasattr(kind, "from_members") and isinstance(value, dict):
+        return kind.from_members(value)
     if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(value, dict):
         return kind(**{field.name: _convert(_type_of(kind, field.name), value[field.name])
                        for field in dataclasses.fields(kind) if field.name in value})

@@ -20,8 +20,9 @@ import time
 from dataclasses import dataclass
 from typing import Sequence
 
-from mailha.check.finding import CRITICAL, Finding
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, Finding
 from mailha.node.machine import Machine
 from mailha.products import programs
 from mailha.services import contents
@@ -226,7 +227,7 @@ def check_migration(machine: Machine) -> list[Finding]:
     """Return the `mailha check` finding for a migration on this machine, if there is one."""
     if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
         return []
-    return [Finding("mail-moves", CRITICAL,
+    return [Finding(catalog.MAIL_MOVES, CRITICAL,
                     f"{MigrationPlan.read(machine).site.title} is stopped: its mail is being moved "
                     "to the cluster's disks",
                     "No client gets mail until the migration is finished.",

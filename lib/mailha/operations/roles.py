@@ -6,15 +6,16 @@ from __future__ import annotations
 from typing import Collection
 
 from mailha.check import safety
-from mailha.check.finding import CRITICAL, Finding
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import Finding
+from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.node.machine import Machine
 from mailha.site import watch_settings
 from mailha.site.model import SYNC
 from mailha.status import gather
 from mailha.status.gather import View
-from mailha.status.topics import FENCING, WITNESS, Topics
 from mailha.steps.roles import (CONFIG_SYNC, FinishSync, SetService, SwitchOverTo, WaitForSync,
                                 pending_switchover)
 from mailha.steps.step import Step
@@ -87,41 +88,33 @@ def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[
 
 
 def require_ready(machine: Machine, view: View, target: str, ignored: Collection[str]) -> None:
-    """Raise errors.Failed unless the target node is ready to run the mail service.
+    """Raise errors.Failed if there is an objection() to a task that has not begun."""
+    error = objection(machine, view, target, ignored)
+    if error:
+        raise errors.Failed(f"nothing was changed: {error.reason}", remedy=error.remedy)
+
+
+def objection(machine: Machine, view: View, target: str, ignored: Collection[str]
+              ) -> errors.Failed | None:
+    """Return why the target node is not ready to run the mail service; None if it is ready.
 
     ignored: the names of the findings that do not block.
 
-    If the target is already active, the caller is about to take the other node out of service. Then
-    only DRBD and config-sync are checked, so that this node does not leave with an outdated copy.
+    If the target is already active, the caller is about to take the other node out of service.
     """
     status = view.situation.status
     if target not in status.online or target in status.standby:
-        raise errors.Failed(
+        return errors.Failed(
             f"{target} is {'out of service' if target in status.online else 'not online'}, so the "
             "mail service could not run anywhere",
             remedy=f"mailha maintenance off {target}" if target in status.online
             else f"power on {target} first")
-    topics = Topics.of(view.situation.cib, False)
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
-    for finding in sorted(safety.run_checks(machine, [], login=True).findings, key=topics.order):
-        name = CONFIG_SYNC if topics.agents.get(finding.resource) == SYNC else finding.check
-        is_relevant = name in (CONFIG_SYNC, "mirror-behind") or target != view.active and (
-            _blocks_switchover(topics, finding))
-        if is_relevant and name not in ignored:
-            override = "" if topics.blocks_takeover(finding) else f" (or --ignore {name})"
-            # update.WaitForStandby strips the prefix "nothing was changed: " from this message.
-            raise errors.Failed(
-                f"nothing was changed: {finding.found}",
-                remedy=(finding.node and f"on {finding.node}: ") + finding.remedy + override)
-
-
-def _blocks_switchover(topics: Topics, finding: Finding) -> bool:
-    """Return True if a finding blocks a switchover.
-
-    A switchover needs neither fencing nor a witness, so most findings about those do not block it.
-    """
-    if topics.topic(finding) in (FENCING, WITNESS) \
-            or finding.check in ("two-node", "node-offline", "node-standby"):
-        return finding.check == "fencing" and finding.level == CRITICAL
-    return topics.blocks_takeover(finding) or topics.endangers_takeover(finding) \
-        or finding.check in ("disk-mounted", "disk-errors", "active-twice", "address-twice")
+    ready = readiness(safety.run_checks(machine, [], login=True).findings, target)
+    for finding in ready.maintenance if target == view.active else ready.switchover:
+        name = CONFIG_SYNC if finding.kind is catalog.SYNC_DEGRADED else finding.check
+        if name not in ignored:
+            place = finding.node and f"on {finding.node}: "
+            override = "" if rules_out_takeover(finding) else f" (or --ignore {name})"
+            return errors.Failed(finding.found, remedy=place + finding.remedy + override)
+    return None

@@ -15,19 +15,20 @@ from typing import Callable
 from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
-from mailha.check.finding import Finding
 from mailha.check.safety import QUERY_TIMEOUT
 from mailha.cluster import pacemaker
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import comparison, gather, parts, prometheus, text
+from mailha.status import comparison, gather, parts, prometheus, text, topics
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD, Topics
+from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD
 
 FAILOVER_WINDOW = 300.0
 """A start on this node is a failover if the other node failed at most this many seconds before."""
@@ -52,9 +53,9 @@ def run(machine: Machine, log: Log) -> None:
         except errors.MailhaError as error:
             log(str(error))
         view = gather.read_view(machine)
-    report, topics = gather.report(machine, view, settings)
+    report = gather.report(machine, view, settings)
     if settings.has_alerts:
-        _decide_and_send_alerts(machine, settings, view, report, topics, log)
+        _decide_and_send_alerts(machine, settings, view, report, log)
     else:
         machine.files.remove(records.FILE)
     if settings.prometheus_file:
@@ -85,11 +86,10 @@ def _sends_alerts(view: View | Finding) -> bool:
 
 
 def _decide_and_send_alerts(machine: Machine, settings: WatchSettings, view: View | Finding,
-                            report: StatusReport,
-                            topics: Topics, log: Log) -> None:
+                            report: StatusReport, log: Log) -> None:
     record = records.load(machine)
     if _sends_alerts(view):
-        observation = _observe(machine, view, report, topics, record.ledger)
+        observation = _observe(machine, view, report, record.ledger)
         decision = states.decide(record.ledger, record.runs, observation, machine.clock.monotonic(),
                                  report.time)
         if decision:
@@ -104,14 +104,13 @@ def _decide_and_send_alerts(machine: Machine, settings: WatchSettings, view: Vie
         records.save(machine, record)
 
 
-def _observe(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics,
+def _observe(machine: Machine, view: View | Finding, report: StatusReport,
              ledger: states.Ledger) -> states.RunObservation:
     """Convert a status report to the input of states.decide()."""
-    topics = topics._replace(
-        is_updating="update" in pacemaker.attributes(
-            machine, pacemaker.TASK, QUERY_TIMEOUT).values())
-    problems = topics.problems([finding for finding in report.findings
-                                if finding.check != parts.ALERT_FAILED])
+    was_fault = isinstance(view, View) and _was_fault(view, report.time)
+    tasks = pacemaker.attributes(machine, pacemaker.TASK, QUERY_TIMEOUT).values()
+    findings = [finding for finding in report.findings if finding.kind is not catalog.ALERT_FAILED]
+    problems = topics.problems(findings, was_fault=was_fault, is_updating="update" in tasks)
     summary = f"{parts.describe_mail_flow(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         summary += f", and {report.takeover.text}"
@@ -133,6 +132,12 @@ def _observe(machine: Machine, view: View | Finding, report: StatusReport, topic
                     for moment, node in view.fencings() if report.time - moment < GRACE_PERIOD),
                    None)
     return states.RunObservation(problems, is_complete, summary, fencing)
+
+
+def _was_fault(view: View, now: float) -> bool:
+    """Return True if a node is lost or was fenced recently."""
+    return bool(view.situation.status.lost) \
+        or any(now - moment < GRACE_PERIOD for moment, _ in view.fencings())
 
 
 def _compose(decision: states.Decision, report: StatusReport) -> Alert:

@@ -22,6 +22,9 @@ from mailha.services.data import NotMounted, require
 from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 
+START_FAILS = "after a restart or a failover the server will not start, and no user will get mail"
+"""The damage with which Product.dangers() marks a setting that the next start would reject."""
+
 
 class Validation:
     """Validates that this node can run a group. Each product has a subclass.

@@ -12,13 +12,13 @@ import os
 import signal
 from typing import Sequence
 
-from mailha.check import nodes as node_checks
 from mailha.check import safety
 from mailha.check.companions import BY_SETUP
 from mailha.cluster.cib import CibUnreadable
 from mailha.common import errors
 from mailha.console.questions import Questions, load
 from mailha.console.terminal import Terminal
+from mailha.findings.catalog import NOT_COMPARED
 from mailha.node.machine import Machine
 from mailha.operations import change, dissolve, extend, move, preflight, task, unit
 from mailha.operations.undo import undo
@@ -267,6 +267,6 @@ class Setup:
             return True
         # NOT_COMPARED means that the check could not log in to the other node. That counts as work,
         # because setup enables this login.
-        return any(finding.remedy == BY_SETUP or finding.check == node_checks.NOT_COMPARED
+        return any(finding.remedy == BY_SETUP or finding.kind is NOT_COMPARED
                    for finding in safety.run_checks(self._machine, [], login=True).findings) \
             or running_pair.has_new_overrides(self._questions, site)

@@ -5,7 +5,7 @@ gather      builds the report from Pacemaker's state and the results of mailha-w
 remote      gets the report on either node: the standby queries the active node
 backups     the line "Last backup"
 comparison  the slow part of `mailha check`, which that timer runs and records
-topics      the meaning of each finding for the mail, for a takeover and for alerts
+topics      the meaning of each finding for the summary and for alerts
 parts       the lines of the report
 hardware    the sensors and logs of the BMCs
 report      the report, and its JSON

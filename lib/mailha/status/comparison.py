@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from mailha.check import safety
-from mailha.check.finding import NOTE, Finding
 from mailha.cluster.pacemaker import Status
+from mailha.findings.finding import NOTE, Finding
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site.history import BackupResult, Failover, latest_backup

@@ -13,15 +13,16 @@ from typing import NamedTuple
 from mailha.alerts import records
 from mailha.check import flow, safety, services, watch_settings, watchdog
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.flow import probe
 from mailha.node.machine import Machine
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import backups, comparison, hardware, parts
+from mailha.status import backups, comparison, hardware, parts, topics
 from mailha.status.report import StatusReport
-from mailha.status.topics import GRACE_PERIOD, Topics
+from mailha.status.topics import GRACE_PERIOD
 from mailha.why.record import parse_time
 
 
@@ -66,7 +67,7 @@ def read_view(machine: Machine) -> View | Finding:
         if not safety.is_pacemaker_active(machine):
             return next(iter(watchdog.find_disarmed_here(machine, node)),
                         safety.no_cluster(machine, node))
-        return Finding("no-cluster", CRITICAL,
+        return Finding(catalog.NO_CLUSTER, CRITICAL,
                        f"Pacemaker is not responding on {node}: {error.reason}",
                        "This node is not monitoring the mail service, and cannot take over.",
                        "'journalctl -u pacemaker -u corosync' shows why", node)
@@ -77,7 +78,8 @@ def read_view(machine: Machine) -> View | Finding:
     if situation.here not in situation.status.online:
         # Until the node has joined, crm_mon shows all nodes as lost and no running mail server.
         # Do not report that as an outage.
-        return Finding("no-cluster", WARNING, f"{situation.here} has not joined the cluster yet",
+        return Finding(catalog.NO_CLUSTER, WARNING,
+                       f"{situation.here} has not joined the cluster yet",
                        "It cannot take over, and does not know which node is active.",
                        "wait a minute; if that does not help, see "
                        "'journalctl -u pacemaker -u corosync'", situation.here)
@@ -92,49 +94,42 @@ def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: b
         comparison.run(machine, view.service)
 
 
-def report(machine: Machine, view: View | Finding, settings: WatchSettings
-           ) -> tuple[StatusReport, Topics]:
-    """Return the report, and the Topics object that classifies its findings."""
+def report(machine: Machine, view: View | Finding, settings: WatchSettings) -> StatusReport:
+    """Return the report of this node."""
     now = machine.clock.wall()
     if isinstance(view, Finding):
-        result, topics = StatusReport(view.node, now, findings=[view]), Topics({})
+        result = StatusReport(view.node, now, findings=[view])
     else:
-        result, topics = _cluster_report(machine, view, settings, now)
+        result = _cluster_report(machine, view, settings, now)
     alerts = records.read(machine)
     if alerts.outbox and alerts.error:
         result.findings.append(Finding(
-            parts.ALERT_FAILED, WARNING, f"cannot send an alert: {alerts.error}",
+            catalog.ALERT_FAILED, WARNING, f"cannot send an alert: {alerts.error}",
             "The timer tries again every minute.", "mailha alert test", result.node))
     result.alerts = parts.alerts(result.findings, settings,
                                  None if isinstance(view, Finding) else view.situation)
-    parts.conclude(result, topics)
-    return result, topics
+    parts.conclude(result)
+    return result
 
 
 def add_hardware(machine: Machine, view: View, result: StatusReport,
                  settings: WatchSettings) -> None:
     """Add the state of the hardware, as the BMCs report it."""
-    topics = _topics(view, machine.clock.wall())
     result.hardware = hardware.read(machine, view.situation.cib, view.situation.status.nodes)
     result.findings += [finding for finding in hardware.findings(result.hardware)
                         if finding.check not in settings.ignored]
-    parts.conclude(result, topics)
-
-
-def _topics(view: View, now: float) -> Topics:
-    return Topics.of(view.situation.cib, bool(view.situation.status.lost) or any(
-        now - time < GRACE_PERIOD for time, _ in view.fencings()))
+    parts.conclude(result)
 
 
 def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: float
-                    ) -> tuple[StatusReport, Topics]:
+                    ) -> StatusReport:
     situation, service = view
-    facts, topics = situation.facts[situation.here], _topics(view, now)
+    facts = situation.facts[situation.here]
     last = comparison.read(machine)
     compared = last if last and last.is_current(now, view.layout) else None
     watch_facts = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
-                if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
+                if (finding.kind, finding.node) != (catalog.WATCH_SETTINGS, situation.here)]
     last_backup = backups.part(
         [watch_facts.backup, last.backup if last else None],
         backups.known_since(situation, service, compared), settings.ignored, now)
@@ -147,14 +142,14 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     result = StatusReport(
         situation.here, now, findings=findings,
         unknown=[*facts.unknown, *(compared.unknown if compared else ())],
-        mail=parts.mail(situation, service, findings, topics, now),
+        mail=parts.mail(situation, service, findings, now),
         flow=parts.flow(situation, service, flow.last_probe(situation)),
-        takeover=parts.takeover(situation, service, findings, topics, compared),
+        takeover=parts.takeover(situation, service, findings, compared),
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
-        copy=parts.copy(situation), fencing=parts.fencing(situation, findings, topics),
+        copy=parts.copy(situation), fencing=parts.fencing(situation, findings),
         certificate=parts.certificate(last, findings),
         last_failover=parts.last_failover(
             [watch_facts.failover, last.failover if last else None], now),
         last_drill=parts.last_drill([watch_facts.drill, last.drill if last else None], now),
         last_backup=last_backup)
-    return result, topics
+    return result

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib
 from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import WARNING, Finding
 from mailha.flow.result import OK, UNKNOWN
 from mailha.node.machine import Machine
 from mailha.status.report import HardwarePart, TimedPart
@@ -38,7 +39,7 @@ def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]
 
 def findings(parts: Sequence[HardwarePart]) -> list[Finding]:
     """Return a warning for each node with a fault or a new logged error."""
-    return [Finding("hardware", WARNING, part.text,
+    return [Finding(catalog.HARDWARE, WARNING, part.text,
                     f"Another fault may bring {part.node} down, which would cause a failover or "
                     "leave the pair without a standby.",
                     "look up the part in the BMC's web interface; check its cable, or replace it",

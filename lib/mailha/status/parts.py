@@ -7,16 +7,18 @@ import time
 from typing import Iterable, Sequence
 
 from mailha.alerts import delivery
-from mailha.check import finding as levels
 from mailha.check import space, watchdog
 from mailha.check.cluster import Situation
-from mailha.check.finding import Finding
 from mailha.check.flow import ENABLE_TIMER_COMMAND
-from mailha.check.watch_settings import SETTINGS
 from mailha.cluster import mirrors, quorum
 from mailha.cluster.cib import all_resources
 from mailha.cluster.devices import devices
 from mailha.common.errors import join_names
+from mailha.findings import catalog
+from mailha.findings import finding as levels
+from mailha.findings.effects import Takeover
+from mailha.findings.finding import Finding
+from mailha.findings.readiness import readiness
 from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
                                 duration)
 from mailha.node.space import Space
@@ -24,12 +26,10 @@ from mailha.site.history import Failover
 from mailha.site.model import ALERT_PROGRAM
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
+from mailha.status import topics
 from mailha.status.comparison import Comparison
 from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, DiskPart, FlowPart,
                                   MailPart, NodePart, Part, StatusReport, TimedPart)
-from mailha.status.topics import FENCING, WITNESS, Topics
-
-ALERT_FAILED = "alert-failed"
 
 _STATE_BY_LEVEL = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
 
@@ -40,13 +40,13 @@ def when(moment: float, now: float) -> str:
     return time.strftime("%H:%M today" if is_today else "%Y-%m-%d %H:%M", time.localtime(moment))
 
 
-def _worst_finding(findings: Iterable[Finding], *checks: str) -> Finding | None:
-    """Return the worst finding of the given checks, ignoring notes. The findings must be sorted."""
+def _worst_finding(findings: Iterable[Finding], *kinds: catalog.Kind) -> Finding | None:
+    """Return the worst finding of the given kinds, ignoring notes. The findings must be sorted."""
     return next((finding for finding in findings
-                 if finding.check in checks and finding.level != levels.NOTE), None)
+                 if finding.kind in kinds and finding.level != levels.NOTE), None)
 
 
-def mail(situation: Situation, service: MailService, findings: Sequence[Finding], topics: Topics,
+def mail(situation: Situation, service: MailService, findings: Sequence[Finding],
          now: float) -> MailPart:
     """Return the line that shows where the mail server is running, and since when."""
     node, since = service.node(situation.status), service.since(situation.status)
@@ -86,22 +86,24 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
 
 
 def takeover(situation: Situation, service: MailService, findings: Sequence[Finding],
-             topics: Topics, compared: Comparison | None) -> Part:
+             compared: Comparison | None) -> Part:
     """Return the line that shows whether another node could take over, and if not, why."""
     active = service.node(situation.status)
-    blocking = next(filter(topics.blocks_takeover, findings), None)
-    doubt = next(filter(topics.endangers_takeover, findings), None)
     others = [node for node in situation.status.online if node != active]
-    if blocking:
-        return Part(_STATE_BY_LEVEL[blocking.level], f"not possible: {blocking.found}")
+    by_node = {node: readiness(findings, node) for node in others}
+    best = min(by_node.values(), key=lambda ready: ready.verdict, default=readiness(findings, None))
+    if best.verdict is Takeover.IMPOSSIBLE:
+        obstacle = best.takeover[0]
+        return Part(_STATE_BY_LEVEL[obstacle.level], f"not possible: {obstacle.found}")
     if not others:
         return Part(WARNING, "not possible: the cluster has no other node")
-    if doubt:
+    if best.verdict is Takeover.DOUBTFUL:
+        doubt = best.takeover[0]
         return Part(CRITICAL if doubt.level == levels.CRITICAL else WARNING,
                     f"in doubt: {doubt.found}")
     if active is None:
         return Part(text="unknown because the mail server is not running")
-    names = " or ".join(others)
+    names = " or ".join(node for node in others if not by_node[node].takeover)
     if compared is None or compared.unknown:
         return Part(text=f"Pacemaker would start the mail service on {names}; the nodes have not "
                     "been compared yet")
@@ -133,8 +135,8 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
     """Return the line for mail disk usage, or the finding if a disk is damaged or at risk."""
     if not spaces:
         return DiskPart(text="not mounted on this node")
-    worst = _worst_finding(findings, space.MAIL_DISK, "disk-errors", "disk-mounted")
-    text = worst.found if worst and worst.check != space.MAIL_DISK \
+    worst = _worst_finding(findings, catalog.DISK_SPACE, catalog.DISK_ERRORS, catalog.DISK_MOUNTED)
+    text = worst.found if worst and worst.kind is not catalog.DISK_SPACE \
         else "; ".join(map(space.describe, spaces))
     return DiskPart(_STATE_BY_LEVEL[worst.level] if worst else OK, text, list(spaces))
 
@@ -151,10 +153,10 @@ def copy(situation: Situation) -> CopyPart:
         else CopyPart(text="DRBD is not running on this node", is_mirrored=True)
 
 
-def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -> Part:
+def fencing(situation: Situation, findings: Sequence[Finding]) -> Part:
     """Return the line that shows whether each node can be fenced, according to Pacemaker."""
     worst = next((finding for finding in findings if finding.level != levels.NOTE
-                  and topics.topic(finding) in (FENCING, WITNESS)), None)
+                  and finding.kind.topic in (catalog.FENCING, catalog.WITNESS)), None)
     if worst:
         return Part(_STATE_BY_LEVEL[worst.level], worst.found)
     if situation.fencing.reason:
@@ -185,7 +187,8 @@ def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> Tim
         return TimedPart(text="not read yet")
     if not compared.certificates:
         return TimedPart(OK, "none configured")
-    expiry, worst = min(compared.certificates.values()), _worst_finding(findings, "certificate")
+    expiry = min(compared.certificates.values())
+    worst = _worst_finding(findings, catalog.CERTIFICATE)
     if worst:
         return TimedPart(_STATE_BY_LEVEL[worst.level], worst.found, expiry)
     return TimedPart(OK, f"valid until {time.strftime('%Y-%m-%d', time.gmtime(expiry))}", expiry)
@@ -197,7 +200,8 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
 
     If none are configured, the state is unknown, because a monitoring system may be sending them.
     """
-    worst = _worst_finding(findings, ALERT_FAILED, SETTINGS, "watch-differs")
+    worst = _worst_finding(findings, catalog.ALERT_FAILED, catalog.WATCH_SETTINGS,
+                           catalog.WATCH_DIFFERS)
     if worst:
         return Part(WARNING, worst.found)
     if settings.has_alerts and (situation is None or situation.facts[situation.here].has_timer):
@@ -235,7 +239,7 @@ def describe_mail_flow(report: StatusReport) -> str:
                                for test in report.flow.tests) else "mail is accepted"
 
 
-def conclude(report: StatusReport, topics: Topics) -> None:
+def conclude(report: StatusReport) -> None:
     """Set the state and the summary of a report from its findings and parts."""
     report.findings.sort(key=topics.order)
     serious = [finding for finding in report.findings if topics.severity(finding)]

@@ -47,7 +47,7 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
         except errors.MailhaError as error:
             query_error = f"the state on {view.active}: {error}"
     if result is None:
-        result, _ = gather.report(machine, view, settings)
+        result = gather.report(machine, view, settings)
         result.unknown += filter(None, [query_error])
     if hardware and isinstance(view, View):
         gather.add_hardware(machine, view, result, settings)

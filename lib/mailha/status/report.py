@@ -11,8 +11,8 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from mailha.check.finding import Finding
 from mailha.common import errors
+from mailha.findings.finding import Finding
 from mailha.flow.result import UNKNOWN, Outcome
 from mailha.node import documents
 from mailha.node.space import Space
@@ -157,7 +157,8 @@ class StatusReport:
 
     def to_json(self) -> str:
         """Return the document that `mailha status --json` prints."""
-        return json.dumps({"format": FORMAT, **asdict(self)}, indent=2)
+        findings = [finding.public_members() for finding in self.findings]
+        return json.dumps({"format": FORMAT, **asdict(self), "findings": findings}, indent=2)
 
 
 def parse(document: str | bytes) -> StatusReport:

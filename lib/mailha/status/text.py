@@ -6,9 +6,9 @@ from __future__ import annotations
 import textwrap
 from typing import Callable, Iterator
 
-from mailha.check.finding import NOTE, Finding
-from mailha.check.flow import MAIL_FLOW
 from mailha.common.errors import one_line
+from mailha.findings import catalog
+from mailha.findings.finding import NOTE, Finding
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.status.report import Part, StatusReport
 
@@ -18,6 +18,10 @@ MAX_REMEDIES = 3
 """The maximum number of remedies that fit on a 24-line screen."""
 
 MARKS = {OK: "ok", UNKNOWN: "?", WARNING: "WARN", CRITICAL: "CRIT"}
+
+_RECORDED = (catalog.MAIL_FLOW, catalog.VERSION_DIFFERS, catalog.USER_DIFFERS, catalog.FILE_DIFFERS,
+             catalog.GROUPS_DIFFER, catalog.SITE_DIFFERS, catalog.WATCH_DIFFERS)
+"""The usual findings that stay on the screen after a repair, until the timer has run again."""
 
 Paint = Callable[[str, str], str]
 """A function that takes a state and a string, and returns the string in that state's colour."""
@@ -38,7 +42,7 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
             yield paint(part.state, f"{MARKS[part.state]:<4}") + first[4:]
             yield from rest
     findings = [finding for finding in report.findings
-                if finding.level != NOTE or finding.check == "stopped"]
+                if finding.level != NOTE or finding.kind is catalog.STOPPED]
     remedies: dict[str, list[Finding]] = {}
     for finding in findings:
         remedies.setdefault((finding.node and f"on {finding.node}: ") + finding.remedy,
@@ -55,8 +59,7 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
     if len(shown) < len(remedies):
         yield ""
         yield f"'mailha status --all' shows {len(remedies) - len(shown)} more."
-    elif any(finding.check == MAIL_FLOW or finding.check.endswith("-differs")
-             for finding in findings):
+    elif any(finding.kind in _RECORDED for finding in findings):
         yield ""
         yield "After the repair, run 'mailha status --probe' to check again immediately."
     for reason in report.unknown:

@@ -21,7 +21,7 @@ from mailha.products.cyrus.imapd import (TRANSIENT, ConfigurationForbidden, Conf
 from mailha.services import records
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import SYSTEMD, Group, Listening, Service
-from mailha.services.validation import Validation
+from mailha.services.validation import START_FAILS, Validation
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
@@ -47,8 +47,7 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
     fault = _find_start_error(validation, is_active=records.is_active(machine, call.resource))
     if fault is not None:
         return [(f"a configuration that its next start will reject ({fault.reason})",
-                 f"after a restart or a failover '{call.resource}' will not start, and no user "
-                 "will get mail", fault.remedy)]
+                 START_FAILS, fault.remedy)]
     return [(f"an unknown option {name} in {validation.instance.configuration}",
              "it is ignored", f"change it to {suggestion} if that is what you meant")
             for name, suggestion in validation.misspelt().items()]

@@ -1,0 +1,168 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Every kind of finding. A rule cannot report a problem that has no row here.
+
+If one name has several effects, it has several rows, and the rule chooses one.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from mailha.findings import effects
+
+MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", "witness-away"
+"""The alert topics that several kinds share. The ledger of the alerts stores these words."""
+
+OWN = None
+"""In place of a topic: the kind is a topic of its own."""
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A row of the catalog.
+
+    name: shown in brackets, and used by --ignore, JSON and the metrics. It never changes.
+    shared_topic: findings with the same topic cause only one alert.
+    """
+
+    name: str
+    shared_topic: str | None
+    effect: effects.Effect
+
+    @property
+    def topic(self) -> str:
+        """The topic of its alerts."""
+        return self.shared_topic or self.name
+
+
+# The nodes and the cluster
+NO_CLUSTER = Kind("no-cluster", STANDBY, effects.CANNOT_SERVE)
+QUORUM = Kind("quorum", MAIL, effects.CANNOT_SERVE)
+NODE_OFFLINE = Kind("node-offline", STANDBY, effects.NO_FAILOVER)
+NODE_STANDBY = Kind("node-standby", STANDBY, effects.NO_FAILOVER)
+MAINTENANCE_MODE = Kind("maintenance-mode", STANDBY, effects.CANNOT_SERVE)
+STOP_ALL_RESOURCES = Kind("stop-all-resources", STANDBY, effects.CANNOT_SERVE)
+LINK_DOWN = Kind("link-down", STANDBY, effects.NO_EFFECT)
+ONE_LINK = Kind("one-link", OWN, effects.NO_EFFECT)
+TWO_NODE = Kind("two-node", OWN, effects.FAILOVER_AT_RISK)
+HARDWARE = Kind("hardware", OWN, effects.NO_EFFECT)
+FAULT = Kind("fault", OWN, effects.FAILOVER_AT_RISK)
+FAULTS_NOT_PLAYED = Kind("faults-not-played", OWN, effects.NO_EFFECT)
+MAIL_MOVES = Kind("mail-moves", OWN, effects.MAY_NOT_SERVE)
+
+# Resources and their units
+NOT_RUNNING = Kind("not-running", MAIL, effects.NO_EFFECT)
+STOPPED = Kind("stopped", MAIL, effects.NO_EFFECT)
+STARTING = Kind("starting", MAIL, effects.NO_EFFECT)
+DEGRADED = Kind("degraded", MAIL, effects.NO_EFFECT)
+GUARD_DEGRADED = Kind("degraded", FENCING, effects.FAILOVER_AT_RISK)
+SYNC_DEGRADED = Kind("degraded", STANDBY, effects.OLD_CONFIGURATION)
+ACTIVE_TWICE = Kind("active-twice", OWN, effects.MAY_NOT_SERVE)
+UNMANAGED = Kind("unmanaged", STANDBY, effects.CANNOT_SERVE)
+NOT_SEEN = Kind("not-seen", STANDBY, effects.CANNOT_SERVE)
+FAILED_TOO_OFTEN = Kind("failed-too-often", OWN, effects.CANNOT_SERVE)
+MOVE_LEFT_BEHIND = Kind("move-left-behind", STANDBY, effects.MAY_NOT_SERVE)
+NOT_INSTALLED = Kind("not-installed", OWN, effects.CANNOT_SERVE)
+MASKED = Kind("masked", OWN, effects.CANNOT_SERVE)
+RUNS_OUTSIDE = Kind("runs-outside", OWN, effects.NODE_MAY_NOT_SERVE)
+UNGUARDED = Kind("unguarded", OWN, effects.NO_EFFECT)
+
+# Fencing
+FENCING_UNRELIABLE = Kind("fencing", FENCING, effects.FAILOVER_AT_RISK)
+FENCING_BROKEN = Kind("fencing", FENCING, effects.CANNOT_SERVE)
+MANUAL_CHANGEOVER = Kind("manual-changeover", OWN, effects.MAY_NOT_SERVE)
+FENCE_DEVICE_FAILED = Kind("fence-device-failed", FENCING, effects.FENCING_AT_RISK)
+FENCE_DEVICE_NAME = Kind("fence-device-name", FENCING, effects.NO_FAILOVER)
+FENCE_ADDRESS_TWICE = Kind("fence-address-twice", FENCING, effects.FENCING_AT_RISK)
+FENCE_POWER = Kind("fence-power", FENCING, effects.FENCING_AT_RISK)
+FENCE_SILENT = Kind("fence-silent", FENCING, effects.FAILOVER_AT_RISK)
+FENCE_RACE = Kind("fence-race", FENCING, effects.FAILOVER_AT_RISK)
+FENCE_RESUMES = Kind("fence-resumes", FENCING, effects.FAILOVER_AT_RISK)
+STARTS_WITHOUT_FENCING = Kind("starts-without-fencing", OWN, effects.FENCING_AT_RISK)
+NEVER_FIRED = Kind("never-fired", OWN, effects.NO_EFFECT)
+NO_GUARD = Kind("no-guard", OWN, effects.NO_EFFECT)
+BOOT_DELAY = Kind("boot-delay", OWN, effects.NO_EFFECT)
+
+# The witness and the watchdog
+WITNESS_AWAY_FROM_NODE = Kind("witness-away", WITNESS, effects.FAILOVER_AT_RISK)
+WITNESS_AWAY = Kind("witness-away", WITNESS, effects.NO_SPARE_VOTE)
+WITNESS_HEURISTIC = Kind("witness-heuristic", OWN, effects.NO_EFFECT)
+QUORUM_DEVICE = Kind("quorum-device", OWN, effects.NO_EFFECT)
+WATCHDOG_DISARMED = Kind("watchdog-disarmed", FENCING, effects.FENCING_AT_RISK)
+WATCHDOG_TWO_NODE = Kind("watchdog-two-node", FENCING, effects.FAILOVER_AT_RISK)
+WATCHDOG_TIMEOUTS = Kind("watchdog-timeouts", FENCING, effects.FAILOVER_AT_RISK)
+WATCHDOG_REACTION = Kind("watchdog-reaction", FENCING, effects.NO_EFFECT)
+WATCHDOG_POLICY = Kind("watchdog-policy", FENCING, effects.NO_EFFECT)
+WATCHDOG_VIRTUAL = Kind("watchdog-virtual", FENCING, effects.NO_EFFECT)
+SBD_NOT_RUNNING = Kind("sbd-not-running", FENCING, effects.NODE_WITHOUT_FENCING)
+SBD_UNUSED = Kind("sbd-unused", FENCING, effects.FAILOVER_AT_RISK)
+SBD_DISABLED = Kind("sbd-disabled", FENCING, effects.NO_EFFECT)
+SBD_DELAY_START = Kind("sbd-delay-start", FENCING, effects.NO_EFFECT)
+SOFTDOG = Kind("softdog", OWN, effects.NO_EFFECT)
+
+# Disks
+DISK_MISSING = Kind("disk-missing", OWN, effects.CANNOT_SERVE)
+DISK_MOUNTED = Kind("disk-mounted", OWN, effects.MAY_NOT_SERVE)
+DISK_NAMED_TWICE = Kind("disk-named-twice", OWN, effects.MAY_NOT_SERVE)
+DISK_IN_FSTAB = Kind("disk-in-fstab", OWN, effects.MAY_NOT_SERVE)
+DISK_ERRORS = Kind("disk-errors", OWN, effects.MAY_NOT_SERVE)
+SERVICE_BEFORE_DISK = Kind("service-before-disk", OWN, effects.MAY_NOT_SERVE)
+MIRROR_BEHIND = Kind("mirror-behind", STANDBY, effects.OLD_DATA)
+MIRROR_DIFFERS = Kind("mirror-differs", OWN, effects.PARTIAL_SITE)
+DISK_SPACE = Kind("disk-space", OWN, effects.NO_EFFECT)
+OWN_DISK_SPACE = Kind("own-disk-space", OWN, effects.NO_EFFECT)
+
+# Addresses
+ADDRESS_TWICE = Kind("address-twice", OWN, effects.MAY_NOT_SERVE)
+ADDRESS_APART = Kind("address-apart", OWN, effects.NO_EFFECT)
+ADDRESS_FOREIGN = Kind("address-foreign", OWN, effects.NO_EFFECT)
+ADDRESS_OLD = Kind("address-old", OWN, effects.NO_EFFECT)
+
+# Differences between the nodes
+NOT_COMPARED = Kind("not-compared", OWN, effects.NO_EFFECT)
+VERSION_DIFFERS = Kind("version-differs", OWN, effects.PARTIAL_SITE)
+FILE_DIFFERS = Kind("file-differs", OWN, effects.PARTIAL_SITE)
+CERTIFICATE_DIFFERS = Kind("certificate-differs", OWN, effects.NO_EFFECT)
+CLOCK = Kind("clock", OWN, effects.NO_EFFECT)
+NEIGHBOUR = Kind("neighbour", OWN, effects.PARTIAL_SITE)
+POSTFIX_QUEUE_STAYS = Kind("postfix", OWN, effects.NO_EFFECT)
+POSTFIX_MISSING = Kind("postfix", OWN, effects.PARTIAL_SITE)
+SITE_DIFFERS = Kind("site-differs", OWN, effects.PARTIAL_SITE)
+SITE_SERVICE = Kind("site-service", OWN, effects.PARTIAL_SITE)
+SITE_DATA = Kind("site-data", OWN, effects.PARTIAL_SITE)
+SITE_FILE = Kind("site-file", OWN, effects.NO_EFFECT)
+SITE_ADDRESS = Kind("site-address", OWN, effects.PARTIAL_SITE)
+SITE_UNGUARDED = Kind("site-unguarded", OWN, effects.PARTIAL_SITE)
+
+# Accounts and logins
+USER_DIFFERS = Kind("user-differs", OWN, effects.MAY_NOT_SERVE)
+GROUPS_DIFFER = Kind("groups-differ", OWN, effects.NODE_MAY_NOT_SERVE)
+NO_LOGINS = Kind("no-logins", OWN, effects.NODE_MAY_NOT_SERVE)
+USER_MISSING = Kind("user-missing", OWN, effects.PARTIAL_SITE_ON_NODE)
+USER_NUMBER = Kind("user-number", OWN, effects.PARTIAL_SITE)
+USER_PASSWORD = Kind("user-password", OWN, effects.NO_EFFECT)
+PASSWORDS = Kind("passwords", OWN, effects.MAY_NOT_SERVE)
+PASSWORDS_UNREAD = Kind("passwords-unread", OWN, effects.PARTIAL_SITE)
+
+# The mail server and the MTA
+SETTING = Kind("setting", OWN, effects.NO_EFFECT)
+SETTING_PREVENTS_START = Kind("setting", OWN, effects.MAY_NOT_SERVE)
+BLOCK_LIST = Kind("block-list", OWN, effects.NO_EFFECT)
+BLOCK_LIST_ON_NODE = Kind("block-list", OWN, effects.NODE_MAY_NOT_SERVE)
+CERTIFICATE = Kind("certificate", OWN, effects.NO_EFFECT)
+CLOSED_MAILBOX = Kind("closed-mailbox", OWN, effects.NO_EFFECT)
+DROPPED_MAILBOX = Kind("dropped-mailbox", OWN, effects.NO_EFFECT)
+MENDED_MAILBOX = Kind("mended-mailbox", OWN, effects.NO_EFFECT)
+
+# The probe. A switchover or an update may be the remedy for a fault of the flow.
+MAIL_FLOW = Kind("mail-flow", MAIL, effects.NO_EFFECT)
+NOT_PROBED = Kind("not-probed", OWN, effects.NO_EFFECT)
+PROBE_OLD = Kind("probe-old", OWN, effects.NO_EFFECT)
+
+# The timer and the alerts
+WATCH_SETTINGS = Kind("watch-settings", OWN, effects.NO_EFFECT)
+WATCH_DIFFERS = Kind("watch-differs", OWN, effects.NO_EFFECT)
+ALERT_FAILED = Kind("alert-failed", OWN, effects.NO_EFFECT)
+
+KINDS = [value for value in list(globals().values()) if isinstance(value, Kind)]
+"""All rows above."""
