@@ -246,3 +246,16 @@ def test_missing_library_is_reported(tmp_path: Path) -> None:
     result = run(tmp_path / "mailha", "--version")
     assert result.returncode == 1 and result.stderr.count("\n") == 1
     assert "cannot load the mailha library" in result.stderr and "install" in result.stderr
+
+
+@pytest.mark.parametrize("line, meant", [
+    ("stauts", "status"), ("Status", "status"), ("wyh", "why"), ("switch", "switchover"),
+    ("help bakup", "backup"), ("sync psuh", "push"), ("maintenance of", "off"),
+    ("version", "--version"), ("--status", "status"), ("--verison", "--version"),
+    ("status --jsno", "--json"), ("status -json", "--json"), ("status json", "--json"),
+    ("switchover --dryrun", "--dry-run"), ("why --sinse=3h", "--since"),
+    ("prove --bmc-power shard", "shared"), ("frobnicate", ""), ("switchover --in-uni", "")])
+def test_misspelt_word_gets_did_you_mean(line: str, meant: str) -> None:
+    result = call(node(), *line.split())
+    assert result.code == 2
+    assert f"did you mean '{meant}'?" in result.err if meant else "did you" not in result.err

@@ -9,11 +9,12 @@ means "no", and 3 means an error.
 from __future__ import annotations
 
 import argparse
+import difflib
 import importlib
 import os
 import re
 import sys
-from typing import Any, Mapping, NoReturn, Sequence
+from typing import Any, Collection, Mapping, NoReturn, Sequence
 
 import mailha
 from mailha.agent import internal_error
@@ -65,6 +66,9 @@ COMMANDS = sorted(name for group in GROUPS.values() for name in group)
 
 DEFAULT_COMMAND = "status"
 
+MIN_SIMILARITY = 0.65
+"""How similar a word must be to a name that is suggested for it. "wyh" and "why" have 0.67."""
+
 SUCCESS, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
 DESCRIPTION = """\
@@ -113,8 +117,9 @@ class _Parser(argparse.ArgumentParser):
         self._raw_arguments = args
         options, unknown = super().parse_known_args(args, namespace)
         if unknown:
-            self.error(f"unknown option '{unknown[0]}'" if unknown[0].startswith("-")
-                       else f"unexpected argument '{' '.join(unknown)}'")
+            self.error(self._unknown_option(unknown[0]) if unknown[0].startswith("-")
+                       else f"unexpected argument '{' '.join(unknown)}'"
+                       + _suggestion(unknown[0], self._option_names()))
         return options, unknown
 
     def error(self, message: str) -> NoReturn:
@@ -122,22 +127,34 @@ class _Parser(argparse.ArgumentParser):
         problem = " ".join(message.split())
         choice, missing = _INVALID_CHOICE.fullmatch(problem), _MISSING_ARGUMENT.fullmatch(problem)
         if choice:
-            problem = f"{choice[1]} is not one of " + choice[2].replace("'", "")
+            problem = self._wrong_choice(choice[1][1:-1], choice[2].replace("'", "").split(", "))
         elif missing:
             # Report an unknown option first: it may be a misspelling of the missing argument.
             unknown = [word for word in self._raw_arguments
                        if word.startswith("-") and word.strip("-")
                        and word.partition("=")[0] not in self._option_string_actions]
-            problem = f"unknown option '{unknown[0]}'" if unknown else f"{missing[1]} is missing"
+            problem = self._unknown_option(unknown[0]) if unknown else f"{missing[1]} is missing"
         raise _UsageError(f"{problem}; see '{self.prog} --help'")
+
+    def _option_names(self) -> list[str]:
+        return [name for name, action in self._option_string_actions.items()
+                if action.help != argparse.SUPPRESS]
+
+    def _unknown_option(self, word: str) -> str:
+        names = [*self.subparsers_by_name, *self._option_names()]
+        return f"unknown option '{word}'{_suggestion(word.partition('=')[0], names)}"
+
+    def _wrong_choice(self, word: str, names: Collection[str]) -> str:
+        suggestion = _suggestion(word, [*self._option_names(), *names])
+        return f"'{word}' is not one of {', '.join(names)}{suggestion}"
 
     def find_subparser(self, words: Sequence[str]) -> _Parser:
         """Return the parser of a subcommand, or of one of its verbs. Raises _UsageError."""
         current = self
         for word in words:
             if word not in current.subparsers_by_name:
-                names = ", ".join(current.subparsers_by_name)
-                current.error(f"'{word}' is not one of {names}" if names
+                names = current.subparsers_by_name
+                current.error(current._wrong_choice(word, names) if names
                               else f"unexpected argument '{word}'")
             current = current.subparsers_by_name[word]
         return current
@@ -145,6 +162,16 @@ class _Parser(argparse.ArgumentParser):
 
 class _UsageError(Exception):
     """The command line is invalid."""
+
+
+def _suggestion(word: str, names: Collection[str]) -> str:
+    """Return " (did you mean 'NAME'?)" for a misspelt or abbreviated name, or ""."""
+    # Compare without the dashes, which would make all options similar.
+    typed, by_letters = word.lstrip("-").lower(), {name.lstrip("-"): name for name in names}
+    matches = [name for name in by_letters if name.startswith(typed) and len(typed) > 1]
+    if len(matches) != 1:
+        matches = difflib.get_close_matches(typed, by_letters, 1, MIN_SIMILARITY)
+    return f" (did you mean '{by_letters[matches[0]]}'?)" if matches else ""
 
 
 def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _Parser]]:
