@@ -382,7 +382,9 @@ TASKS: Dict[str, Fault] = {
     "maintenance": Fault("is taken out of service", "mailha maintenance on --yes",
                          finish="mailha maintenance off --yes"),
     "backup": Fault("stops the services for a backup",
-                    "mail_is_here; mailha backup --stop -- sh -c 'sleep 10'"),
+                    "mail_is_here; mailha backup --stop -- sh -c 'sleep 10'",
+                    # An aborted backup is a warning until the next one succeeds.
+                    "rm -f /var/lib/mailha/watch/backup.*"),
     "drill": Fault("powers off its peer in a drill",
                    'mailha here && exit 3; echo "$PASSWORD" | '
                    'mailha drill --yes --account "$LOGIN" --mail-to "$TESTER"', fenced=True),

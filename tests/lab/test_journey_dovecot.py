@@ -173,8 +173,19 @@ def test_backup_contains_mail_and_dumps(lab, node, traffic):
     assert re.search(r"var/vmail/anna/Maildir/(cur|new)/\d", names)
     assert "dumps/redis-server.rdb" in names and "etc/dovecot/users" in names
     assert sh(lab, node, MAIL) == before
+    # The program names no target, so only its open file shows it. It fails after the warning.
+    output = sh(lab, node, """mailha backup -- timeout 120 sh -c '
+        exec 9>/var/vmail/copy; head -c 2M /dev/zero >&9
+        until grep -q "mail disk" /run/backup.out; do sleep 0.1; done; exit 7
+        ' >/run/backup.out 2>&1 || cat /run/backup.out; rm /var/vmail/copy""")
+    assert "the target /var/vmail/copy is on the mail disk" in output
+    status = task(lab, other(lab, node), "status")
+    assert status.returncode == 1 and "[backup-failed]" in status.stdout
+    assert "exited with code 7; the last success was" in words(status)
+    succeed(lab, node, "switchover", "--dry-run")
     stopped = succeed(lab, node, "backup", "--stop", "--", "sh", "-c", "! pgrep -x dovecot")
     assert "can take over" in stopped and active(lab) == node
+    assert re.search(r"ok +Last backup +\d", stopped)
     traffic.flows("after the backup")
 
 

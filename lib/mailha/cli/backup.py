@@ -17,8 +17,12 @@ from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
 from mailha.operations import backup, roles, task
 from mailha.operations.backup import BackupPlan
+from mailha.operations.backup_result import BackupRecorder
+from mailha.site import backup_programs
 from mailha.site.backup import node_with_disks, resources
+from mailha.site.backup_target import TargetCheck
 from mailha.site.node import local
+from mailha.status.gather import View
 from mailha.steps import cluster
 
 DESCRIPTION = """\
@@ -26,7 +30,7 @@ Dump the databases, and run COMMAND with these paths as additional arguments:
 the site's data directories, the configuration, and the dumps. COMMAND inherits
 your environment. It reads the files while they are in use, unless you specify
 --stop. On the standby the command does nothing. A failover or switchover
-aborts the backup."""
+aborts the backup. 'mailha status' shows the result."""
 
 EPILOG = """\
 examples:
@@ -74,17 +78,23 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.program[:1] != ["--"] and command or not command and not options.dry_run:
         raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
     view = roles.read_view(machine)
-    backup_resources = resources(view.situation.cib, view.service.server)
-    node = node_with_disks(view.situation.status, backup_resources.disks)
-    if node != view.situation.here:
-        terminal.say(f"The active node is {node}, so {view.situation.here} makes no backup.")
-        return 0
-    if command and not shutil.which(command[0]):
-        raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
-                            remedy="install it on both nodes, or specify its full path")
-    plan = backup.plan(machine, view, backup_resources, stop=options.stop)
-    plan = plan._replace(databases=[database for database in plan.databases
-                                    if database.name not in options.no_dump])
+    # Unlike os.getcwd(), this works in a directory that has been deleted.
+    calls = backup_programs.parse(command, os.environ, os.readlink("/proc/self/cwd"))
+    recorder = BackupRecorder(machine, terminal.warn)
+    try:
+        plan = _plan(machine, terminal, options, view)
+        if plan is None:
+            return 0
+        targets = TargetCheck(machine, plan.points, plan.paths, calls, terminal.warn)
+        targets.check_command()
+    except errors.MailhaError as error:
+        if not options.dry_run:
+            recorder.record(error.reason)
+        raise
+    stdout = os.readlink("/proc/self/fd/1")
+    if not options.dry_run and backup_programs.is_written_to_stdout(calls, stdout):
+        targets.check(stdout)
+        terminal = terminal.without_stdout()        # a line of text would damage the archive
     terminal.say("Users get no mail while the backup program runs." if options.stop else
                  "The backup reads the files while they are in use; --stop prevents that.")
     if options.dry_run:
@@ -93,17 +103,37 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.stop and not options.yes and os.isatty(0) \
             and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was changed")
-    code = backup.Backup(machine, plan, terminal.line).run(command)
+    with recorder.running():
+        code = backup.Backup(machine, plan, terminal.line).run(command, targets.check_process)
+        ending = f"{command[0]} {describe_exit(code)}"
+        recorder.record("" if backup_programs.has_saved(calls, code) else ending)
     if code:
-        terminal.error(f"{command[0]} {describe_exit(code)}")
+        terminal.error(ending)
     if options.stop:
-        terminal.line(f"{node}: start the services")
+        terminal.line(f"{plan.node}: start the services")
         cluster.wait_until_idle(local(machine))
         # Wait for mail flow only if the mail server was running before. If the administrator had
         # stopped it, it stays stopped.
         if view.active:
             task.show_final_status(machine, terminal)
     return code if code >= 0 else 128 - code
+
+
+def _plan(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+          ) -> BackupPlan | None:
+    """Return the plan, or None on the standby. Raises errors.Failed."""
+    command = main.remainder(options.program)
+    backup_resources = resources(view.situation.cib, view.service.server)
+    node = node_with_disks(view.situation.status, backup_resources.disks)
+    if node != view.situation.here:
+        terminal.say(f"The active node is {node}, so {view.situation.here} makes no backup.")
+        return None
+    if command and not shutil.which(command[0]):
+        raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
+                            remedy="install it on both nodes, or specify its full path")
+    plan = backup.plan(machine, view, backup_resources, stop=options.stop)
+    return plan._replace(databases=[database for database in plan.databases
+                                    if database.name not in options.no_dump])
 
 
 def _show_plan(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:

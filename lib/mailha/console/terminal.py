@@ -97,6 +97,10 @@ class Terminal:
             and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
         return f"\x1b[{colour}m{text}\x1b[0m" if has_colours else text
 
+    def without_stdout(self) -> Terminal:
+        """Return a terminal that prints only warnings and errors."""
+        return Terminal(None, self._stderr)
+
     def warn(self, text: str) -> None:
         """Print a warning as one line."""
         _write(self._stderr, f"{self.program}: warning: {errors.one_line(text)}\n")

@@ -18,6 +18,7 @@ grow        enlarge the mail disks
 watchdog    turn watchdog fencing on or off
 witness     prepare the third machine of a pair with watchdog fencing
 backup      dump the databases and run the administrator's backup program
+backup_result   record the result of a backup for `mailha status`
 guards      list, install and remove the drop-ins that allow only the cluster to start a unit
 removal     prepare a node for the removal of the package
 watch       one run of mailha-watch.timer: probe the mail flow, send alerts, write metrics

@@ -24,7 +24,7 @@ import shlex
 import signal
 import subprocess
 from types import FrameType
-from typing import Any, Iterator, NamedTuple, Sequence
+from typing import Any, Callable, Iterator, NamedTuple, Sequence
 
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
@@ -50,6 +50,8 @@ BAN_RENEWAL_INTERVAL = 30.0
 
 POLL_INTERVAL = 2.0
 
+OBSERVATIONS_PER_POLL = 20
+
 KILL_AFTER = 3
 """Delay between SIGTERM and SIGKILL for the backup program, in seconds.
 
@@ -62,6 +64,9 @@ MIN_FREE_BYTES = 2 << 30
 SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 
 CIBADMIN = "/usr/sbin/cibadmin"
+
+Observer = Callable[[int], None]
+"""Called again and again with the pid of the backup program, while that is running."""
 
 
 class BackupPlan(NamedTuple):
@@ -119,7 +124,7 @@ class Backup:
         self._services_have_stopped = False
         self._is_interrupted = False
 
-    def run(self, command: Sequence[str]) -> int:
+    def run(self, command: Sequence[str], observe: Observer = lambda pid: None) -> int:
         """Run the backup. Return the program's exit code, which is negative for a signal."""
         with self._deferring_signals(), self._holding_mounts(), self._cleanup_service():
             self._prepare_directory()
@@ -128,7 +133,7 @@ class Backup:
             if self._plan.stopped:
                 self._stop_services()
             self._say(f"{self._plan.node}: run {os.path.basename(command[0])}")
-            return self._run_in_scope([*command, *self._plan.paths])
+            return self._run_in_scope([*command, *self._plan.paths], observe)
 
     @contextlib.contextmanager
     def _deferring_signals(self) -> Iterator[None]:
@@ -245,7 +250,8 @@ class Backup:
         return [name for name in self._plan.stopped
                 if status.places.get(name) or name in status.changing]
 
-    def _run_in_scope(self, argv: Sequence[str], **options: Any) -> int:
+    def _run_in_scope(self, argv: Sequence[str], observe: Observer = lambda pid: None,
+                      **options: Any) -> int:
         """Run a program in a scope, and keep checking the cluster while it runs.
 
         options: keyword arguments for Popen.
@@ -262,8 +268,12 @@ class Backup:
             pass_fds=self._descriptors, **options)
         self._children.append(child)
         while child.returncode is None:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                child.wait(POLL_INTERVAL)
+            for _ in range(OBSERVATIONS_PER_POLL):
+                try:
+                    child.wait(POLL_INTERVAL / OBSERVATIONS_PER_POLL)
+                    break
+                except subprocess.TimeoutExpired:
+                    observe(child.pid)
             self._check_and_renew_ban()
         return child.returncode
 

@@ -21,6 +21,8 @@ addresses           the files that contain the floating address
 observation         the listeners, banners and certificates of a running site
 messages            the site's mailboxes and test messages
 backup              the paths and databases to back up
+backup_programs     the targets and exit codes of tar, restic and others
+backup_target       warns of a backup onto the mail disk, or into itself
 history             the last failover, drill and backup
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
 node, access        run commands on either node; get a temporary root login for that

@@ -8,10 +8,12 @@ missing or old backup is none: the site may make its backups without `mailha bac
 from __future__ import annotations
 
 import math
-from typing import Collection, Iterable
+from typing import Collection, Iterable, Iterator
 
 from mailha.check.cluster import Situation
+from mailha.findings import catalog, finding
 from mailha.flow.result import OK, UNKNOWN, WARNING
+from mailha.site import watch_settings
 from mailha.site.history import BackupResult, latest_backup
 from mailha.site.service import MailService
 from mailha.status.comparison import Comparison
@@ -51,4 +53,15 @@ def part(recorded: Iterable[BackupResult | None], since: float, ignored: Collect
                           last.last_success)
     if last.last_success:
         text += f"; the last success was at {when(last.last_success, now)}"
-    return BackupPart(OK if "backup-failed" in ignored else WARNING, text, last.last_success, True)
+    state = OK if catalog.BACKUP_FAILED.name in ignored else WARNING
+    return BackupPart(state, text, last.last_success, True)
+
+
+def findings(line: BackupPart) -> Iterator[finding.Finding]:
+    """Yield a warning if the last backup has failed."""
+    if line.has_failed:
+        yield finding.Finding(
+            catalog.BACKUP_FAILED, finding.WARNING, "the last backup has failed",
+            "Newer mail cannot be restored. If you no longer use 'mailha backup', add "
+            f"{catalog.BACKUP_FAILED.name} to 'ignore' in {watch_settings.FILE}.",
+            "fix the cause, and run your 'mailha backup' command again on the active node")

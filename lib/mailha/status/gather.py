@@ -136,7 +136,8 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
     findings = [finding for finding in dict.fromkeys([
         *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
         *safety.cluster_findings(situation),
-        *watch_settings.find_problems({situation.here: watch_facts}), *recorded])
+        *watch_settings.find_problems({situation.here: watch_facts}), *recorded,
+        *backups.findings(last_backup)])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
     result = StatusReport(

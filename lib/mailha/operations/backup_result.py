@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Record the result of a backup for `mailha status`. A full disk here does not stop the backup."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Callable, Iterator
+
+from mailha.common import errors
+from mailha.node import documents
+from mailha.node.files import FileLock
+from mailha.node.machine import Machine
+from mailha.site import history
+from mailha.site.history import BACKUP, BACKUP_LOCK, BackupResult
+from mailha.site.watch_settings import STATE_DIRECTORY
+
+
+class BackupRecorder:
+    """Records one run of `mailha backup`."""
+
+    def __init__(self, machine: Machine, warn: Callable[[str], None]) -> None:
+        self._machine = machine
+        self._warn = warn
+
+    def record(self, failure: str) -> None:
+        """Record why the backup has failed, or with "" that it has succeeded."""
+        now = self._machine.clock.wall()
+        result = BackupResult(now, failure, now)
+        if failure:
+            earlier = documents.read(self._machine, BACKUP, BackupResult)
+            result.last_success = earlier.last_success if earlier else None
+        try:
+            documents.write(self._machine, BACKUP, result)
+        except errors.Failed as error:
+            self._warn(f"'mailha status' will not show this backup: {error}")
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Mark the backup as running, and record an error or an interruption that ends it."""
+        lock = self._lock()
+        try:
+            yield
+        except errors.MailhaError as error:
+            self.record(error.reason)
+            raise
+        except KeyboardInterrupt:
+            self.record("it was interrupted")
+            raise
+        finally:
+            if lock:
+                with contextlib.suppress(errors.Failed):
+                    self._machine.files.remove(BACKUP_LOCK)
+                lock.release()
+
+    def _lock(self) -> FileLock | None:
+        files = self._machine.files
+        try:
+            if files.exists(BACKUP_LOCK) and not files.is_locked(BACKUP_LOCK):
+                # The previous backup was killed. That remains the result until this one ends.
+                documents.write(self._machine, BACKUP, history.last_backup(self._machine))
+                files.remove(BACKUP_LOCK)
+            files.make_directory(STATE_DIRECTORY)
+            return files.lock(BACKUP_LOCK)
+        except errors.Failed:
+            return None     # record() reports the cause
