@@ -63,6 +63,8 @@ def lab(image):
 def node(lab):
     """The active node of a healthy pair. The test must not fence or fail anything."""
     wait_for_pair(lab)
+    # An earlier test may have left the warning about a failed backup.
+    wait_for("a backup", lambda: backup(lab, active(lab), "-- true").returncode == 0)
     wait_for("a healthy pair", lambda: task(lab, "alice", "status", "--probe").returncode == 0)
     for name in lab.plan.nodes:
         sh(lab, name, "rm -f /run/reading /run/saw-nothing /run/ended")
@@ -173,7 +175,8 @@ def test_stop_option_stops_and_restarts_services(lab, node, traffic, program, co
     result = backup(lab, node, "--stop -- sh -c 'pgrep -xl \"dovecot|mariadbd|postgres|slapd\""
                     f" || ss -Hltn | grep :25 && exit 99; mailha status; {program}' -")
     assert result.returncode == code and "is stopped for a backup" in words(result)
-    assert "Mail is accepted" in result.stdout and active(lab) == node
+    assert ("The last backup has failed" if code else "Mail is accepted") in result.stdout
+    assert active(lab) == node
 
 
 @pytest.mark.parametrize("signal, code", [("INT", 130), ("HUP", 130), ("KILL", 137)])
@@ -258,5 +261,7 @@ def test_cyrus_folder_is_restored_next_to_current_mail(image, mail_layer):
         cyrus.sh("mkdir -p /var/backups/restore; cp -a /mail /var/backups/restore")
         assert not cyrus.deliver("anna", 1, lines=2)
         cyrus.add("anna/Restored")
-        cyrus.sh(documented("mbpath").replace("user.anna.", "user/anna/").replace("user.", "user/"))
+        script = documented("mbpath").replace("user.anna.", "user/anna/").replace("user.", "user/")
+        cyrus.sh(script)
+        cyrus.sh(f"! ({script})")       # a second copy could overwrite messages
         assert [len(cyrus.read("anna", folder)[1]) for folder in ("INBOX", "Restored")] == [4, 3]
