@@ -339,7 +339,8 @@ def test_unreadable_reply_of_a_paired_node_is_unknown(node):
     node.children.answer([ssh.PROGRAM], stdout=b"Welcome\xff\n")
     node.children.answer(["ssh"], code=255, stderr=b"Permission denied (publickey).")
     document = json.loads(call(node, "check", "--json").out)
-    assert document["unknown"][0].startswith("the facts of bob: this is not the output of")
+    assert document["unknown"][0].startswith(
+        r"the facts of bob: root's login on bob printed 'Welcome\xff' instead of a reply")
 
 
 def test_failed_check_on_the_other_node_is_unknown(node):

@@ -11,7 +11,7 @@ import pytest
 from fake_machine import FakeMachine
 
 from mailha.common import errors
-from mailha.node import commands
+from mailha.node import commands, login_text
 from mailha.node.machine import Machine
 from mailha.site import devices, node, survey
 from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
@@ -34,7 +34,7 @@ def test_unreachable_node_raises_instead_of_returning_false(method, reply):
 
 
 def test_failed_command_on_a_reachable_node_returns_false():
-    other = node_with_reply(code=1, stderr=b"mailha: no such file")
+    other = node_with_reply(code=1, stdout=login_text.BEGIN, stderr=b"mailha: no such file")
     assert (other.query("x"), other.test("x"), other.exists("/x")) == ("", False, False)
     with pytest.raises(CommandFailed, match="on bob: no such file"):
         other.run("x")

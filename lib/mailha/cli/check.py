@@ -14,9 +14,11 @@ from mailha.common import errors, text_files
 from mailha.console.terminal import Terminal
 from mailha.findings.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.flow.result import OK
+from mailha.node import login_text
 from mailha.node.machine import Machine
 from mailha.operations import move
 from mailha.site.node import KEY
+from mailha.sync import ssh
 
 DESCRIPTION = """\
 Check whether this cluster is currently safe. Each finding comes with its
@@ -107,7 +109,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
 
 def _read(path: str) -> Facts:
     """Read the facts of another node from a file. Raises errors.Failed."""
-    return node.parse(text_files.decode(text_files.load(path, MAX_FACTS_SIZE)))
+    text = text_files.decode(text_files.load(path, MAX_FACTS_SIZE))
+    reply = login_text.document(text.encode("utf-8", "replace"), ssh.REPLY_FORMS[ssh.FACTS])
+    return node.parse(reply.decode())
 
 
 def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> None:

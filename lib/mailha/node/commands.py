@@ -121,12 +121,10 @@ class Children:
             raise ChildTimedOut(
                 f"{format_command(command)} {problem}{stuck if child.returncode is None else ''}",
                 command=command, stdout=stdout, stderr=stderr)
-        code = child.returncode
-        if code not in accept:
-            raise ChildFailed(
-                f"{format_command(command)} {describe_exit(code)}{_last_line(stderr or stdout)}",
-                command=command, exit_code=code, stdout=stdout, stderr=stderr)
-        return ChildResult(code, stdout, stderr)
+        result = ChildResult(child.returncode, stdout, stderr)
+        if result.code not in accept:
+            raise exit_error(command, result)
+        return result
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         """Run function() in a forked child and return its result.
@@ -190,6 +188,14 @@ class Children:
         # The daemon outlives this process. Without a return code, Popen would warn about that.
         child.returncode = 0
         return child.pid
+
+
+def exit_error(command: Sequence[str], result: ChildResult) -> ChildFailed:
+    """Return the error for a program that has ended with an unexpected exit code."""
+    code, stdout, stderr = result
+    return ChildFailed(
+        f"{format_command(command)} {describe_exit(code)}{_last_line(stderr or stdout)}",
+        command=command, exit_code=code, stdout=stdout, stderr=stderr)
 
 
 def format_command(command: Sequence[str]) -> str:

@@ -13,8 +13,10 @@ import time
 from typing import Any, Callable, Sequence, TypeVar
 
 from mailha.common import errors
-from mailha.node.commands import ENVIRONMENT, ChildFailed
+from mailha.node import login_text
+from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildResult, exit_error
 from mailha.node.machine import Machine
+from mailha.sync import ssh
 from mailha.sync.peers import KEY_TYPES
 
 DIRECTORY = "/var/lib/mailha/setup"
@@ -82,19 +84,12 @@ class SiteNode:
         times out.
         """
         LOG.debug("%s: %s", self.name, script)
-        argv = ["sh", "-euc", script]
-        environment = None
-        if self.address:
-            # The script gets the same environment on both nodes, regardless of what their profiles
-            # set.
-            variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
-            argv = [*login(self.address), shlex.join(["env", *variables, *argv])]
-            environment = {**ENVIRONMENT, **{name: os.environ[name] for name in
-                                             ("HOME", "SSH_AUTH_SOCK") if name in os.environ}}
+        argv, data = ["sh", "-euc", script], stdin.encode("utf-8", "surrogateescape")
         try:
-            return self._machine.children.run(
-                argv, timeout=timeout, stdin=stdin.encode("utf-8", "surrogateescape"),
-                environment=environment).stdout.decode("utf-8", "surrogateescape").strip()
+            if self.address:
+                result = self._run_over_ssh(argv, data, timeout)
+            else:
+                result = self._machine.children.run(argv, timeout=timeout, stdin=data)
         except ChildFailed as error:
             stderr = error.stderr.decode("utf-8", "replace")
             LOG.debug("%s: exit code %s: %s", self.name, error.exit_code, stderr.strip())
@@ -107,6 +102,24 @@ class SiteNode:
                 raise NodeUnreachable(f"{self.name} does not answer: {reason}",
                                       remedy=error.remedy) from None
             raise CommandFailed(f"on {self.name}: {reason}", remedy=error.remedy) from None
+        return result.stdout.decode("utf-8", "surrogateescape").strip()
+
+    def _run_over_ssh(self, argv: Sequence[str], stdin: bytes, timeout: float) -> ChildResult:
+        """Run a program, and drop the login shell's text. Raises ChildFailed or NodeUnreachable."""
+        # The program gets the same environment on both nodes, whatever their profiles set.
+        variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
+        environment = {**ENVIRONMENT, **{name: os.environ[name] for name in
+                                         ("HOME", "SSH_AUTH_SOCK") if name in os.environ}}
+        code, stdout, stderr = self._machine.children.run(
+            [*login(self.address), login_text.frame(["env", *variables, *argv])], timeout=timeout,
+            stdin=stdin, environment=environment, accept=range(SSH_FAILED + 1))
+        if code != SSH_FAILED and login_text.BEGIN not in stdout:
+            ssh.close_shared(self._machine, login(self.address))
+            raise NodeUnreachable(str(login_text.no_reply(self.name, stdout + stderr)))
+        result = ChildResult(code, login_text.unframe(stdout), login_text.unframe(stderr))
+        if code != 0:
+            raise exit_error(["ssh", self.address, argv[-1]], result)
+        return result
 
     def query(self, script: str, *, timeout: float = TIMEOUT) -> str:
         """Return the output of a shell script, or "" if it fails. Raises NodeUnreachable."""
@@ -188,11 +201,15 @@ def rsync(source: SiteNode, target: SiteNode, options: Sequence[str], path: str,
     local_node, remote_node = (target, source) if source.address else (source, target)
     host = f"[{remote_node.address}]:" if ":" in remote_node.address else f"{remote_node.address}:"
     paths = [host + path, destination] if source is remote_node else [path, host + destination]
-    shell = shlex.join(login(remote_node.address)[:-2])
-    # Exit code 24 means that files have vanished. rsync's first error line gives the cause.
-    local_node.run(f"said=$({shlex.join(['rsync', '-e', shell, *options, '--', *paths])} 2>&1) "
-                   '|| [ $? = 24 ] || { echo "$said" | head -n 1 >&2; exit 1; }',
-                   stdin=stdin, timeout=timeout)
+    command = ["rsync", "--rsh", login_text.rsync_shell(login(remote_node.address)[:-2]),
+               "--rsync-path", login_text.RSYNC_PATH, *options, "--", *paths]
+    # Exit code 24 means that files have vanished.
+    failure = local_node.run(f"output=$({shlex.join(command)} 2>&1) || [ $? = 24 ] || "
+                             'printf "rsync failed: %s" "$output"', stdin=stdin, timeout=timeout)
+    if failure:
+        # rsync's first error line gives the cause.
+        cause = os.fsdecode(login_text.unframe(os.fsencode(failure))).partition("\n")[0]
+        raise CommandFailed(f"on {local_node.name}: {errors.one_line(cause) or 'rsync failed'}")
     target.run("sync", timeout=timeout)
 
 

@@ -9,7 +9,9 @@ witness.
 
 from __future__ import annotations
 
+import base64
 import hashlib
+import math
 import re
 import shlex
 import socket
@@ -17,6 +19,7 @@ from typing import Sequence
 
 from mailha.cluster import quorum, watchdog
 from mailha.common import errors
+from mailha.node import login_text
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.site.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, public_key, remote, rsync,
@@ -78,16 +81,40 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
     any other root key, the verb would run as a shell command.
     """
     try:
-        return machine.children.run(
+        output = machine.children.run(
             ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10",
              "-F", "/dev/null", "-o", "IdentitiesOnly=yes", "-i", KEY,
              "-o", f"UserKnownHostsFile={KNOWN_HOSTS}", "--", host, verb],
-            timeout=2 * TIMEOUT, stdin=body.encode()).stdout.decode("utf-8", "replace")
+            timeout=2 * TIMEOUT, stdin=body.encode()).stdout
     except ChildFailed as error:
-        lines = error.stderr.decode("utf-8", "replace").strip().splitlines() or [error.reason]
+        stderr = login_text.message(error.stderr).decode("utf-8", "replace")
+        lines = stderr.strip().splitlines() or [error.reason]
         raise errors.Failed(f"the request to the witness {host} failed: "
                             f"{lines[-1].removeprefix('mailha: ')}",
                             remedy="run 'mailha setup' again") from None
+    certificate = _pem_certificate(output) if verb == AUTHORITY else _base64_certificate(output)
+    if not certificate:
+        raise login_text.no_reply(host, output)
+    return certificate.decode("ascii", "replace")
+
+
+def _pem_certificate(output: bytes) -> bytes:
+    """Return the PEM certificate in a reply, without the text of the login shell."""
+    # The hash in SIGNED_BY covers the whole reply: certutil's description, and both line ends.
+    match = re.search(rb"(?s)(Certificate:\s+Data:.*?)?-----BEGIN CERTIFICATE-----[^-]+"
+                      rb"-----END CERTIFICATE-----(\r?\n){,2}", output)
+    return match[0] if match else b""
+
+
+def _base64_certificate(output: bytes) -> bytes:
+    """Return the DER certificate in a reply, in base64, without the text of the login shell."""
+    match = re.search(rb"MII[A-Za-z0-9+/]{73}\n[A-Za-z0-9+/=\n]+", output)
+    if match is None:
+        return b""
+    text = match[0].replace(b"\n", b"")
+    # The four bytes of the header end with the length of the rest.
+    size = 4 + int.from_bytes(base64.b64decode(text[:8])[2:4], "big")
+    return text[:4 * math.ceil(size / 3)]
 
 
 @remote

@@ -30,6 +30,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any, Container, Iterable, Mapping
 
 from mailha.common import errors
+from mailha.node import login_text
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.sync import protocol
@@ -38,7 +39,7 @@ from mailha.sync.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PR
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
 from mailha.sync.selection import Selection, is_valid_path
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
-from mailha.sync.ssh import CONNECT_TIMEOUT, USER, command
+from mailha.sync.ssh import CONNECT_TIMEOUT, USER, close_shared, command
 
 OPTIONS = ["--links", "--perms", "--times", "--owner", "--group", "--acls", "--xattrs",
            "--whole-file", "--timeout=20", "--no-protect-args"]
@@ -232,23 +233,34 @@ class PeerLink:
             environment=ENVIRONMENT, accept=range(256))
         if PREAMBLE in result.stdout:
             return None
-        return ssh_error(self.peer, (result.stderr + result.stdout).decode("utf-8", "replace"))
+        return self._login_error(result)
+
+    def close(self) -> None:
+        """Close the shared connection, so that the next call logs in again."""
+        if os.path.exists(self._socket):
+            close_shared(self._machine, [*command(self.peer, self._socket), self.peer.node])
 
     def _rsync(self, remote_words: Iterable[str], arguments: Iterable[str], file_list: bytes,
                timeout: float) -> ChildResult:
         return self._machine.children.run(
-            ["rsync", "--rsh=" + " ".join(command(self.peer, self._socket)),
+            ["rsync", "--rsh=" + login_text.rsync_shell(command(self.peer, self._socket)),
              "--rsync-path=" + " ".join([*COMMAND_PREFIX, *remote_words]), *OPTIONS, *arguments],
             stdin=file_list, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
 
     def _parse_reply(self, result: ChildResult, members: Members) -> dict[str, Any]:
         """Return the peer's reply, or raise the error reported by the peer, ssh or rsync."""
         node, stderr = self.peer.node, result.stderr.decode("utf-8", "replace")
-        for line in stderr.splitlines():
-            if line.startswith(REPLY_PREFIX):
-                return protocol.unpack(node, line, members)
-        raise protocol.unsupported_request_error(node, result.stdout) \
-            or ssh_error(self.peer, stderr)
+        # The login shell may have printed text without a final newline.
+        reply = re.search(f"{REPLY_PREFIX}.*", stderr)
+        if reply:
+            return protocol.unpack(node, reply[0], members)
+        raise protocol.unsupported_request_error(node, result.stdout) or self._login_error(result)
+
+    def _login_error(self, result: ChildResult) -> errors.Failed:
+        """Return the error for a call that has ended without a reply."""
+        if result.code == 0:
+            return login_text.no_reply(self.peer.node, result.stdout + result.stderr)
+        return ssh_error(self.peer, (result.stdout + result.stderr).decode("utf-8", "replace"))
 
 
 def request_file(places: SyncPlaces, node: str) -> str:
@@ -287,11 +299,14 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
                              remedy=f"chmod 600 {KEY}")
     if re.search(r"no such identity|not accessible|Load key", stderr):
         return errors.Failed(f"cannot load the key {KEY}", remedy=pair_again)
-    if re.search(r"Permission denied|Too many authentication failures", stderr):
+    if "Password change required" in stderr:
+        return errors.Failed(f"the password of {USER} has expired on {where}",
+                             remedy=f"run 'passwd {USER}' on {peer.node}")
+    if re.search(r"Permission denied \(|Too many authentication failures", stderr):
         return errors.Failed(f"{where} refuses the login as {USER} with the key {KEY}",
                              remedy=f"{pair_again}; the peer's SSH server must allow the login "
                                     "(PermitRootLogin forced-commands-only or prohibit-password)")
-    if re.search(r"command not found|: not found|No such file or directory", stderr):
+    if re.search(r"mailha: .*(not found|No such file or directory)", stderr):
         return errors.Failed(f"cannot run mailha on {where}: {_last_line(stderr)}",
                              remedy=f"install the same release of mailha on {peer.node}")
     last = _last_line(stderr)
@@ -303,4 +318,4 @@ def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
 def _last_line(stderr: str) -> str:
     """Return the last non-empty line, truncated to _LONGEST_QUOTE characters."""
     line = next((line.strip() for line in reversed(stderr.splitlines()) if line.strip()), "")
-    return line[:_LONGEST_QUOTE]
+    return errors.printable(line[:_LONGEST_QUOTE])

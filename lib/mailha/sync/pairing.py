@@ -17,6 +17,7 @@ from typing import Iterable, NamedTuple, Sequence
 
 import mailha
 from mailha.common import errors
+from mailha.node import login_text
 from mailha.node.machine import Machine
 from mailha.sync import link, peers
 from mailha.sync.peers import PairingOffer
@@ -66,7 +67,6 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
         output = _run_remote(login, f"echo {CLIENT_ADDRESS_PREFIX} $SSH_CONNECTION; "
                              f"timeout 5 getent ahosts {own.node}; "
                              f"{program} sync pair --offer").splitlines()
-        # Pick out the offer: the shell's startup files on the other node may print lines too.
         offer = PairingOffer.from_line("".join(line for line in output
                                                if line.startswith('{"mailha-pair"')))
         if offer.node != own.node:      # accept() gives a better message if it is this node
@@ -127,8 +127,8 @@ def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
     ask for a password and to confirm the host key.
     """
     try:
-        result = subprocess.run([*login, script], input=text, stdout=subprocess.PIPE,
-                                encoding="utf-8", errors="replace", check=False)
+        result = subprocess.run([*login, login_text.frame(["sh", "-c", script])],
+                                input=text.encode(), stdout=subprocess.PIPE, check=False)
     except OSError as error:
         raise errors.Failed(f"cannot run ssh: {error.strerror}",
                             remedy="install the OpenSSH client") from None
@@ -143,7 +143,9 @@ def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
                                    "NODE --accept FILE' on the other")
     if result.returncode != 0:
         raise errors.Failed(f"the command failed on {address} (see its error above)")
-    return result.stdout
+    if login_text.BEGIN not in result.stdout:
+        raise login_text.no_reply(address, result.stdout)
+    return login_text.unframe(result.stdout).decode("utf-8", "replace")
 
 
 def _return_address(node: str, output: Iterable[str]) -> str:

@@ -10,10 +10,12 @@ replaced node is unknown until it is paired again.
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from typing import Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildTimedOut
+from mailha.node import login_text
+from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildResult, ChildTimedOut, exit_error
 from mailha.node.machine import Machine
 from mailha.sync import peers, protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
@@ -26,6 +28,9 @@ VISIT = "mailha drill --visit"
 
 RECORD = "mailha why --record"
 """Reports Pacemaker's history to `mailha why` on a peer."""
+
+STANDALONE_RECORD = "pacemaker-why --record"
+"""Like RECORD, on a node that has only the package pacemaker-prove."""
 
 STATUS = "mailha status --json --here"
 """Reports the state of the mail service to `mailha status` on a peer, from the last mail probe."""
@@ -47,6 +52,12 @@ The peer's SSH key is accepted only if its hash is stored in the cluster; see ma
 
 ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
 """The commands that may be run with the config-sync key, in addition to replication."""
+
+REPLY_FORMS = {
+    FACTS: '"versions": ', ALERT: '"failures": ', VISIT: r'^\[\{"',
+    **dict.fromkeys((STATUS, PROBE), r'^\{\s*"format": \d'),
+    **dict.fromkeys((RECORD, STANDALONE_RECORD), r'^\["[^"]*", \{')}
+"""For each command that prints JSON: a pattern that its reply matches in all releases."""
 
 PROGRAM = "/usr/bin/ssh"
 USER = "root"
@@ -93,13 +104,23 @@ def command(peer: Peer, shared: str = "") -> list[str]:
             "-p", str(peer.port), "-l", USER]
 
 
+def close_shared(machine: Machine, login: Sequence[str]) -> None:
+    """Make the next call of an ssh command log in again. Calls in progress continue.
+
+    sshd checks the account only at the login, so a shared connection keeps an expired password or a
+    wrong shell after the administrator has repaired it.
+    """
+    with suppress(ChildFailed):         # there is no shared connection
+        machine.children.run([login[0], "-O", "stop", *login[1:]], timeout=CONNECT_TIMEOUT)
+
+
 def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
                stdin: bytes = b"", *, accept: Sequence[int] = (0,)) -> Iterator[bytes]:
     """Run a mailha command on another node, and yield its output for each login that works.
 
     The config-sync key is tried first. If that fails, or the caller rejects the output and iterates
     further, root's own key is tried. A failed login with root's key is not an error, because root
-    need not have a key.
+    need not have a key. A JSON reply is yielded without the text of the login shell.
 
     accept: the exit codes that count as a reply.
     Raises, after trying both keys, ChildTimedOut if the node was too slow, or ChildFailed if the
@@ -114,18 +135,31 @@ def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
     except errors.MailhaError:
         pass                # not paired, or the caller is not root and cannot read the peer's file
     for argv in logins:
-        problem = None
         try:
-            output = machine.children.run(argv, timeout=timeout, stdin=stdin, accept=accept,
-                                          environment=environment).stdout
+            result = machine.children.run(argv, timeout=timeout, stdin=stdin, accept=range(256),
+                                          environment=environment)
+            reply = _reply(node, remote_command, result, accept)
         except ChildFailed as error:
-            output, problem = error.stdout, error
-        unsupported = protocol.unsupported_request_error(node, output)
-        if unsupported:
-            problem = ChildFailed(unsupported.reason, command=argv, remedy=unsupported.remedy)
-        if problem is None:
-            yield output
-        elif argv[0] == PROGRAM or isinstance(problem, ChildTimedOut):
-            failure = failure or problem
+            if argv[0] == PROGRAM or isinstance(error, ChildTimedOut):
+                failure = failure or error
+        else:
+            yield reply
     if failure:
         raise failure
+
+
+def _reply(node: str, remote_command: str, result: ChildResult, accept: Sequence[int]) -> bytes:
+    """Return the reply of a remote command. Raises ChildFailed if there is none."""
+    argv = ["ssh", node, remote_command]
+    unsupported = protocol.unsupported_request_error(node, result.stdout)
+    if unsupported:
+        raise ChildFailed(unsupported.reason, command=argv, remedy=unsupported.remedy)
+    if result.code not in accept:
+        raise exit_error(argv, result._replace(stderr=login_text.message(result.stderr)))
+    if remote_command not in REPLY_FORMS:
+        return result.stdout
+    reply = login_text.document(result.stdout, REPLY_FORMS[remote_command])
+    if not reply:
+        error = login_text.no_reply(node, result.stdout + result.stderr)
+        raise ChildFailed(error.reason, command=argv, remedy=error.remedy)
+    return reply

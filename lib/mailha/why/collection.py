@@ -17,7 +17,7 @@ from mailha.sync import ssh
 from mailha.why import record
 from mailha.why.record import NodeRecord
 
-REMOTE_COMMANDS = (ssh.RECORD, "pacemaker-why --record")
+REMOTE_COMMANDS = (ssh.RECORD, ssh.STANDALONE_RECORD)
 """The commands that print a node's record: one from the mailha package, one from pacemaker-prove.
 
 They are tried in order, because the other node may have either package.
