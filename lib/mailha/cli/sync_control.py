@@ -16,7 +16,7 @@ from mailha.common import errors
 from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import control
+from mailha.sync import control, hooks, settings
 from mailha.sync.control import NoSender
 from mailha.sync.generation import StateDamaged, SyncState, accept_generation
 from mailha.sync.pause import Pause
@@ -71,6 +71,11 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
     if not options.timeout > 0:
         raise errors.Failed("the timeout must be more than 0 seconds", remedy="increase --timeout")
     places = sync_resource.selected_resource(machine, options)
+    if control.query(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT).get("due"):
+        failures = hooks.run_on_sender(machine, settings.read(machine, places.resource),
+                                       options.timeout)
+        for name, reason in failures.items():
+            terminal.say(f"this node: {name}: {reason}")
     answer = control.query(machine, places.resource,
                            {"do": "push", "force": options.force, "timeout": options.timeout},
                            options.timeout + ANSWER_TIMEOUT)

@@ -35,7 +35,6 @@ from mailha.sync import accounts, control, hooks, selection, settings
 from mailha.sync.cluster import NONE, delete_attributes, settings_of
 from mailha.sync.generation import SyncState, increment_in_cluster, increment_in_file
 from mailha.sync.profiles import PROFILES, SITE
-from mailha.sync.selection import Selection
 from mailha.sync.settings import STATE_DIRECTORY, SyncPlaces, SyncSettings
 
 PARAMETERS = (
@@ -124,13 +123,13 @@ def start(call: Call, machine: Machine) -> None:
         call.log.info("the sender is already running")
         return
     new_settings = settings_of(call, _read_cib(call, machine), generation=0)
-    selected = selection.select(machine, new_settings)
+    selection.select(machine, new_settings)         # only to validate the parameters
     new_settings.generation = next_generation(call, machine, new_settings.node)
     # The sender's unit can write only to directories that exist when it starts. Create this one
     # for every profile, because a later reload may switch to profile=site, which needs it.
     machine.files.make_directory(accounts.DIRECTORY, 0o700)
     _merge_accounts(call, machine, new_settings)
-    _run_pending_hooks(call, machine, new_settings, selected)
+    _run_pending_hooks(call, machine, new_settings)
     new_settings.write(machine)
     machine.files.remove(places.ended)
     machine.systemd.reset_failed(places.unit, timeout=call.time_left() / 4)
@@ -329,14 +328,10 @@ def _merge_accounts(call: Call, machine: Machine, new_settings: SyncSettings) ->
         call.log.warning(str(error))
 
 
-def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings,
-                       selected: Selection) -> None:
+def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings) -> None:
     """Run the commands, such as postmap, still pending for changes received as the standby."""
-    profile = selection.profile(new_settings)
     try:
-        failures = hooks.run_pending(
-            machine, call.resource, selected, list(profile.services) if profile else [],
-            sysctl=new_settings.apply_sysctl, timeout=call.time_left() * STEP_TIME_SHARE)
+        failures = hooks.run_on_sender(machine, new_settings, call.time_left() * STEP_TIME_SHARE)
         for name, reason in failures.items():
             call.log.warning(f"{name}: {reason}")
     except errors.MailhaError as error:

@@ -23,8 +23,8 @@ from mailha.sync.manifest import Manifest
 from mailha.sync.profile import ReloadedService
 from mailha.sync.profiles import PROFILES
 from mailha.sync.scanning import Scanner
-from mailha.sync.selection import Selection
-from mailha.sync.settings import SyncPlaces
+from mailha.sync.selection import Selection, profile, select
+from mailha.sync.settings import SyncPlaces, SyncSettings
 
 TIMEOUT = 60.0
 """Timeout for one command, in seconds."""
@@ -167,6 +167,17 @@ def run_pending(machine: Machine, resource: str, selection: Selection, services:
                          if entry != before.get(path)}, {}, ())
         manifest.agree({}, done=due - failures.keys())
     return failures
+
+
+def run_on_sender(machine: Machine, settings: SyncSettings, timeout: float) -> dict[str, str]:
+    """Run the hooks still pending for changes that this node received as the standby.
+
+    The sender cannot run them, because its unit may not write to /etc. See run_pending().
+    """
+    product = profile(settings)
+    return run_pending(machine, settings.resource, select(machine, settings),
+                       list(product.services) if product else [], sysctl=settings.apply_sysctl,
+                       timeout=timeout)
 
 
 def _rank(name: str) -> tuple[int, str]:

@@ -137,6 +137,11 @@ class Replica(threading.Thread):
                 reachable and not self.connected), timeout)
             return pending.isdisjoint(self._changes())
 
+    def wait_for_hooks(self, timeout: float) -> None:
+        """Wait until the peer has run its pending hooks, or cannot be asked to."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._pending_hooks or self.trouble, timeout)
+
     def wait_for_first_attempt(self, timeout: float) -> None:
         """Wait until the first connection attempt has succeeded or failed."""
         with self._changed:
@@ -196,10 +201,12 @@ class Replica(threading.Thread):
             if not self._queued and not self._changed.wait_for(
                     lambda: self._queued or self._stopping,
                     HOOK_DELAY if self._pending_hooks else self._compare_at - time.monotonic()):
-                if self._pending_hooks:
-                    self._run_hooks()
-                    return
-                self._queued[EVERYTHING] = time.monotonic()
+                if not self._pending_hooks:
+                    self._queued[EVERYTHING] = time.monotonic()
+            is_idle = not self._queued and not self._stopping
+        if is_idle:
+            self._run_hooks()
+            return
         time.sleep(BATCH_DELAY)
         self._source.drain()
         reason = self._source.pause.reason()
@@ -234,6 +241,8 @@ class Replica(threading.Thread):
     def _process_reply(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
         """Update the state from the peer's reply to a request."""
         self._session, self._pending_hooks = answer["session"], answer["due"]
+        self.failed_hooks = {name: reason for name, reason in self.failed_hooks.items()
+                             if name in answer["due"]}
         problems = {item["path"]: (item["code"], item["reason"]) for item in answer["problems"]}
         skipped = {*answer["skipped"],
                    *(path for path, (code, _) in problems.items() if code == WITHHELD)}
@@ -255,16 +264,20 @@ class Replica(threading.Thread):
 
     def _run_hooks(self) -> None:
         """Ask the peer to run its pending hooks. A hook that fails stays pending."""
-        self._pending_hooks = []
         request = self._source.make_request([], self._session)
         self.failed_hooks = self._link.query("hooks", request.resource, request.to_message(), HOOKS,
                                              ANSWER_TIMEOUT)["hooks"]
+        with self._changed:
+            self._pending_hooks = []
+            self._changed.notify_all()
 
     def _fail(self, error: errors.MailhaError) -> None:
         """Record why the peer is not accepting changes, and request a full comparison."""
         refusal = error.refusal if isinstance(error, Refused) else ""
         self.replaced = refusal == "replaced"
         self._session = 0
+        if not isinstance(error, (Paused, Refused)):
+            self._link.close()
         with self._changed:
             self._queued = {EVERYTHING: time.monotonic(), **self._queued, **self._in_flight}
             self._in_flight = {}

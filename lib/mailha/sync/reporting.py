@@ -33,6 +33,9 @@ With a dead peer, every monitor waits this long. Pacemaker cannot stop the resou
 monitor has finished, so a longer wait would delay a switchover.
 """
 
+HOOK_WAIT = 10.0
+"""How long a push waits while the peer repeats a hook that has failed, in seconds."""
+
 SHOWN = 3
 """The maximum number of paths that a message names."""
 
@@ -65,7 +68,7 @@ class SyncReport:
             "resource": source.settings.resource, "node": source.settings.node,
             "release": mailha.__version__,
             "pid": os.getpid(), "since": source.since, "generation": source.settings.generation,
-            "paused": source.pause.reason(), "trouble": source.trouble,
+            "paused": source.pause.reason(), "trouble": source.trouble, "reason": self.verdict()[1],
             "files": source.files, "due": source.due, "withheld": dict(source.withheld),
             "peers": [*map(_status, self.replicas), *(
                 {"node": name, "state": "not paired", "reason": error.reason,
@@ -89,7 +92,7 @@ class SyncReport:
             messages.append(
                 f"changes that {source.settings.node} received are not in effect, because these "
                 f"commands failed: {', '.join(source.due)}; fix the cause, then run "
-                f"'crm_resource --restart -r {source.settings.resource}'")
+                "'mailha sync push'")
         if messages:
             return errors.DEGRADED, "; ".join(dict.fromkeys(messages))
         return errors.SUCCESS, ""
@@ -180,8 +183,10 @@ class SyncReport:
         deadline = time.monotonic() + float(request.get("timeout", 600))
         for replica in self.replicas:
             replica.compare(max(0.0, deadline - time.monotonic()), force=bool(request.get("force")))
-        code, reason = self.verdict()
-        return {**self.status(), "reason": reason, "equal": code == errors.SUCCESS and all(
+            if replica.failed_hooks:
+                replica.wait_for_hooks(min(HOOK_WAIT, max(0.0, deadline - time.monotonic())))
+        status = self.status()
+        return {**status, "equal": not status["reason"] and all(
             replica.state == IN_STEP for replica in self.replicas)}
 
     def _pause(self, request: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -114,6 +114,8 @@ class SyncSource:
         if EVERYTHING in whole:
             whole = frozenset([EVERYTHING])
             self._select(self.settings)
+            if self.due:
+                self.due = sorted(Manifest(self.machine, self.places).hooks)
             if self.selection.site:
                 self._exporter.refresh()
         with self._selection_lock:
