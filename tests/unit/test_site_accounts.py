@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 from pathlib import Path
 
@@ -261,3 +262,58 @@ def test_administrators_are_found_in_groups_and_sudoers(alice: Node) -> None:
     alice.write("/etc/sudoers", "# emil ALL=ALL\nUser_Alias OPS = carl\n%dora ALL=(emil) ALL\n")
     alice.write("/etc/sudoers.d/local", "root, bert ALL=(ALL) NOPASSWD:ALL\n")
     assert accounts.administrators(alice.machine) == ["anna", "bert", "carl", "dora"]
+
+
+def add_service_account(node: Node, name: str = "filter7", number: int = 777) -> None:
+    node.append("/etc/group", f"{name}:x:{number}:")
+    node.append("/etc/passwd", f"{name}:x:{number}:{number}::/var/lib/{name}:/bin/false")
+
+
+def test_new_system_account_is_created_locked_and_in_no_group(alice: Node, bob: Node) -> None:
+    add_service_account(alice)
+    alice.change("/etc/group", "sudo:x:27:", "sudo:x:27:filter7")
+    assert follow(alice, bob) == []
+    assert bob.read("/etc/passwd") == alice.read("/etc/passwd")
+    assert bob.read("/etc/group").endswith("sudo:x:27:\nfilter7:x:777:\n")
+    assert bob.read("/etc/shadow").endswith("filter7:!:::::::\n")
+
+
+@pytest.mark.parametrize("name, number", [("other", 777), ("filter7", 778)])
+def test_system_account_waits_until_name_and_id_are_free(alice: Node, bob: Node, name: str,
+                                                         number: int) -> None:
+    add_service_account(alice)
+    add_service_account(bob, name, number)
+    before = bob.files()
+    assert follow(alice, bob) == [] and bob.files() == before
+    assert not accounts.can_create_system_account(bob.machine)
+    bob.userdel(name)
+    assert accounts.can_create_system_account(bob.machine)
+
+
+@pytest.mark.parametrize("entry", [
+    "filter7:x:777:0", "filter7:x:777:27", "filter7:x:0:776", "granted:x:777:776",
+    "systemd-new:x:777:776", "daemon:x:777:776"])       # getent knows "daemon"
+def test_privileged_or_foreign_user_is_not_created(alice: Node, bob: Node, entry: str) -> None:
+    alice.append("/etc/group", "filter7:x:776:")
+    alice.append("/etc/passwd", f"{entry}::/:/bin/sh")
+    bob.write("/etc/sudoers", "granted ALL=(ALL) ALL\n")
+    assert follow(alice, bob) == [] and entry not in bob.read("/etc/passwd")
+
+
+def test_deleted_system_account_does_not_return_after_a_switchover(alice: Node, bob: Node) -> None:
+    add_service_account(alice)
+    follow(alice, bob)
+    alice.userdel("filter7")
+    for _ in range(2):
+        follow(alice, bob)
+        follow(bob, alice)
+    assert "filter7" not in "".join(alice.files()) and "filter7" in bob.read("/etc/passwd")
+
+
+def test_export_and_base_of_an_earlier_release_are_read(alice: Node, bob: Node) -> None:
+    follow(alice, bob)
+    for path, key in (accounts.FILE, "system"), (accounts.BASE, "exported"):
+        document = json.loads(bob.read(path))
+        del document[key]
+        bob.write(path, json.dumps(document))
+    assert accounts.merge(bob.machine, CONTENTS) == []

@@ -14,28 +14,14 @@ from typing import NamedTuple
 
 from mailha.common import errors
 from mailha.site.node import SiteNode
-from mailha.site.packages import matcher
 from mailha.steps import renumbering
 from mailha.steps.step import Step
-
-_is_os_account = matcher("""
-    root nobody nogroup nfsnobody systemd-* messagebus dbus sshd _ssh ssh ssh_keys hacluster
-    haclient coroqnetd _apt polkitd chrony _chrony ntp ntpsec _rpc rpc rpcuser statd tss uuidd
-    syslog input kvm render sgx clock netdev tcpdump dhcpcd avahi* usbmux fwupd-refresh landscape
-    pollinate lxd docker rdma plocate mlocate sssd cockpit-* setroubleshoot libstoragemgmt
-""".split())
+from mailha.sync.system_accounts import RESERVED_IDS, is_os_account
 
 FIRST_REGULAR_UID = 1000
-RESERVED = (0, 65534)
-"""The ids of the users "root" and "nobody", which never change."""
 FIRST_SPARE_SYSTEM_ID, FIRST_SPARE_REGULAR_ID = 500, 50000
 """Where the search for a free id starts: far from the ids that the source node will assign next."""
 TIMEOUT = 3600.0
-
-
-def is_os_account(name: str) -> bool:
-    """Return True if a user or group belongs to the operating system, so its id may differ."""
-    return bool(_is_os_account(name))
 
 
 class PasswdEntry(NamedTuple):
@@ -92,7 +78,7 @@ class UserPlan:
 def _new_ids(source: dict[str, int], standby: dict[str, int]) -> dict[str, int]:
     """Return the new id of each user, or of each group, that must change on the standby."""
     source_ids = {name: number for name, number in source.items() if not is_os_account(name)}
-    claimed = set(source_ids.values()).difference(RESERVED)
+    claimed = set(source_ids.values()).difference(RESERVED_IDS)
     used = {*source.values(), *standby.values()}
     changes = {}
     for name, number in standby.items():

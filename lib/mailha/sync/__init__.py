@@ -33,6 +33,7 @@ comparing, manifest           how the nodes differ, and the state they last agre
 kept, restoring               the copies of overwritten and deleted files
 hooks                         the commands that run after a change
 accounts, hosts, ssh_keys     profile=site: users, passwords, /etc/hosts and SSH keys
+system_accounts               profile=site: the system accounts that the standby lacks
 exporting, ownership          profile=site: the account export; files owned by system packages
 pause                         pauses by the administrator and during package updates
 control, reporting            the sender's control socket, and its replies

@@ -23,13 +23,14 @@ import os
 import re
 import stat
 from contextlib import contextmanager, suppress
-from typing import Dict, Iterable, Iterator, Mapping, NamedTuple
+from typing import Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
-from mailha.sync import hosts, ssh_keys
+from mailha.sync import hosts, ssh_keys, system_accounts
+from mailha.sync.system_accounts import ADMIN_GROUPS, GROUPS, HUMAN_IDS, USERS, Rows, SystemAccount
 
 DIRECTORY = "/var/lib/mailha-site"
 FILE = f"{DIRECTORY}/accounts"
@@ -43,9 +44,6 @@ LOCK_TIMEOUT = 10.0
 
 FORMAT = 1
 LARGEST = 64 << 20
-
-HUMAN_IDS = range(1000, 60000)
-ADMIN_GROUPS = ("sudo", "wheel", "admin")
 
 FIELDS = {"group": 4, "gshadow": 4, "shadow": 9, "passwd": 7}
 """The account files, each with its number of fields, in the order in which they are written.
@@ -78,6 +76,8 @@ class _Base(NamedTuple):
     tables: the entries that were merged or exported.
     pending: the entries that could not be merged, because they conflict with this node's files.
     known_keys: for each user, the SSH keys that came from an active node.
+    exported: the keys of the system accounts that this node had as the active node. If one of them
+        is missing, the administrator has deleted it, and a merge does not create it again.
     """
 
     administrators: list[str]
@@ -85,6 +85,15 @@ class _Base(NamedTuple):
     tables: Tables
     pending: Tables
     known_keys: dict[str, list[str]]
+    exported: Sequence[str] = ()
+
+
+class _Export(NamedTuple):
+    """The contents of FILE. Earlier releases neither write nor read the system accounts."""
+
+    node: str
+    tables: Tables
+    system: list[SystemAccount]
 
 
 class _AccountFile:
@@ -124,8 +133,13 @@ class _AccountFile:
             _replace(machine, self.path, "".join(f"{line}\n" for line in lines + new))
 
 
-def administrators(machine: Machine) -> list[str]:
-    """Return the human users who are members of ADMIN_GROUPS or are listed in sudoers."""
+def read_rows(machine: Machine, tables: Iterable[str]) -> Rows:
+    """Return the entries of these account files. Raises errors.Failed."""
+    return {name: _AccountFile(machine, name).rows for name in tables}
+
+
+def _sudoers(machine: Machine) -> set[str]:
+    """Return the users and %groups that are listed in sudoers."""
     sudoers: set[str] = set()
     for path in ("/etc/sudoers", *(f"/etc/sudoers.d/{name}"
                                    for name in machine.files.names("/etc/sudoers.d"))):
@@ -135,7 +149,12 @@ def administrators(machine: Machine) -> list[str]:
                 if not users.startswith(("Defaults", "Cmnd_Alias", "Host_Alias", "Runas_Alias")):
                     sudoers.update(re.split(r"[\s,]+", rest) if users.startswith("User_Alias") else
                                    re.split(r"\s+", re.sub(r"\s*,\s*", ",", users))[0].split(","))
-    gids = set()
+    return sudoers
+
+
+def administrators(machine: Machine) -> list[str]:
+    """Return the human users who are members of ADMIN_GROUPS or are listed in sudoers."""
+    sudoers, gids = _sudoers(machine), set()
     for name, row in _AccountFile(machine, "group").rows.items():
         if name in ADMIN_GROUPS or f"%{name}" in sudoers:
             sudoers.update(_members(row))
@@ -149,7 +168,7 @@ def snapshot(machine: Machine, contents: Contents) -> str:
     base = _read_base(machine)
     keys = ssh_keys.read(machine, _homes(machine), contents.mounts)
     tables, pending = _collect(machine, contents, base, keys)
-    return _export_text(machine, _combined(tables, pending))
+    return _export_text(machine, _combined(tables, pending), [])
 
 
 def current_keys(machine: Machine, contents: Contents) -> dict[str, str]:
@@ -166,19 +185,22 @@ def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None 
     with _state_locked(machine):
         base, stored = _read_base(machine), _read(machine, FILE)
         if stored is not None and _digest(stored) != base.digest:
-            node = _parse(stored)[0]
+            node = _parse(stored).node
             if node != _node_name(machine):
                 raise errors.Failed(f"the accounts from {node} are not merged on this node yet",
                                     remedy="restart the config-sync resource")
         tables, pending = _collect(machine, contents, base, keys or {})
-        text = _export_text(machine, _combined(tables, pending))
+        system = system_accounts.collect(read_rows(machine, (USERS, GROUPS)))
+        exported = sorted({*base.exported, *(account.key for account in system)})
+        text = _export_text(machine, _combined(tables, pending), system)
         if text != stored:
             _store(machine, text)
         known_keys = {user: sorted({*base.known_keys.get(user, ()),
                                     *tables["keys"].get(user, "").splitlines()})
                       for user in tables["passwd"]}
         _write_base(machine, _Base(base.administrators, _digest(text), tables, pending,
-                                   {user: lines for user, lines in known_keys.items() if lines}))
+                                   {user: lines for user, lines in known_keys.items() if lines},
+                                   exported))
 
 
 def receive(machine: Machine, contents: Contents, text: str) -> list[str]:
@@ -195,15 +217,20 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
         return []
     with _state_locked(machine):
         base, text = _read_base(machine), _read(machine, FILE) or ""
-        node, incoming = _parse(text)
+        node, incoming, system = _parse(text)
         if node == _node_name(machine):
             # This node's files are at least as new as its own export.
-            incoming = _combined(base.tables, base.pending)
+            incoming, system = _combined(base.tables, base.pending), []
+        else:
+            rows = read_rows(machine, (USERS, GROUPS))
+            base = base._replace(exported=[
+                account.key for account in system
+                if account.key in base.exported and account.name not in rows[account.table]])
         # On the first merge, this saves who the administrators are before others are added.
         _write_base(machine, base)
         with _locked(machine, SHADOW_LOCK):
             merger = _Merger(machine, base, incoming)
-            merger.run()
+            merger.run([account for account in system if account.key not in base.exported])
             old = _read(machine, hosts.FILE) or ""
             new = hosts.merged(machine, contents, old, base.tables["hosts"], incoming["hosts"])
             if new != old:
@@ -214,11 +241,30 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
         known_keys, failures = ssh_keys.install(machine, contents, homes, tables["keys"],
                                                 base.known_keys)
         _write_base(machine, _Base(base.administrators, _digest(text), tables, merger.pending,
-                                   known_keys))
+                                   known_keys, base.exported))
     # Warn only about the SSH keys of administrators: only they need to log in to the standby, and
     # any other user could degrade the resource just by making ~/.ssh a symbolic link.
     admins = administrators(machine) if failures else []
     return merger.warnings + [reason for user, reason in failures.items() if user in admins]
+
+
+def received_system_accounts(machine: Machine) -> list[SystemAccount]:
+    """Return the system accounts in the other node's export. Raises errors.Failed."""
+    text = _read(machine, FILE)
+    if text is None:
+        return []
+    node, _, system = _parse(text)
+    return [] if node == _node_name(machine) else system
+
+
+def can_create_system_account(machine: Machine) -> bool:
+    """Return True if a merge would create an account, for example because its id is free now."""
+    with suppress(errors.Failed):           # the merge that follows each export reports the error
+        deleted = _read_base(machine).exported
+        system = [entry for entry in received_system_accounts(machine) if entry.key not in deleted]
+        return system_accounts.create(machine, read_rows(machine, FIELDS), system,
+                                      _sudoers(machine))
+    return False
 
 
 class _Merger:
@@ -234,11 +280,12 @@ class _Merger:
         self.pending = _no_tables()
         self.warnings: list[str] = []
 
-    def run(self) -> None:
+    def run(self, system: Iterable[SystemAccount]) -> None:
         """Merge, and write the files that change."""
         self._delete()
         self._update("group", "gshadow")
         self._update("passwd", "shadow")
+        system_accounts.create(self._machine, self._rows, system, _sudoers(self._machine))
         self._update_members()
         self._update_passwords()
         for file in self._files.values():
@@ -343,7 +390,7 @@ class _Merger:
 def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[str, str]
              ) -> tuple[Tables, Tables]:
     """Return the entries in this node's files, and the entries that are still pending."""
-    rows = {name: _AccountFile(machine, name).rows for name in FIELDS}
+    rows = read_rows(machine, FIELDS)
     tables = _no_tables()
     for table, shadow_table in (("passwd", "shadow"), ("group", "gshadow")):
         for name in [name for name, row in rows[table].items() if _is_human(row)]:
@@ -421,12 +468,13 @@ def _node_name(machine: Machine) -> str:
     return (name or os.uname().nodename).strip()
 
 
-def _export_text(machine: Machine, tables: Tables) -> str:
-    return json.dumps({"format": FORMAT, "node": _node_name(machine), **tables}, indent=1) + "\n"
+def _export_text(machine: Machine, tables: Tables, system: list[SystemAccount]) -> str:
+    return json.dumps({"format": FORMAT, "node": _node_name(machine), **tables, "system": system},
+                      indent=1) + "\n"
 
 
-def _parse(text: str) -> tuple[str, Tables]:
-    """Return the exporter's name and the tables. Raises errors.Failed."""
+def _parse(text: str) -> _Export:
+    """Parse an export. Raises errors.Failed."""
     try:
         document = json.loads(text)
         if document["format"] != FORMAT:
@@ -442,7 +490,8 @@ def _parse(text: str) -> tuple[str, Tables]:
                         or (table in FIELDS and not (_is_entry(table, row) and row[0] == key)) \
                         or (table in ("passwd", "group") and not _is_human(row)):
                     raise ValueError(f"invalid entry {key!r} in {table}")
-        return str(document["node"]), tables
+        return _Export(str(document["node"]), tables,
+                       system_accounts.parse(document.get("system", ())))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise errors.Failed(f"{FILE} is damaged: {error}",
                             remedy="remove it; the active node will write it again") from None
@@ -465,7 +514,7 @@ def _read_base(machine: Machine) -> _Base:
         members = json.loads(text)
         if members["format"] != FORMAT:
             raise ValueError(f"it has format {members['format']}")
-        return _Base(*(members[name] for name in _Base._fields))
+        return _Base(**{name: members[name] for name in _Base._fields if name in members})
     except (ValueError, KeyError, TypeError) as error:
         raise errors.Failed(f"cannot use {BASE}: {error}", remedy="remove it") from None
 

@@ -27,10 +27,10 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import pause, protocol, ssh
+from mailha.sync import accounts, pause, protocol, ssh
 from mailha.sync.comparing import TreeComparison
 from mailha.sync.generation import SyncState, locked
-from mailha.sync.hooks import Hooks, run_pending
+from mailha.sync.hooks import ACCOUNTS, Hooks, run_pending
 from mailha.sync.installing import Installation
 from mailha.sync.kept import CONFLICT, NEEDS_REVIEW, KeptCopies
 from mailha.sync.link import SyncRequest, request_file, require_rsync
@@ -193,6 +193,9 @@ def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str
         installation = Installation(machine, request, comparison, manifest, kept, staging)
         installation.run(Hooks(machine, request.selection, manifest, request.services,
                                sysctl=request.sysctl))
+        if request.selection.site and EVERYTHING in request.whole \
+                and accounts.can_create_system_account(machine):
+            manifest.expect({}, {}, [ACCOUNTS])
         answer = {"session": state.session, "differing": comparison.differences(),
                   "wanted": installation.wanted, "due": sorted(manifest.hooks),
                   "problems": [{"path": path, "code": code, "reason": reason}

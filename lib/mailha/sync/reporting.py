@@ -34,7 +34,7 @@ monitor has finished, so a longer wait would delay a switchover.
 """
 
 HOOK_WAIT = 10.0
-"""How long a push waits while the peer repeats a hook that has failed, in seconds."""
+"""How long a push waits while the peer runs its hooks, in seconds."""
 
 SHOWN = 3
 """The maximum number of paths that a message names."""
@@ -183,8 +183,7 @@ class SyncReport:
         deadline = time.monotonic() + float(request.get("timeout", 600))
         for replica in self.replicas:
             replica.compare(max(0.0, deadline - time.monotonic()), force=bool(request.get("force")))
-            if replica.failed_hooks:
-                replica.wait_for_hooks(min(HOOK_WAIT, max(0.0, deadline - time.monotonic())))
+            replica.wait_for_hooks(min(HOOK_WAIT, max(0.0, deadline - time.monotonic())))
         status = self.status()
         return {**status, "equal": not status["reason"] and all(
             replica.state == IN_STEP for replica in self.replicas)}
