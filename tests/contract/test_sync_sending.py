@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import Iterator
 
 import pytest
-from sync_pair_of_nodes import Nodes, SyncNode
+from sync_pair_of_nodes import RESOURCE, Nodes, SyncNode, call
 
 from mailha import __version__
+from mailha.check import config_sync
 from mailha.common import errors
 from mailha.sync import link, peers, protocol, replica, reporting
 from mailha.sync.generation import SyncState
+from mailha.sync.manifest import Manifest
 from mailha.sync.peers import Peer
 
 pytestmark = pytest.mark.anywhere
@@ -313,4 +315,25 @@ def test_withheld_file_missing_on_the_peer_is_reported(nodes: Nodes) -> None:
         "bob lacks /etc/kopano/server.cfg, which is not sent: it contains 'alice.example.com'")
     nodes.bob.write("/etc/kopano/server.cfg", "server_hostname = bob.example.com\n")
     nodes.query("push", timeout=60)
+    assert nodes.verdict() == (0, "")
+
+
+def test_check_does_not_wait_for_the_next_comparison_after_a_repair(nodes: Nodes) -> None:
+    nodes.reachable = False
+    nodes.start()
+    nodes.until(lambda: nodes.peer()["state"] == "unreachable")
+    reasons = {RESOURCE: nodes.query("status")["reason"]}
+    assert "Connection refused" in reasons[RESOURCE]
+    nodes.reachable = True
+    nodes.until(lambda: config_sync.confirm(nodes.alice.machine, reasons) or not reasons[RESOURCE])
+
+
+def test_push_repeats_a_hook_that_failed_at_the_start(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    nodes.alice.places.make(nodes.alice.machine)
+    Manifest(nodes.alice.machine, nodes.alice.places).expect({}, {}, ["daemon-reload"])
+    nodes.start()
+    assert "then run 'mailha sync push'" in nodes.verdict()[1]
+    assert call(nodes.alice, "push").code == 0
     assert nodes.verdict() == (0, "")

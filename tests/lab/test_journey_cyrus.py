@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
 
 import pytest
 
@@ -12,14 +14,17 @@ from bare_machines import answer, answer_until_restart, drill, log_in
 from cyrus_disk import INDEX, TEAR
 from cyrus_site import PASSWORD, USER, has_old_mail, message_arrives, single_server
 from foreign_server import ForeignServer
-from journeys import back_up, healthy, messages_to, succeed, switch_over
-from mirrored import other, task
+from journeys import back_up, healthy, messages_to, repeat_until_success, succeed, switch_over
+from mirrored import active, other, task
 from waiting import wait_for
 from whole_sites import check, sh, succeeds
 
 pytestmark = [pytest.mark.journey, pytest.mark.releases]
 
 RESOURCE = "cyrus_imapd"
+
+WELCOME = r"""welcome() { printf '\033[1mGr\374\337e' | tee /dev/stderr; }
+welcome; trap welcome EXIT"""
 
 # Without a relay, Pacemaker sends the alerts.
 ALERTS = [["email address for alerts", "admin@elsewhere.example"], ["relays the alerts", "none"]]
@@ -120,6 +125,66 @@ def test_switchover_drill_fences_no_node(lab):
     assert "fenced" not in drill(lab, USER, PASSWORD, "--switchover")
     # A leftover constraint would cause a failback after a failure, and so a second outage.
     assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout
+
+
+def findings_in_status(lab, node):
+    """Return the warnings of a new comparison, by name."""
+    def complete_report():
+        report = json.loads(task(lab, node, "status", "--probe", "--json").stdout)
+        return None if report["unknown"] else report
+
+    report = wait_for("a status that covers both nodes", complete_report)
+    return {finding["check"]: finding for finding in report["findings"]
+            if finding["level"] != "note"}
+
+
+def test_config_sync_heals_after_roots_password_is_renewed(lab):
+    node = healthy(lab)
+    standby = other(lab, node)
+    sh(lab, standby, "echo root:s3cret | chpasswd; chage -M 90 -d 2020-01-01 root")
+    sh(lab, node, "systemctl restart 'mailha-sync@*.service'")
+    assert f"run 'passwd root' on {standby}" in task(lab, node, "sync", "push").stderr
+    sh(lab, standby, "printf 'n3w-s3cret\\nn3w-s3cret\\n' | passwd root")
+    repeat_until_success(lab, node, "sync", "push")
+
+
+def test_text_of_the_login_shell_disturbs_nothing(lab):
+    """The later stages keep this text."""
+    node = active(lab)
+    for name in lab.plan.nodes:
+        sh(lab, name, f"sed -i '1i . /root/welcome' /root/.bashrc; echo {shlex.quote(WELCOME)} "
+                      ">/root/welcome")
+    sh(lab, node, "echo 1 >/etc/postfix/after-welcome; mailha sync push")
+    assert sh(lab, other(lab, node), "cat /etc/postfix/after-welcome") == "1"
+    repeat_until_success(lab, other(lab, node), "status", "--probe")
+
+
+def test_users_and_system_groups_follow_the_active_node(lab):
+    node = active(lab)
+    entries = "getent group webmail; getent passwd carla dora || :"
+    for change in ("groupadd --gid 700 webmail; useradd carla; useradd dora", "userdel dora"):
+        expected = sh(lab, node, f"{change}; {entries}")
+        wait_for("the same accounts", lambda: sh(lab, other(lab, node), f"set +e; {entries}")
+                 == expected)
+
+
+def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
+    """The next stage finds the pair healthy, and switches over to the repaired node."""
+    node = active(lab)
+    standby = other(lab, node)
+    # Older kernels rename an interface only while it is down.
+    sh(lab, standby, """groupadd --gid 701 monitoring; chmod -x /usr/sbin/cyrus
+        ip link set eth0 name ens192 ||
+            printf 'link set %s\\n' 'eth0 down' 'eth0 name ens192' 'ens192 up' | ip -batch -""")
+    sh(lab, node, """groupadd --gid 701 archive
+        postconf -M 'keep/unix=keep unix - n n - - pipe user=nobody:archive argv=/bin/true'
+        mailha sync push""")
+    findings = findings_in_status(lab, node)
+    assert "/usr/sbin/cyrus, which cyrus-imapd.service" in findings["program-missing"]["found"]
+    sh(lab, standby, "chmod +x /usr/sbin/cyrus")
+    for name in ("account-missing", "address-interface"):
+        sh(lab, findings[name]["node"], findings[name]["remedy"])
+    sh(lab, node, "crm_resource --wait")
 
 
 def test_switchover_moves_cyrus_and_its_storage(lab, traffic):

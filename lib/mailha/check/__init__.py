@@ -9,6 +9,8 @@ fencing, power, reboot              fencing devices
 sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
 disks, space, addresses             disks and floating addresses
 nodes, site, companions, postfix    differences between the nodes
+needs           interfaces, accounts and programs that the standby lacks
+config_sync     the present problems of config-sync
 certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
 flow, watch_settings                the last mail flow probe; the settings of mailha-watch.timer
 faults          the effect of the next fault, simulated by mailha.prove

@@ -10,6 +10,7 @@ from typing import Iterator
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
+from mailha.check.needs.interfaces import AGENTS
 from mailha.check.nodes import active_nodes
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
@@ -18,8 +19,6 @@ from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-
-AGENTS = ("ocf:heartbeat:IPaddr2", "ocf:heartbeat:IPaddr", "ocf:heartbeat:IPv6addr")
 
 ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
 """The iputils version of arping. It waits one second for a reply, which normally never comes."""

@@ -12,12 +12,15 @@ import json
 import re
 from dataclasses import asdict, dataclass, field
 from fnmatch import fnmatch
+from itertools import chain
 from typing import Any, Callable, Iterable
 
-from mailha.check import (certificates, companions, logins, mailboxes, sbd, settings, site,
-                          watch_settings)
+from mailha.check import (certificates, companions, config_sync, logins, mailboxes, sbd, settings,
+                          site, watch_settings)
 from mailha.check.companions import CompanionFacts
 from mailha.check.logins import Logins
+from mailha.check.needs import facts as needs
+from mailha.check.needs.facts import NeedsFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
 from mailha.check.space import LOCAL_DIRECTORIES
@@ -126,6 +129,8 @@ class Facts:
     space: the usage of the mail file systems that are mounted here.
     own_space: the usage of the node's local file systems.
     sbd: the facts about sbd; None if the release does not report them.
+    needs: see mailha.check.needs; None if the release does not report them.
+    sync: see mailha.check.config_sync.
     unknown: the checks that could not be done.
     """
 
@@ -157,6 +162,8 @@ class Facts:
     own_space: list[Space] = field(default_factory=list)
     watch: WatchFacts = field(default_factory=WatchFacts)
     sbd: SbdFacts | None = None
+    needs: NeedsFacts | None = None
+    sync: dict[str, str] = field(default_factory=dict)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -166,7 +173,7 @@ class Facts:
     def quick_part(self) -> Facts:
         """Return only the facts that collect_quickly() also collects."""
         return Facts(self.node, self.time, mirrors=self.mirrors, has_timer=self.has_timer,
-                     probe=self.probe, space=self.space)
+                     probe=self.probe, space=self.space, sync=self.sync)
 
 
 def parse(document: str) -> Facts:
@@ -203,6 +210,8 @@ def parse(document: str) -> Facts:
             own_space=[documents.load(Space, members) for members in data.get("own_space", [])],
             watch=documents.load(WatchFacts, data.get("watch", {})),
             sbd=documents.load(SbdFacts, data["sbd"]) if data.get("sbd") else None,
+            needs=documents.load(NeedsFacts, data["needs"]) if data.get("needs") else None,
+            sync=dict(data.get("sync", {})),
             unknown=list(data["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not the output of 'mailha check --facts'",
@@ -243,6 +252,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                   lambda: _add_units(machine, cluster, facts),
                   lambda: (_add_site if site.has_site(cluster) else _add_companions)(
                       machine, cluster, facts),
+                  lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]
@@ -252,7 +262,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
 def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
     """Return the facts that change from minute to minute and are quick to read."""
     facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
-                  probe=result.read(machine))
+                  probe=result.read(machine), sync=config_sync.collect(machine, cib))
     parts: list[Callable[[], None]] = [lambda: _add_space(machine, cib, facts)]
     if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
         parts.append(lambda: _add_mirrors(machine, facts))
@@ -386,6 +396,13 @@ def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
 def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the parts of the site that do not move with the mail."""
     facts.site = site.collect(machine, cib, facts.node)
+
+
+def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the interfaces, accounts and programs. The units and files must be collected first."""
+    units = [unit.name for unit in chain.from_iterable(facts.units.values())]
+    units += companions.started_by_agents(cib)
+    facts.needs = needs.collect(machine, cib, units, facts.files)
 
 
 def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:

@@ -9,6 +9,7 @@ from typing import Callable, Iterator, Mapping
 from mailha.check import (block_lists, certificates, companions, flow, logins, postfix, settings,
                           site, space, watch_settings)
 from mailha.check.cluster import Situation
+from mailha.check.needs import facts as needs
 from mailha.check.node import UNKNOWN, Facts
 from mailha.cluster.cib import all_resources
 from mailha.cluster.stonith import COROSYNC
@@ -32,6 +33,10 @@ def find_problems(situation: Situation, answer_times: Mapping[str, float]) -> It
     """
     yield from differences(situation.facts, _how_to_update(situation))
     yield from site.find_problems({node: facts.site for node, facts in situation.facts.items()})
+    if situation.is_pair:
+        yield from needs.find_problems(
+            {node: facts.needs for node, facts in situation.facts.items() if facts.needs},
+            active_nodes(situation), situation.facts[situation.here].groups)
     by_node = {node: facts.neighbours for node, facts in situation.facts.items()
                if facts.neighbours is not None}
     one_node = {name for facts in situation.facts.values() for name in facts.one_node}

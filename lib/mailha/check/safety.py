@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 import mailha
-from mailha.check import (addresses, cluster, disks, fencing, flow, mailboxes, nodes, power, reboot,
-                          services, space, watchdog)
+from mailha.check import (addresses, cluster, config_sync, disks, fencing, flow, mailboxes, nodes,
+                          power, reboot, services, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.node import Facts, collect, collect_quickly, parse, read_text
 from mailha.cluster import cib as cibs
@@ -78,7 +78,10 @@ def local_facts(machine: Machine) -> Facts:
         name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         return collect(machine, None, os.uname().nodename.partition(".")[0], mailha.__version__)
-    return collect(machine, cib, name, mailha.__version__)
+    facts = collect(machine, cib, name, mailha.__version__)
+    config_sync.confirm(machine, facts.sync)
+    facts.time = machine.clock.wall()       # the other node compares it with its own clock
+    return facts
 
 
 def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
@@ -196,6 +199,8 @@ def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyRepor
     """Add the facts from the nodes that answer. Return the local time at which each answered."""
     answer_times = {}
     others = [node for node in situation.status.online if node not in situation.facts]
+    if others:
+        config_sync.confirm(machine, situation.facts[situation.here].sync)
     for node, facts in _query_nodes(machine, others).items():
         if isinstance(facts, Facts):
             situation.facts[facts.node] = facts

@@ -12,6 +12,7 @@ from mailha.check import maintenance, outages, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
+from mailha.common.errors import one_line
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.products.catalog import in_cluster, mail_servers
@@ -144,7 +145,10 @@ def _resources(situation: Situation) -> Iterator[Finding]:
                           "Users may get no mail until it has started.",
                           "wait; 'journalctl -e' shows what it is waiting for", places[0])
         elif degraded and (degraded[-1].is_monitored or name not in situation.status.unmanaged):
-            yield _degraded(resource, degraded[-1])
+            if resource.agent == SYNC and degraded[-1].is_monitored:
+                yield from _sync_degraded(situation, degraded[-1])
+            else:
+                yield _degraded(resource, degraded[-1])
 
 
 def find_restart_after_failure(situation: Situation, service: MailService, now: float,
@@ -169,6 +173,20 @@ def find_restart_after_failure(situation: Situation, service: MailService, now: 
                       "Users get no mail until it has started.",
                       "fix the cause; 'journalctl -e' shows what the start is waiting for",
                       failure.node)
+
+
+def _sync_degraded(situation: Situation, failure: Failure) -> Iterator[Finding]:
+    """Yield config-sync's present problem. If its sender has not replied, date the monitor's."""
+    facts = situation.facts.get(failure.node)
+    reason = facts.sync.get(failure.resource) if facts else None
+    if reason is None:
+        reason = f"{failure.reason} (as reported {failure.since or 'earlier'})"
+    if reason:
+        yield Finding(catalog.SYNC_DEGRADED, WARNING,
+                      f"'{failure.resource}' on {failure.node} is degraded: {one_line(reason)}",
+                      "The next failover may fail.",
+                      f"fix the cause; 'mailha sync status' on {failure.node} shows the details",
+                      resource=failure.resource)
 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:

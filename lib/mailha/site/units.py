@@ -86,7 +86,7 @@ def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
                if name.endswith(UNIT_SUFFIXES) and "@." not in name}
     listening = listeners(machine)
     units = {}
-    for properties in _show(machine, sorted(names | enabled)):
+    for properties in show(machine, sorted(names | enabled), _PROPERTIES):
         name = properties["Id"]
         # Skip a transient unit: it would not come back after a boot, so it need not fail over.
         if properties["LoadState"] != "loaded" or properties["Transient"] == "yes":
@@ -176,9 +176,9 @@ def _socket_listeners(properties: Mapping[str, str]) -> list[str]:
         if properties["ActiveState"] == "active" else []
 
 
-def _show(machine: Machine, names: Sequence[str]) -> Iterator[dict[str, str]]:
-    """Yield the properties of each unit; the values of a repeated property are joined."""
-    output = _systemctl(machine, "show", f"--property={_PROPERTIES}", "--", *names) if names else ""
+def show(machine: Machine, names: Sequence[str], wanted: str) -> Iterator[dict[str, str]]:
+    """Yield the wanted properties of each unit; the values of a repeated property are joined."""
+    output = _systemctl(machine, "show", f"--property={wanted}", "--", *names) if names else ""
     for block in filter(str.strip, output.split("\n\n")):
         properties: dict[str, str] = {}
         for line in block.splitlines():

@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Collect what one node has of the things that the mail service needs, and compare two nodes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from itertools import permutations
+from typing import Collection, Iterable, Iterator, Mapping
+
+from mailha.check.needs import accounts, interfaces, programs, sources
+from mailha.check.needs.accounts import AccountFacts
+from mailha.check.needs.interfaces import InterfaceFacts
+from mailha.check.needs.programs import ProgramFacts
+from mailha.cluster.cib import Cib, all_resources
+from mailha.cluster.constraints import on_same_node
+from mailha.findings.finding import Finding
+from mailha.node.machine import Machine
+from mailha.products.catalog import mail_servers
+
+
+@dataclass
+class NeedsFacts:
+    """The facts of one node. The interfaces are listed by resource."""
+
+    interfaces: dict[str, InterfaceFacts] = field(default_factory=dict)
+    accounts: AccountFacts = field(default_factory=AccountFacts)
+    programs: ProgramFacts = field(default_factory=ProgramFacts)
+
+
+def collect(machine: Machine, cib: Cib, units: Iterable[str], files: Iterable[str]
+            ) -> NeedsFacts | None:
+    """Return the facts of this node; None without a mail server. Raises errors.Failed or OSError.
+
+    units, files: the units and configuration files of the products in the cluster.
+    """
+    names: set[str] = set()
+    for server in mail_servers(cib):
+        names.update(on_same_node(cib, server.identifier))
+    if not names:
+        return None
+    resources = [resource for resource in all_resources(cib)
+                 if resource.identifier in names and not resource.is_stopped]
+    service = sources.read(machine, cib, resources, units, files)
+    return NeedsFacts(interfaces.collect(machine, resources), accounts.collect(machine, service),
+                      programs.collect(machine, service))
+
+
+def find_problems(facts: Mapping[str, NeedsFacts], active_nodes: Collection[str],
+                  compared_users: Collection[str]) -> Iterator[Finding]:
+    """Yield what an active node uses and the other node lacks.
+
+    compared_users: the users whose ids and groups other rules compare.
+    """
+    for active, standby in permutations(facts, 2):
+        if active in active_nodes:
+            used, present = facts[active], facts[standby]
+            yield from interfaces.find_problems(used.interfaces, present.interfaces, standby)
+            yield from accounts.find_problems(used.accounts, present.accounts, standby,
+                                              compared_users)
+            yield from programs.find_problems(used.programs, present.programs, active, standby)
