@@ -5,7 +5,7 @@ import { element, remedy, stateClass, stateIcon, stateName } from "./elements.js
 
 const PART_NAMES = {
     mail: "Mail", flow: "Mail flow", takeover: "Takeover", disk: "Disk", copy: "Second copy",
-    fencing: "Fencing", certificate: "Certificate", alerts: "Alerts",
+    fencing: "Fencing", certificate: "Certificate", alerts: "Alerts", last_served: "Last served",
     last_failover: "Last failover", last_drill: "Last drill", last_backup: "Last backup",
 };
 

@@ -56,6 +56,7 @@ def full_report():
     report.disk.file_systems.append(Space('/ä "b"\\\n\udcff', 1, 1, 0, 0, 50))
     report.last_failover = report.last_drill = TimedPart("ok", "", 1798000000)
     report.last_backup = BackupPart("ok", "", 1798000000, False)
+    report.last_served.time = 1798000000
     report.hardware = [HardwarePart("ok", "", "bob")]
     return report
 

@@ -1,17 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The journey of a pair with BMCs that gets watchdogs and a witness, and gives them up again."""
+"""The journey of a pair with BMCs that switches over by schedule, and gets and drops watchdogs."""
 
 from __future__ import annotations
 
+import json
 import time
 
 import pytest
 
 from bare_machines import set_up_unattended
-from journeys import healthy, messages_to
+from journeys import healthy, messages_to, succeed
 from ledger import book
 from mailserver.sites import PASSWORD
-from mirrored import active, other, task
+from mirrored import LONG_TIMEOUT, active, other, task
 from twonode.chassislog import POWER
 from waiting import wait_for
 from watchdog_setup import (ANNA, HANDED_OVER, WITH_WITNESS, WITNESS, change, follow, has_sbd,
@@ -23,6 +24,18 @@ from whole_sites import check, sh, succeeds, words
 pytestmark = [pytest.mark.journey, pytest.mark.timeout(3600)]
 
 CONFIGURATION = "cibadmin --query --scope configuration"
+
+PROBE = "probe@shop.example"
+
+TEST_MAILBOX_AND_JOB = f"""
+echo '{PROBE}:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/probe::' >>/etc/dovecot/users
+echo '{PROBE} x' >>/etc/postfix/mailboxes
+cd /etc/systemd/system
+printf '[Service]\\nType=oneshot\\nExecStart=/bin/sleep infinity\\nSuccessExitStatus=TERM\\n' \\
+    >archive.service
+printf '[Timer]\\nOnActiveSec=1d\\n[Install]\\nWantedBy=timers.target\\n' >archive.timer
+systemctl enable --quiet --now archive.timer
+"""
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +57,55 @@ def restarted(lab, since):
 
 
 def test_setup_creates_a_pair_without_watchdogs(lab):
+    sh(lab, "alice", TEST_MAILBOX_AND_JOB)
     assert set_up_unattended(lab).returncode == 0
+
+
+def order_switchover_now(lab, node):
+    minute = sh(lab, node, "date -d '+30 seconds' +%H:%M").strip()
+    assert "Next run" in succeed(lab, node, "schedule", "daily", minute)
+
+
+def run_timer_until(lab, node, message, after=":"):
+    since = sh(lab, node, f"date +%s.%6N; {after}").strip()
+    wait_for(message, lambda: message in sh(
+        lab, node, f"systemctl start mailha-watch; journalctl -u mailha-watch --since @{since}"),
+        timeout=LONG_TIMEOUT)
+
+
+def test_regular_switchover_needs_a_test_mailbox(lab):
+    assert "without a test mailbox" in words(task(lab, "bob", "schedule", "Sunday", "03:00"))
+    for node in lab.plan.nodes:
+        sh(lab, node, f"umask 077; printf 'test-mailbox: {PROBE}\\ntest-password: {PASSWORD}\\n' "
+                      ">>/etc/mailha/watch.conf")
+
+
+def test_regular_switchover_waits_for_a_job_and_then_proves_the_standby(lab, traffic):
+    assert healthy(lab) == "alice" and "bob: not recorded" in succeed(lab, "alice", "status")
+    sh(lab, "alice", "systemctl start --no-block archive.service")
+    order_switchover_now(lab, "bob")
+    run_timer_until(lab, "alice", "archive.service was running")
+    run_timer_until(lab, "alice", "switchover begins", after="systemctl stop archive.service")
+    assert "Next run" in succeed(lab, "alice", "schedule")
+    assert healthy(lab) == "bob"
+    report = json.loads(task(lab, "alice", "status", "--json").stdout)
+    assert report["last_served"]["node"] == "alice" and report["last_served"]["time"]
+    assert report["last_served"]["next_switchover"] > time.time() + 20 * 3600
+    assert report["last_failover"]["time"] is None
+
+
+def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic):
+    # No check predicts this: the mail server starts on alice, but no user can read mail.
+    sh(lab, "alice", "chmod -x /usr/lib/dovecot/imap")
+    sh(lab, "bob", "systemctl start --no-block archive.service")
+    order_switchover_now(lab, "bob")
+    run_timer_until(lab, "bob", "switchover begins", after="systemctl stop archive.service")
+    assert "the mail has returned to bob" in words(task(lab, "bob", "schedule"))
+    assert active(lab) == "bob" and "[schedule-failed]" in words(task(lab, "bob", "status"))
+    sh(lab, "alice", "chmod +x /usr/lib/dovecot/imap")
+    succeed(lab, "bob", "switchover", "--yes")
+    assert "is off" in succeed(lab, "bob", "schedule", "off")
+    assert healthy(lab) == "alice"
 
 
 def test_witness_refuses_shell_pair_node_and_second_cluster(lab):

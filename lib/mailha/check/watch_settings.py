@@ -30,6 +30,7 @@ class WatchFacts:
     drill: the time of the last drill that this node has recorded.
     failover: the last failover that this node has recorded.
     backup: the result of the last backup on this node.
+    served: when mail last flowed on this node.
     """
 
     faults: list[list[str]] = field(default_factory=list)
@@ -37,6 +38,7 @@ class WatchFacts:
     drill: float | None = None
     failover: Failover | None = None
     backup: BackupResult | None = None
+    served: float | None = None
 
 
 def collect(machine: Machine) -> WatchFacts:
@@ -48,7 +50,7 @@ def collect(machine: Machine) -> WatchFacts:
                        for fault in (*faults, *_faults(machine, settings))],
                       hashlib.sha256(non_secret_settings.encode()).hexdigest()[:16],
                       history.last_drill(machine), history.last_failover(machine),
-                      history.last_backup(machine))
+                      history.last_backup(machine), history.last_served(machine))
 
 
 def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed]:

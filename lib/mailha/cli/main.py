@@ -32,6 +32,7 @@ GROUPS = {
         "here": "exit with 0 on the active node, for cron jobs"},
     "planned work": {
         "switchover": "move the mail services to the other node",
+        "schedule": "switch over regularly, to prove that the standby works",
         "maintenance": "take a node out of service, or put it back",
         "update": "update the packages of both nodes, and reboot if needed",
         "grow": "enlarge the mail disk without downtime",

@@ -163,6 +163,10 @@ MAIL_FLOW = Kind("mail-flow", MAIL, effects.NO_EFFECT)
 NOT_PROBED = Kind("not-probed", OWN, effects.NO_EFFECT)
 PROBE_OLD = Kind("probe-old", OWN, effects.NO_EFFECT)
 
+# The regular switchover
+SCHEDULE_FAILED = Kind("schedule-failed", OWN, effects.FAILED_TRIAL)
+SCHEDULE_SKIPPED = Kind("schedule-skipped", OWN, effects.NO_EFFECT)
+
 # The timer and the alerts
 WATCH_SETTINGS = Kind("watch-settings", OWN, effects.NO_EFFECT)
 WATCH_DIFFERS = Kind("watch-differs", OWN, effects.NO_EFFECT)

@@ -44,6 +44,9 @@ FAILOVER_AT_RISK = Effect(Takeover.DOUBTFUL, stops_switchover=False, stops_maint
 FENCING_AT_RISK = replace(FAILOVER_AT_RISK, stops_drill=True)
 """The same, but the drill itself would depend on the faulty part."""
 
+FAILED_TRIAL = FAILOVER_AT_RISK
+"""The standby has once failed to serve. Only another switchover can show that it is repaired."""
+
 NO_FAILOVER = Effect(Takeover.IMPOSSIBLE, stops_switchover=False, stops_maintenance=False,
                      stops_drill=True, elsewhere=None)
 """A failure would not be recovered. A switchover to a node that is in service still works."""

@@ -10,6 +10,7 @@ change      change the addresses, fencing, watchdog or node timeout of a running
 undo        undo a setup that has not yet migrated the site
 dissolve    turn a finished pair back into one machine
 roles       switchover and node maintenance
+schedule    the regular switchover
 takeover    start the mail service on the only surviving node
 update      update the packages of both nodes
 approval    allow a new release of the mail server to upgrade the data

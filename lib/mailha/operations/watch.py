@@ -23,6 +23,7 @@ from mailha.findings.finding import Finding
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.operations import schedule
 from mailha.site import history, watch_settings
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text, topics
@@ -40,7 +41,7 @@ Log = Callable[[str], None]
 
 
 def run(machine: Machine, log: Log) -> None:
-    """Run the probe, the alerts and the metrics. Raises errors.Failed.
+    """Run the probe, the alerts, the metrics and a regular switchover. Raises errors.Failed.
 
     An error in the probe is logged, and does not stop the alerts.
     """
@@ -60,6 +61,8 @@ def run(machine: Machine, log: Log) -> None:
         machine.files.remove(records.FILE)
     if settings.prometheus_file:
         machine.files.write_atomic(settings.prometheus_file, prometheus.render(report).encode())
+    if isinstance(view, View) and view.is_serving:
+        schedule.start_if_due(machine, view, settings, log)
 
 
 def _record_failover(machine: Machine, view: View) -> None:

@@ -23,7 +23,8 @@ messages            the site's mailboxes and test messages
 backup              the paths and databases to back up
 backup_programs     the targets and exit codes of tar, restic and others
 backup_target       warns of a backup onto the mail disk, or into itself
-history             the last failover, drill and backup
+history             the last failover, drill and backup, and when the node last served
+schedule, jobs      the times of the regular switchover; the running jobs, for which it waits
 watch_settings      the settings of mailha-watch.timer, which checks mail flow and sends alerts
 node, access        run commands on either node; get a temporary root login for that
 """

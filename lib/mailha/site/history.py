@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last failover, drill and backup, as far as this node has seen them.
+"""The last failover, drill and backup that this node has seen, and when it last served.
 
 They are kept in files, because Pacemaker forgets a fencing action once both nodes have restarted,
 and `mailha why` takes too long to find it in the logs.
@@ -20,6 +20,8 @@ DRILL_PAGE = "%Y-%m-%d-%H%M.html"
 """The directory where each drill leaves a page, and the strftime(3) format of the page name."""
 
 FAILOVER = f"{STATE_DIRECTORY}/failover.json"
+SERVED = f"{STATE_DIRECTORY}/served.json"
+SKIPPED = f"{STATE_DIRECTORY}/skipped.json"
 BACKUP = f"{STATE_DIRECTORY}/backup.json"
 
 BACKUP_LOCK = f"{STATE_DIRECTORY}/backup.lock"
@@ -47,6 +49,32 @@ class BackupResult:
     time: float
     failure: str = ""
     last_success: float | None = None
+
+
+@dataclass
+class Served:
+    """The last probe that has found mail flowing on this node."""
+
+    time: float
+
+
+@dataclass
+class SkippedRun:
+    """The last attempt at which the regular switchover could not begin."""
+
+    time: float
+    reason: str
+
+
+def last_served(machine: Machine) -> float | None:
+    """Return when mail last flowed on this node."""
+    served = documents.read(machine, SERVED, Served)
+    return served.time if served else None
+
+
+def last_skipped_run(machine: Machine) -> SkippedRun | None:
+    """Return why this node last could not begin the regular switchover."""
+    return documents.read(machine, SKIPPED, SkippedRun)
 
 
 def last_drill(machine: Machine) -> float | None:

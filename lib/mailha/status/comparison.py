@@ -33,6 +33,7 @@ class Comparison:
     findings: the findings, except those that `mailha status` detects itself.
     nodes: the nodes that answered.
     certificates: the expiry time of each certificate, by path.
+    served: when mail last flowed on each node.
     """
 
     time: float
@@ -44,6 +45,7 @@ class Comparison:
     drill: float | None = None
     failover: Failover | None = None
     backup: BackupResult | None = None
+    served: dict[str, float] = field(default_factory=dict)
 
     def is_current(self, now: float, present_layout: str) -> bool:
         """Return True if the comparison is recent and describes the cluster as it is now."""
@@ -75,5 +77,6 @@ def run(machine: Machine, service: MailService) -> None:
         list(situation.facts), situation.facts[situation.here].certificates,
         max(filter(None, (node.watch.drill for node in facts)), default=None),
         max(filter(None, (node.watch.failover for node in facts)), default=None),
-        latest_backup(node.watch.backup for node in facts))
+        latest_backup(node.watch.backup for node in facts),
+        {node.node: node.watch.served for node in facts if node.watch.served})
     documents.write(machine, FILE, result)

@@ -7,6 +7,7 @@ needs no connection to a mail server and no login, and takes a fraction of a sec
 
 from __future__ import annotations
 
+import contextlib
 import os
 from typing import NamedTuple
 
@@ -17,10 +18,14 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, WARNING, Finding
 from mailha.flow import probe
+from mailha.flow.result import OK
+from mailha.flow.result import read as read_probe
+from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.site import history, schedule
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
-from mailha.status import backups, comparison, hardware, parts, topics
+from mailha.status import backups, comparison, hardware, parts, served, topics
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE_PERIOD
 from mailha.why.record import parse_time
@@ -89,9 +94,17 @@ def read_view(machine: Machine) -> View | Finding:
 def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: bool) -> None:
     """Check mail flow, and compare the nodes if a comparison is due. Raises errors.Failed."""
     probe.run(machine, view.service, settings, by_hand=by_hand)
+    _record_serving(machine)
     last = comparison.read(machine)
     if by_hand or last is None or last.is_due(machine.clock.wall(), view.layout, settings.ignored):
         comparison.run(machine, view.service)
+
+
+def _record_serving(machine: Machine) -> None:
+    probed = read_probe(machine)
+    if probed and probed.verdict()[0] == OK:
+        with contextlib.suppress(errors.Failed):        # the node's own disk may be full
+            documents.write(machine, history.SERVED, history.Served(probed.time))
 
 
 def report(machine: Machine, view: View | Finding, settings: WatchSettings) -> StatusReport:
@@ -137,7 +150,8 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         *services.find_restart_after_failure(situation, service, now, GRACE_PERIOD),
         *safety.cluster_findings(situation),
         *watch_settings.find_problems({situation.here: watch_facts}), *recorded,
-        *backups.findings(last_backup)])
+        *backups.findings(last_backup),
+        *served.findings(schedule.read(situation.cib), history.last_skipped_run(machine), now)])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
     result = StatusReport(
@@ -149,6 +163,7 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings),
         certificate=parts.certificate(last, findings),
+        last_served=served.part(situation, compared, now),
         last_failover=parts.last_failover(
             [watch_facts.failover, last.failover if last else None], now),
         last_drill=parts.last_drill([watch_facts.drill, last.drill if last else None], now),

@@ -57,6 +57,7 @@ def _times(report: StatusReport) -> Iterator[str]:
              "probe if no mail is waiting.", oldest),
             ("mail_start", "When the mail server started on the active node.", report.mail.since),
             ("certificate_expiry", "When the first certificate expires.", report.certificate.time),
+            ("last_served", "When mail last flowed on the standby.", report.last_served.time),
             ("last_failover", "When the last failover happened.", report.last_failover.time),
             ("last_drill", "When the last drill ran.", report.last_drill.time),
             ("last_backup", "When the last successful backup ended.", report.last_backup.time)):

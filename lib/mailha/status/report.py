@@ -109,6 +109,18 @@ class BackupPart(TimedPart):
 
 
 @dataclass
+class ServedPart(TimedPart):
+    """When mail last flowed on the standby.
+
+    node: the standby; None if it has not answered.
+    next_switchover: the time of the next regular switchover; None if it is off or suspended.
+    """
+
+    node: str | None = None
+    next_switchover: float | None = None
+
+
+@dataclass
 class HardwarePart(Part):
     """What a node's BMC reports.
 
@@ -148,6 +160,7 @@ class StatusReport:
     fencing: Part = field(default_factory=Part)
     certificate: TimedPart = field(default_factory=TimedPart)
     alerts: Part = field(default_factory=Part)
+    last_served: ServedPart = field(default_factory=ServedPart)
     last_failover: TimedPart = field(default_factory=TimedPart)
     last_drill: TimedPart = field(default_factory=TimedPart)
     last_backup: BackupPart = field(default_factory=BackupPart)

@@ -73,7 +73,8 @@ def _rows(report: StatusReport, tests: bool) -> Iterator[tuple[str, Part]]:
         yield f"  {test.kind}", Part(test.state, test.text)
     yield from (("Takeover", report.takeover), ("Disk", report.disk), ("Second copy", report.copy),
                 ("Fencing", report.fencing), ("Certificate", report.certificate),
-                ("Alerts", report.alerts), ("Last failover", report.last_failover),
+                ("Alerts", report.alerts), ("Last served", report.last_served),
+                ("Last failover", report.last_failover),
                 ("Last drill", report.last_drill), ("Last backup", report.last_backup))
     for bmc in report.hardware:
         yield "Hardware", Part(bmc.state, f"{bmc.node}: {bmc.text}")
