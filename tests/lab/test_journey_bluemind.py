@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 import bluemind_site
@@ -52,6 +54,16 @@ def test_drill_loses_no_message(lab, traffic):
 
 def test_switchover_returns_to_the_fenced_node(lab, traffic):
     switch_over(lab, traffic, healthy(lab))
+
+
+def test_switchover_away_from_the_fenced_node_is_not_called_a_failover(lab, traffic):
+    def last_failover():
+        sh(lab, healthy(lab), "systemctl start mailha-watch")
+        return json.loads(task(lab, "alice", "status", "--json").stdout)["last_failover"]["time"]
+
+    before = last_failover()
+    switch_over(lab, traffic, "alice")
+    assert last_failover() == before
 
 
 def test_backup_contains_mail_and_a_dump_of_the_database(lab):

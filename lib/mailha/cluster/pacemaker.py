@@ -141,6 +141,7 @@ class Status:
     changing: the resources that are starting or stopping.
     starting: how many seconds each pending start has been running, by resource.
     started: when a resource was last started on a node, in seconds since 1970.
+    stopped: (resource, node) pairs with a clean stop since the node has joined the cluster.
     unmanaged: the resources that Pacemaker does not manage.
     at_threshold: (resource, node) pairs that have reached migration-threshold, so the resource will
         not start on that node.
@@ -194,6 +195,10 @@ class Status:
             for resource in node.findall("resource_history")
             for start in resource.findall("operation_history[@task='start'][@rc='0']")
             for moment in [_parse_time(start.get("last-rc-change", ""))] if moment}
+        self.stopped: set[tuple[str, str]] = set()
+        for node in root.findall("node_history/node"):
+            for resource in node.findall("*/operation_history[@task='stop'][@rc='0']/.."):
+                self.stopped.add((resource.get("id", ""), node.get("name", "")))
         self.at_threshold = [
             (history.get("id", ""), node.get("name", ""))
             for node in root.findall("node_history/node")

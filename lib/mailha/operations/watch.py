@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import Callable
+from typing import Callable, Iterator
 
 from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
+from mailha.check.outages import HARD_EXIT_CODES
 from mailha.check.safety import QUERY_TIMEOUT
 from mailha.cluster import pacemaker
 from mailha.common import errors
@@ -71,14 +72,25 @@ def _record_failover(machine: Machine, view: View) -> None:
     active_since, last_failover = view.service.since(status), history.last_failover(machine)
     if active_since is None or last_failover and last_failover.time >= active_since:
         return
-    faults = [*view.fencings(),
-              *((failure.time, failure.node) for failure in view.service.failures(status))]
-    for moment, node in faults:
+    for moment, node in _faults_that_move_mail(view):
         if node != here and -5 <= active_since - moment <= FAILOVER_WINDOW:
             with contextlib.suppress(errors.Failed):        # the node's own disk may be full
                 documents.write(machine, history.FAILOVER,
                                 history.Failover(active_since, node, here))
             return
+
+
+def _faults_that_move_mail(view: View) -> Iterator[tuple[float, str]]:
+    """Yield (time, node) for each fault after which the mail could not stay on that node."""
+    status = view.situation.status
+    for moment, node in view.fencings():
+        # Fencing erases a node's history. If it shows a stop, the node has served again since.
+        if (view.service.server, node) not in status.stopped:
+            yield moment, node
+    for failure in view.service.failures(status):
+        if (failure.resource, failure.node) in status.at_threshold \
+                or failure.code in HARD_EXIT_CODES:
+            yield failure.time, failure.node
 
 
 def _sends_alerts(view: View | Finding) -> bool:
