@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 import pytest
 from cli_machine import call
 from configurations import FENCER_TOOL
+from fake_programs import Program
 from test_cli_check import REFUSED, node, proof_result  # noqa: F401
 from test_cli_status import ARRIVES, SETTINGS, Pair
 
@@ -18,6 +19,7 @@ from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
 from mailha.node.commands import ChildResult
+from mailha.services import contents
 from mailha.site import history, schedule, watch_settings
 from mailha.steps.roles import SwitchOverTo
 
@@ -135,6 +137,17 @@ def test_second_skipped_run_is_reported_with_its_reason(pair, reason):
     findings = json.loads(pair.status("--json").out)["findings"]
     assert any(finding["check"] == "schedule-skipped" and reason in finding["found"]
                for finding in findings)
+
+
+def test_run_waits_for_a_cron_job_but_not_for_a_daemon_that_cron_has_started(pair):
+    site = contents.Contents(units=[contents.SiteUnit("cron.service", contents.JOBS, True)])
+    pair.machine.files.put(contents.FILE, site.to_json().encode())
+    cron = pair.machine.processes.run(Program("/usr/sbin/cron"), "/system.slice/cron.service")
+    pair.machine.processes.run(Program("/usr/bin/rsync"), parent=cron.pid)
+    pair.order()
+    assert not pair.starts_within(6)
+    pair.machine.clock.sleep(DAY)
+    assert pair.starts_within(1)
 
 
 def test_skipped_runs_alert_but_do_not_prevent_the_next_run(pair):
