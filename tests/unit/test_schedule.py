@@ -120,7 +120,8 @@ def test_run_begins_at_its_time_and_is_not_caught_up_at_noon(pair):
 OBSTACLES = {
     "451": lambda pair: pair.tests.append(REFUSED),
     "bob is off": lambda pair: pair.show(bob='online="false"'),
-    "'mailha backup' was running": lambda pair: pair.machine.files.locked_by_others.add(history.BACKUP_LOCK),
+    "'mailha backup' was running": lambda pair: pair.machine.files.locked_by_others.add(
+        history.BACKUP_LOCK),
     "'mailha grow' was running": lambda pair: pair.machine.children.answer(
         [pacemaker.ATTRIBUTES, "--name", pacemaker.TASK], stdout=b'host="bob" value="grow"'),
     "as off": lambda pair: pair.machine.children.answer(["/usr/sbin/fence_ipmilan"], code=2)}

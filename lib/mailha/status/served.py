@@ -27,9 +27,9 @@ def part(situation: Situation, compared: Comparison | None, now: float) -> Serve
     line = ServedPart(text="not known until the nodes have been compared")
     standbys = [node for node in compared.nodes if node != situation.here] if compared else []
     if compared and standbys:
-        line.state = result.OK
-        line.node = min(standbys, key=lambda node: compared.served.get(node, 0.0))
-        line.time = compared.served.get(line.node)
+        line.state, times = result.OK, compared.served
+        line.node = min(standbys, key=lambda node: times.get(node, 0.0))
+        line.time = times.get(line.node)
         line.text = f"{line.node}: {when(line.time, now) if line.time else 'not recorded'}"
         if not line.time and not ordered:
             line.text += "; 'mailha switchover' tests it"
