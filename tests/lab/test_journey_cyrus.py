@@ -173,15 +173,15 @@ def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     node = active(lab)
     standby = other(lab, node)
     # Older kernels rename an interface only while it is down.
-    sh(lab, standby, """groupadd --gid 701 monitoring; chmod -x /usr/sbin/cyrus
+    sh(lab, standby, """groupadd --gid 701 monitoring; chmod -x /usr/sbin/cyrmaster
         ip link set eth0 name ens192 ||
             printf 'link set %s\\n' 'eth0 down' 'eth0 name ens192' 'ens192 up' | ip -batch -""")
     sh(lab, node, """groupadd --gid 701 archive
         postconf -M 'keep/unix=keep unix - n n - - pipe user=nobody:archive argv=/bin/true'
         mailha sync push""")
     findings = findings_in_status(lab, node)
-    assert "/usr/sbin/cyrus, which cyrus-imapd.service" in findings["program-missing"]["found"]
-    sh(lab, standby, "chmod +x /usr/sbin/cyrus")
+    assert "/usr/sbin/cyrmaster, which cyrus-imapd" in findings["program-missing"]["found"]
+    sh(lab, standby, "chmod +x /usr/sbin/cyrmaster")
     for name in ("account-missing", "address-interface"):
         sh(lab, findings[name]["node"], findings[name]["remedy"])
     sh(lab, node, "crm_resource --wait")
