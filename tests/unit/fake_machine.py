@@ -279,6 +279,10 @@ class FakeChildren:
                               stderr=result.stderr)
         return result
 
+    def connect(self, argv: Sequence[str], *, environment: Mapping[str, str]) -> Any:
+        raise ChildMissing(f"cannot execute {argv[0]!r}: No such file or directory",
+                           command=argv, errno=errno.ENOENT)
+
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         name = getattr(function, "__name__", "function")
         if name in self.hanging or "*" in self.hanging:

@@ -19,6 +19,7 @@ import errno
 import os
 import select
 import signal
+import socket
 import subprocess
 import time
 from typing import Callable, Mapping, NamedTuple, NoReturn, Sequence
@@ -39,6 +40,9 @@ _POLL_INTERVAL = 0.1
 _GRACE = 0.5
 """Seconds to keep reading after a program has exited. A grandchild may keep the pipe open
 forever."""
+
+_EXIT_TIMEOUT = 2.0
+"""Seconds in which a connected program must exit after its connection is closed."""
 
 _RESULT, _EXCEPTION = b"+", b"-"
 """The first byte that a forked function sends to the parent: a result follows, or an error text."""
@@ -80,6 +84,19 @@ class ChildResult(NamedTuple):
     code: int
     stdout: bytes = b""
     stderr: bytes = b""
+
+
+class ConnectedChild:
+    """A running program whose stdin and stdout are the other end of `connection`."""
+
+    def __init__(self, child: subprocess.Popen[bytes], connection: socket.socket) -> None:
+        self._child = child
+        self.connection = connection
+
+    def finish(self) -> str:
+        """Close the connection, and return the program's stderr. It is killed unless it exits."""
+        self.connection.close()
+        return os.fsdecode(_communicate(self._child, time.monotonic() + _EXIT_TIMEOUT)[1])
 
 
 class Children:
@@ -125,6 +142,18 @@ class Children:
         if result.code not in accept:
             raise exit_error(command, result)
         return result
+
+    def connect(self, argv: Sequence[str], *, environment: Mapping[str, str]) -> ConnectedChild:
+        """Start a program for a dialogue. The caller must call finish(). Raises ChildFailed."""
+        ours, theirs = socket.socketpair()
+        with theirs:
+            try:
+                return ConnectedChild(subprocess.Popen(
+                    argv, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=subprocess.PIPE,
+                    env=dict(environment), cwd="/", start_new_session=True), ours)
+            except (OSError, ValueError, subprocess.SubprocessError) as error:
+                ours.close()
+                raise _start_error(argv, error) from None
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         """Run function() in a forked child and return its result.
