@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from mailha.flow import clients
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
+from mailha.site.handshake import tls_context
 
 TIMEOUT = 5.0
 """Timeout for each reply, in seconds. A dead node never replies, but the next attempt may reach the
@@ -102,7 +103,7 @@ class Smtp(DeliveryPath):
         with smtplib.SMTP(self.account.server, SMTP_PORT, timeout=TIMEOUT) as server:
             server.ehlo()
             if server.has_extn("starttls"):
-                server.starttls(context=clients.tls_context())
+                server.starttls(context=tls_context())
             server.sendmail("", [recipient], message.encode())
 
     def endpoint(self) -> str:

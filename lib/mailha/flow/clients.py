@@ -6,10 +6,12 @@ from __future__ import annotations
 import imaplib
 import re
 import smtplib
-import ssl
 from typing import Iterator
 
+from mailha.site.handshake import tls_context
+
 SMTP_PORT, IMAP_PORT, IMAPS_PORT = 25, 143, 993
+SUBMISSION_PORTS = (587, 465)
 
 REFUSED = (imaplib.IMAP4.error, OSError)
 """The exceptions raised when a server is down or refuses a command. smtplib raises OSErrors."""
@@ -56,18 +58,6 @@ def reply_of(error: Exception) -> str:
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
     return text_of(error.args[0] if error.args else type(error).__name__)
-
-
-def tls_context() -> ssl.SSLContext:
-    """Return a TLS context that accepts any certificate.
-
-    The certificate is issued for the public host name, but this client connects to the floating
-    address.
-    """
-    context = ssl.create_default_context()
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
 
 
 def text_of(reply: object) -> str:

@@ -10,25 +10,16 @@ from __future__ import annotations
 import hashlib
 import re
 import socket
-import ssl
 from concurrent.futures import ThreadPoolExecutor
-from io import BufferedIOBase
 from typing import Sequence
 
 from mailha.node.machine import Machine
-from mailha.site import units
+from mailha.site import handshake, units
+from mailha.site.handshake import PROTOCOLS, SMTP, TLS_FIRST
 from mailha.site.node import remote
 
-SMTP, IMAP, POP3, SIEVE = "smtp", "imap", "pop3", "sieve"
-PROTOCOLS = {25: SMTP, 465: SMTP, 587: SMTP, 143: IMAP, 993: IMAP, 110: POP3, 995: POP3,
-             4190: SIEVE, 443: ""}
-TLS_FIRST = (465, 993, 995, 443)
 STANDARD_PORTS = (*PROTOCOLS, 80)
 
-_LAST_LINE = {SMTP: r"\d{3}(?!-)", IMAP: r"\* (OK|BYE|PREAUTH)|a ", POP3: r"[+-]",
-              SIEVE: r"OK|NO|BYE"}
-_START_TLS = {SMTP: ("EHLO localhost.localdomain", "STARTTLS"), IMAP: ("a STARTTLS",),
-              POP3: ("STLS",), SIEVE: ("STARTTLS",)}
 _VARIABLE_PARTS = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
 """Matches the APOP challenge and the date."""
 
@@ -75,36 +66,10 @@ def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequenc
 
 def _probe(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:
     """Return the banner and the fingerprint of the certificate; "none" for what is missing."""
-    protocol, banner, certificate = PROTOCOLS[port], "none", "none"
-    # The certificate is compared, not trusted.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    try:
-        with socket.create_connection((address, port), REPLY_TIMEOUT) as plain:
-            if port not in TLS_FIRST:
-                with plain.makefile("rb") as stream:
-                    banner = reply = _reply(stream, protocol)
-                    for command in _START_TLS[protocol]:
-                        plain.sendall(f"{command}\r\n".encode())
-                        reply = _reply(stream, protocol)
-                if not re.match(r"220|a OK|\+OK|OK", reply):
-                    return _normalize(banner, protocol, nodes), certificate
-            with context.wrap_socket(plain) as secure:
-                certificate = hashlib.sha256(secure.getpeercert(True) or b"").hexdigest()[:16]
-                if protocol and port in TLS_FIRST:
-                    with secure.makefile("rb") as stream:
-                        banner = _reply(stream, protocol)
-    except OSError:
-        pass        # return the results so far
-    return _normalize(banner, protocol, nodes), certificate
-
-
-def _reply(stream: BufferedIOBase, protocol: str) -> str:
-    """Return the last line of a reply. Raises OSError."""
-    while line := stream.readline(4096).decode("utf-8", "replace"):
-        if re.match(_LAST_LINE[protocol], line):
-            return line.strip()
-    raise ConnectionResetError
+    answer = handshake.run(address, port, PROTOCOLS[port], timeout=REPLY_TIMEOUT,
+                           is_tls_first=port in TLS_FIRST)
+    return (_normalize(answer.banner or "none", PROTOCOLS[port], nodes),
+            hashlib.sha256(answer.certificate).hexdigest()[:16] if answer.certificate else "none")
 
 
 def _normalize(banner: str, protocol: str, nodes: Sequence[str]) -> str:
