@@ -11,10 +11,11 @@ import pytest
 import bare_machines
 import kopano_site
 from bare_machines import answer, answer_until_restart, booted, drill, log_in
-from journeys import back_up, healthy, messages_to, switch_over
+from journeys import back_up, healthy, messages_to, repeat_until_success, switch_over
 from kopano.provision import USERS
+from mirrored import active, task
 from waiting import wait_for
-from whole_sites import check, sh, succeeds
+from whole_sites import check, sh, succeeds, words
 
 pytestmark = pytest.mark.journey
 
@@ -82,6 +83,20 @@ def test_backup_contains_a_dump_of_the_database(lab):
     node = healthy(lab)
     assert "var/lib/kopano/attachments/" in back_up(lab, node)
     assert USERS[1].email in sh(lab, node, "tar -xOf /root/backup.tar --wildcards '*/dumps/*.sql'")
+
+
+def test_status_reports_that_only_strangers_are_refused(lab):
+    node, user = active(lab), USERS[0]
+    for name in lab.plan.nodes:
+        lab.copy_in(name, "/etc/mailha/watch.conf", f"test-mailbox: {user.email}\ntest-user: "
+                    f"{user.login}\ntest-password: {user.password}\n".encode(), 0o600)
+    sh(lab, node, "postconf smtpd_helo_restrictions=permit_mynetworks,misspelt; "
+       "mailha watch; mailha watch")
+    result = task(lab, node, "status")
+    sh(lab, node, "postconf -X smtpd_helo_restrictions; postfix reload")
+    assert result.returncode == 4 and 'unknown smtpd restriction: "misspelt"' in words(result)
+    repeat_until_success(lab, node, "status", "--probe")
+    assert "a test message arrives" in words(task(lab, node, "status", "--all"))
 
 
 def test_no_acknowledged_message_is_lost(traffic):

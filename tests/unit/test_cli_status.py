@@ -16,7 +16,8 @@ from mailha.cluster import pacemaker, probes
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
 from mailha.flow import probe
-from mailha.flow.result import MESSAGE, SMTP, Outcome
+from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificate, ProbeResult
+from mailha.node import documents
 from mailha.node.commands import ChildResult
 from mailha.operations import watch
 from mailha.site import watch_settings
@@ -98,6 +99,19 @@ def test_mail_flow_is_not_claimed_without_a_test_mailbox(pair):
     pair.minutes(1)
     result = pair.status()
     assert result.out.startswith("Mail is accepted, and") and "not probed: filtering" in result.out
+
+
+def test_certificate_that_was_not_reloaded_shows_in_status_metric_and_check(pair):
+    now = pair.machine.clock.wall()
+    expiry = int(now) - 60
+    documents.write(pair.machine, FILE, ProbeResult(now, [ARRIVES], certificates=[
+        PresentedCertificate("192.0.2.50:25", now + 80 * 86400),
+        PresentedCertificate("192.0.2.50:993", expiry, "dovecot.service")]))
+    for result in pair.status(), call(pair.machine, "check"):
+        assert result.code == 1 and "systemctl reload dovecot" in result.out
+        assert "192.0.2.50:993 expired" in " ".join(result.out.split())
+    assert "CRIT Certificate" in pair.status().out
+    assert f"certificate_expiry_timestamp_seconds {expiry}\n" in pair.status("--prometheus").out
 
 
 def test_json_keys_are_stable(pair):

@@ -5,15 +5,17 @@ from __future__ import annotations
 
 import socket
 import threading
+from unittest.mock import Mock
 
 import pytest
 from fake_machine import FakeMachine
 
-from mailha.flow import queue, smtp
+from mailha.flow import mailbox, outgoing, queue, smtp
 from mailha.flow.dependencies import tests as dependency_tests
+from mailha.flow.result import ProbeResult
 from mailha.node.commands import ChildResult
 from mailha.products.postfix import dependencies as postfix
-from mailha.products.postfix import instances
+from mailha.products.postfix import instances, smtpd
 from mailha.products.postfix.dependencies import Dependency
 from mailha.products.postfix.postqueue import QueuedMail
 
@@ -167,6 +169,79 @@ def test_mail_is_stuck_if_two_mailboxes_missed_their_retry(other, state):
     machine, site = FakeMachine(), instance("virtual_mailbox_domains = example.com hash:/domains")
     machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: ChildResult(
         int("in-a-table.example" not in ran.argv)))
-    outcome = queue.evaluate(site, queue.local(machine, site, [waiting("a@example.com"),
-                                                               other]), 1000)
+    local, _ = queue.split(machine, site, [waiting("a@example.com"), other])
+    outcome = queue.evaluate(site, local, 1000)
     assert outcome.state == state and (state == "ok" or REFUSED in outcome.text)
+
+
+def unreachable(domain, server, age=2000, **changes):
+    return QueuedMail("A1", "deferred", 10000 - age, "a@example.com", f"x@{domain}",
+                      f"connect to {server}: Connection timed out")._replace(**changes)
+
+
+def sent(time, relay="mx.d.example[192.0.2.4]:25", domain="d.example", program="smtp"):
+    return f"{time}.5 alice postfix/{program}[7]: 4F1: to=<x@{domain}>, relay={relay}, delay=1, " \
+        "delays=0/0/0/1, dsn=2.0.0, status=sent (250 ok)"
+
+
+TWO = [unreachable("a.example", "mx[192.0.2.1]:25"), unreachable("b.example", "mx[192.0.2.2]:25")]
+THIRD = unreachable("c.example", "mx[192.0.2.3]:25")
+RELAY, AT_RELAY = "relayhost = [relay.example]:587", "relay.example[192.0.2.9]:587"
+DEFERRALS = "9000.5 alice postfix/smtp[7]: 4F1: to=<x@a.example>, relay=none, status=deferred"
+
+
+@pytest.mark.parametrize("main, mail, log, state", [
+    ("", [*TWO, THIRD], DEFERRALS, "warning"),
+    ("", [*TWO, THIRD], sent(7000), "warning"),
+    ("", [*TWO, THIRD], sent(9000, "127.0.0.1[127.0.0.1]:10024"), "warning"),
+    ("", [*TWO, THIRD], sent(9000, domain="example.com"), "warning"),
+    ("", [*TWO, THIRD], sent(9000, program="lmtp"), "warning"),
+    ("", [*TWO, THIRD], sent(8100), "ok"),
+    ("", [*TWO, THIRD], "", "unknown"),
+    ("", [*TWO, THIRD._replace(sender="MAILER-DAEMON")], DEFERRALS, "ok"),
+    ("", [*TWO, THIRD._replace(recipient="x@lists.a.example")], DEFERRALS, "ok"),
+    ("", [*TWO, THIRD._replace(reason=TWO[0].reason)], DEFERRALS, "ok"),
+    ("", [*TWO, THIRD._replace(reason="host mx[192.0.2.3] said: 450 busy")], DEFERRALS, "ok"),
+    ("", [*TWO, THIRD._replace(arrived=9000)], DEFERRALS, "ok"),
+    pytest.param("", [*TWO, THIRD._replace(arrived=10)], DEFERRALS, "ok", id="before a failover"),
+    (RELAY, [unreachable("a.example", AT_RELAY)], "", "warning"),
+    (RELAY, [THIRD._replace(reason="SASL authentication failed; server relay.example[192.0.2.9] "
+                            "said: 535 5.7.8 no")], DEFERRALS, "warning"),
+    (RELAY, [unreachable("a.example", AT_RELAY)], sent(9000, AT_RELAY), "ok"),
+    (RELAY, [unreachable("a.example", AT_RELAY, age=600)], DEFERRALS, "ok"),
+    (RELAY, TWO, DEFERRALS, "ok"),
+    ("relayhost = [127.0.0.1]:10026", [unreachable("a.example", "127.0.0.1[127.0.0.1]:9")],
+     DEFERRALS, "ok")])
+def test_outgoing_mail_that_stops_leaving_is_a_warning(main, mail, log, state):
+    machine = FakeMachine()
+    machine.clock.wall = lambda: 10000
+    machine.children.answer(["journalctl"], stdout=log.encode())
+    result = ProbeResult(10000, since=100)
+    assert outgoing.test(machine, instance(main), mail, result, "").state == state
+
+
+@pytest.mark.parametrize("main, restriction", [
+    ("smtpd_client_restrictions = permit_mynetworks reject_unknown_reverse_client_hostname",
+     "reject_unknown_reverse_client_hostname"),
+    ("smtpd_restriction_classes = strict\nstrict = strict reject_unknown_hostname\n"
+     "smtpd_helo_restrictions = strict", "reject_unknown_hostname"),
+    ("smtpd_sender_restrictions = warn_if_reject reject_unknown_sender_domain", ""),
+    ("smtpd_sender_restrictions = permit reject_unknown_sender_domain", ""),
+    ("smtpd_client_restrictions = permit_mynetworks reject\n"
+     "smtpd_sender_restrictions = reject_unknown_sender_domain", ""),
+    ("smtpd_client_restrictions = reject_rbl_client list.example", "")])
+def test_dns_is_probed_only_if_its_failure_defers_all_mail(main, restriction):
+    assert smtpd.SmtpdService(instance(main), "smtp/inet", False).dns_restriction() == restriction
+
+
+@pytest.mark.parametrize("flags, is_expunged", [(b"", True), (b"\\Deleted", False)])
+def test_test_messages_are_found_without_the_search_that_kopano_logs(flags, is_expunged):
+    client = Mock(spec=["select", "fetch", "store", "expunge"])
+    client.select.return_value = "OK", [b"2"]
+    client.fetch.side_effect = [
+        ("OK", [(b"1 (BODY[] {9}", b"Subject: m\xe4ine\r\n\r\n"), b")",
+                (b"2 (BODY[] {9}", b"Subject: =?UTF-8?Q?SPAM_mailha=2Dprobe-1?=\r\n\r\n"), b")"]),
+        ("OK", [b"1 (FLAGS (%s))" % flags, b"2 (FLAGS ())"])]
+    assert mailbox.delete_test_messages(client)
+    client.store.assert_called_once_with("2", "+FLAGS", "\\Deleted")
+    assert client.expunge.called == is_expunged

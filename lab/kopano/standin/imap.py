@@ -98,6 +98,8 @@ class Dialogue:
             say('* LIST (\\HasNoChildren) "/" "INBOX"', f"{tag} OK LIST completed")
         elif command == "FETCH" and "(RFC822)" in arguments:
             self._fetch(tag, arguments[0], self._session)
+        elif command == "FETCH" and "(FLAGS)" in arguments:
+            say(f"{tag} OK FETCH completed")        # no message has flags
         elif command in ("SEARCH", "FETCH"):
             self._read(tag, command, arguments, self._session)
         elif command in ("STORE", "EXPUNGE"):
@@ -165,7 +167,7 @@ class Dialogue:
             self._conversation.say(f"{tag} OK FETCH completed")
 
     def _read(self, tag: str, command: str, arguments: List[str], session: Session) -> None:
-        """Search for a subject, or return the subject of one message."""
+        """Search for a subject, or return the subjects of a range of messages."""
         try:
             messages = [session.fetch(item.number) for item in session.items()]
         except (ServerRefused, ServerUnreachable):
@@ -179,10 +181,11 @@ class Dialogue:
                                for number, line in enumerate(lines, 1) if wanted in line)
             self._conversation.say(f"* SEARCH {numbers}".rstrip())
         else:
-            number = int(arguments[0])
-            text = f"{lines[number - 1]}\r\n\r\n"
-            self._conversation.say(f"* {number} FETCH (BODY[HEADER.FIELDS (SUBJECT)] "
-                                   f"{{{len(text)}}}\r\n{text})")
+            first, _, last = arguments[0].partition(":")
+            for number in range(int(first), int(last or first) + 1):
+                text = f"{lines[number - 1]}\r\n\r\n"
+                self._conversation.say(f"* {number} FETCH (BODY[HEADER.FIELDS (SUBJECT)] "
+                                       f"{{{len(text)}}}\r\n{text})")
         self._conversation.say(f"{tag} OK {command} completed")
 
     def _idle(self, tag: str) -> bool:

@@ -11,14 +11,10 @@ from typing import Iterable, Iterator, Mapping
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.flow.result import WARN_BEFORE_EXPIRY, PresentedCertificate
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS
 from mailha.products.postfix.settings import MAIN_CF
-
-WARN_BEFORE_EXPIRY = 14 * 24 * 3600.0
-"""How long before expiry to warn, in seconds. Certbot renews 30 days before expiry, so by this time
-the renewal has failed.
-"""
 
 OPENSSL_TIMEOUT = 2.0
 """Timeout for openssl, in seconds. It normally needs a few milliseconds."""
@@ -75,12 +71,40 @@ def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -
             if expiry > now + WARN_BEFORE_EXPIRY or (path, expiry) in reported:
                 continue
             reported.add((path, expiry))
-            day = time.strftime("%Y-%m-%d", time.gmtime(expiry))
-            remedy = "renew it on the active node; see 'A certificate' in the manual of your " \
-                     "mail server, such as 'man mailha-cyrus'"
-            if expiry <= now:
-                yield Finding(catalog.CERTIFICATE, CRITICAL, f"{path} expired on {day}",
-                              "Mail clients refuse to connect.", remedy, node)
-            else:
-                yield Finding(catalog.CERTIFICATE, WARNING, f"{path} expires on {day}",
-                              "Mail clients will then refuse to connect.", remedy, node)
+            yield _expiry_finding(path, expiry, now, node,
+                                  "renew it on the active node; see 'A certificate' in the manual "
+                                  "of your mail server, such as 'man mailha-cyrus'")
+
+
+def find_presented_problems(certificates: Iterable[PresentedCertificate], now: float,
+                            node: str) -> Iterator[Finding]:
+    """Yield a finding for each service that presents an old certificate, whatever its file says."""
+    endpoints: dict[tuple[float, str], list[str]] = {}
+    for certificate in certificates:
+        if certificate.expires_soon(now):
+            endpoints.setdefault((certificate.expiry, certificate.unit),
+                                 []).append(certificate.endpoint)
+    for (expiry, unit), names in sorted(endpoints.items()):
+        yield _expiry_finding(
+            f"the certificate that clients get at {join_names(names)}", expiry, now, node,
+            f"{_reload_command(unit)}; if the date stays, renew the certificate first")
+
+
+def _reload_command(unit: str) -> str:
+    """Return what makes a service read its certificate again."""
+    if not unit:
+        return "reload the server on that port"
+    if "cyrus" in unit:
+        # Cyrus's units have no reload. On SIGHUP, the master replaces its idle processes.
+        return f"systemctl kill --kill-who=main --signal=HUP {unit}"
+    verb = "restart" if unit.startswith("kopano-") else "reload"
+    return f"systemctl {verb} {unit.removesuffix('.service')}"
+
+
+def _expiry_finding(name: str, expiry: float, now: float, node: str, remedy: str) -> Finding:
+    day = time.strftime("%Y-%m-%d", time.gmtime(expiry))
+    if expiry <= now:
+        return Finding(catalog.CERTIFICATE, CRITICAL, f"{name} expired on {day}",
+                       "Mail clients refuse to connect.", remedy, node)
+    return Finding(catalog.CERTIFICATE, WARNING, f"{name} expires on {day}",
+                   "Mail clients will then refuse to connect.", remedy, node)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
+from mailha.check import certificates
 from mailha.check.cluster import Situation
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
@@ -46,6 +47,8 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
         yield Finding(catalog.MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
                       "This problem does not trigger a failover." if is_outage
                       else "Mail may be disrupted.", test.remedy, active)
+    if probed:
+        yield from certificates.find_presented_problems(probed[0].certificates, facts.time, active)
     if facts.has_timer is False:
         yield not_probed(active)
     elif facts.has_timer and not probed and not service.is_changing(situation.status) \

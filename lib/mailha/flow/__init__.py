@@ -3,10 +3,16 @@
 
 probe           runs all tests
 smtp            an SMTP session up to RCPT at the floating address
+outside         Postfix's restrictions for clients that are not in mynetworks
+submission      a login and a message on ports 587 and 465
+ports           the open ports of each floating address, and their banners
+certificates    the certificates that these ports present
 dependencies    the filters, policy services, LMTP servers and lookup tables of the MTA
 queue           local mail that is stuck
+outgoing        outgoing mail that has stopped leaving
 mailbox         logs in to the test mailbox and delivers a message to it
 clients         IMAP and SMTP helpers
+attempts        the tests that depend on their earlier results
 result          the result of a probe
 
 A probe restarts nothing, and touches only the test mailbox.

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Test the filters, policy services, LMTP servers and lookup tables that the MTA depends on.
 
-The probe connects from mynetworks, for which Postfix skips most restrictions. It can therefore get
-a 250 reply while every other client gets 451, so each dependency is tested separately.
+One SMTP session uses only some of them, and its reply does not name the one that has failed.
 """
 
 from __future__ import annotations

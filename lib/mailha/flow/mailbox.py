@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import email.policy
 import imaplib
 import re
 import secrets
@@ -23,14 +24,21 @@ from mailha.products.postfix.postqueue import QueuedMail
 SUBJECT = "mailha-probe"
 """The subject prefix of test messages. Messages without it are never deleted."""
 
+SUBMITTED = f"{SUBJECT}-submitted"
+"""The subject prefix of those that the test account sends. They prove nothing about port 25."""
+
+NEWEST = 100
+"""How many messages at the end of a folder are checked for test messages."""
+
 TIMEOUT = 15.0
 """Timeout for each reply from the IMAP server, in seconds."""
 
 ARRIVAL_TIMEOUT = 8.0
 """How long to wait for the message, in seconds. If it takes longer, the next probe finds it."""
 
-_SERVER_ERROR = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
-                           re.IGNORECASE)
+SERVER_ERROR = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
+                          re.IGNORECASE)
+"""Matches the reply to a login that has failed because of the server."""
 
 
 class PasswordRefused(errors.Failed):
@@ -50,7 +58,7 @@ def log_in(address: str, user: str, password: str) -> imaplib.IMAP4:
         clients.log_in(client, user, password)
     except imaplib.IMAP4.error as error:
         close(client)
-        if isinstance(error, imaplib.IMAP4.abort) or _SERVER_ERROR.search(reply_of(error)):
+        if isinstance(error, imaplib.IMAP4.abort) or SERVER_ERROR.search(reply_of(error)):
             raise
         raise PasswordRefused(reply_of(error)) from None
     return client
@@ -62,10 +70,58 @@ def close(client: imaplib.IMAP4) -> None:
         client.logout()
 
 
+def test_message(address: str, prefix: str = SUBJECT) -> str:
+    """Return a new message for the test mailbox."""
+    mark = f"{prefix}-{secrets.token_hex(8)}"
+    return (f"From: <{address}>\r\nTo: <{address}>\r\nSubject: {mark}\r\n"
+            f"Date: {formatdate()}\r\nAuto-Submitted: auto-generated\r\n"
+            f"Message-ID: <{mark}@{address.rpartition('@')[2]}>\r\n\r\n"
+            "This message tests whether mail is delivered. It is deleted on arrival.\r\n")
+
+
+def delete_test_messages(client: imaplib.IMAP4, folder: str = "INBOX") -> bool:
+    """Delete the test messages in a folder. Return True if a new one has come through port 25.
+
+    SEARCH is not used: Kopano logs an error for it unless kopano-search is running.
+    Raises one of REFUSED.
+    """
+    status, reply = client.select(folder)
+    if status != "OK" and folder == "INBOX":
+        raise imaplib.IMAP4.error(reply[-1])
+    count = int(reply[-1] or 0) if status == "OK" else 0
+    ours = _test_subjects(client, count) if count else {}
+    if not ours:
+        return False
+    deleted = {int(item.split()[0]) for item in client.fetch("1:*", "(FLAGS)")[1]
+               if isinstance(item, bytes) and b"\\deleted" in item.lower()}
+    new = sorted(set(ours) - deleted)
+    for number in new:
+        client.store(str(number), "+FLAGS", "\\Deleted")
+    # EXPUNGE would also remove messages that a user has marked as deleted and may want back, so
+    # send it only if there are none.
+    if deleted <= set(ours):
+        client.expunge()
+    return any(SUBMITTED not in ours[number] for number in new)
+
+
+def _test_subjects(client: imaplib.IMAP4, count: int) -> dict[int, str]:
+    """Return the subjects of the test messages in the selected folder, by message number."""
+    subjects = {}
+    for item in client.fetch(f"{max(1, count - NEWEST + 1)}:{count}",
+                             "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")[1]:
+        if isinstance(item, tuple):
+            # A spam filter may have tagged and encoded the subject.
+            subject = str(email.message_from_bytes(item[1], policy=email.policy.default)["Subject"])
+            if SUBJECT in subject:
+                subjects[int(item[0].split()[0])] = subject
+    return subjects
+
+
 class RoundTrip:
     """Sends one message to the test mailbox and waits for it to arrive.
 
     instances: the running Postfix instances; empty with a different MTA.
+    is_overdue: True after run() if the message of an earlier probe is still in the queue.
     """
 
     def __init__(self, machine: Machine, instances: Sequence[PostfixInstance],
@@ -74,13 +130,15 @@ class RoundTrip:
         self._instances = instances
         self._client = client
         self._recipient = recipient
+        self.is_overdue = False
 
     def run(self, session: smtp.SmtpSession) -> Outcome:
         """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED."""
-        has_late_message = self._delete_test_messages("INBOX")
-        if not self._retry_queued_message():
+        has_late_message = delete_test_messages(self._client)
+        earlier = self._queued_messages()
+        if not self._retry_queued_message(earlier):
             try:
-                reply = session.send(self._text())
+                reply = session.send(test_message(self._recipient))
             except OSError as error:
                 return self._outcome(CRITICAL, f"gets no reply ({reply_of(error)})")
             if not reply.startswith("2"):
@@ -88,45 +146,21 @@ class RoundTrip:
                                      if reply.startswith("4") else WARNING, f"gets '{reply}'")
         # A filter may have sorted it into another folder.
         if self._wait_for_arrival() or has_late_message or any([
-                self._delete_test_messages(name.decode("ascii", "replace"))
+                delete_test_messages(self._client, name.decode("ascii", "replace"))
                 for name in clients.folders(self._client)]):
             return self._outcome(OK, "arrives")
+        self.is_overdue = bool(earlier)
         return self._explain_missing_message()
-
-    def _text(self) -> str:
-        mark = f"{SUBJECT}-{secrets.token_hex(8)}"
-        return (f"From: <{self._recipient}>\r\nTo: <{self._recipient}>\r\nSubject: {mark}\r\n"
-                f"Date: {formatdate()}\r\nAuto-Submitted: auto-generated\r\n"
-                f"Message-ID: <{mark}@{self._recipient.rpartition('@')[2]}>\r\n\r\n"
-                "This message tests whether mail is delivered. It is deleted on arrival.\r\n")
 
     def _wait_for_arrival(self) -> bool:
         clock = self._machine.clock
         deadline, pause = clock.monotonic() + ARRIVAL_TIMEOUT, 0.25
-        while not self._delete_test_messages("INBOX"):
+        while not delete_test_messages(self._client):
             if clock.monotonic() >= deadline:
                 return False
             clock.sleep(pause)
             pause = min(2 * pause, 2.0)
         return True
-
-    def _delete_test_messages(self, folder: str) -> bool:
-        """Delete the test messages in a folder, and return True if there were new ones."""
-        client = self._client
-        status, reply = client.select(folder)
-        if status != "OK" and folder == "INBOX":
-            raise imaplib.IMAP4.error(reply[-1])
-        if status != "OK":
-            return False
-        ours = set((client.search(None, "HEADER", "Subject", SUBJECT)[1][0] or b"").split())
-        deleted = set((client.search(None, "DELETED")[1][0] or b"").split()) if ours else set()
-        for number in sorted(ours - deleted):
-            client.store(number.decode(), "+FLAGS", "\\Deleted")
-        # EXPUNGE would also remove messages that a user has marked as deleted and may want back,
-        # so send it only if there are none.
-        if ours and deleted <= ours:
-            client.expunge()
-        return bool(ours - deleted)
 
     def _queued_messages(self) -> list[tuple[PostfixInstance, QueuedMail]]:
         """Return the queued test messages, by local part: an alias may have changed the domain."""
@@ -139,13 +173,12 @@ class RoundTrip:
                             and mail.recipient.partition("@")[0] == user]
         return waiting
 
-    def _retry_queued_message(self) -> bool:
+    def _retry_queued_message(self, waiting: Sequence[tuple[PostfixInstance, QueuedMail]]) -> bool:
         """Retry an earlier test message. Return True if no new message should be sent.
 
         A new one is not sent while one is queued, so that test messages do not pile up in an
         outage. Held messages prevent a new one only if there are ten or more.
         """
-        waiting = self._queued_messages()
         for instance, mail in waiting[:1]:
             if mail.queue == "deferred":
                 with contextlib.suppress(errors.Failed):

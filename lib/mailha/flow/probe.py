@@ -4,18 +4,23 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import imaplib
 import json
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict
-from typing import Sequence
+import signal
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import asdict, replace
+from functools import partial
+from typing import Callable, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.flow import dependencies, mailbox, queue, result, smtp
-from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
-from mailha.flow.result import (CRITICAL, FILTER, LOGIN, MESSAGE, OK, POLICY, QUEUE, SMTP, TABLE,
-                                UNKNOWN, WARNING, Outcome, ProbeResult)
+from mailha.flow import (certificates, dependencies, mailbox, outgoing, outside, ports, queue,
+                         result, smtp, submission)
+from mailha.flow.attempts import Attempts, digest
+from mailha.flow.clients import REFUSED, SMTP_PORT, SUBMISSION_PORTS, reply_of
+from mailha.flow.ports import OpenPort
+from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, KINDS, LOGIN, MESSAGE, OK, OUTGOING,
+                                OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP, SUBMISSION,
+                                TABLE, UNKNOWN, WARNING, Outcome, ProbeResult)
 from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
@@ -30,6 +35,9 @@ from mailha.site.watch_settings import WatchSettings
 PROBE_TIMEOUT = 55.0
 """Time limit for a whole probe, in seconds, so that it ends before the next one is due."""
 
+OPTIONAL_TIMEOUT = 48.0
+"""The time, in seconds, after which a probe ends without its unfinished optional tests."""
+
 RETRY_DELAY = 3600.0
 """Delay before a refused password or recipient is tried again, in seconds.
 
@@ -40,6 +48,9 @@ database has recovered.
 
 LOCK = f"{result.FILE}.lock"
 
+_OWN_IDENTITY = "<>"
+"""The name under which a refusal of the probe's host name or null sender is recorded."""
+
 _DATABASE_PORTS = {"ldap": "389", "mysql": "3306", "pgsql": "5432"}
 
 
@@ -47,7 +58,8 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         by_hand: bool = False) -> ProbeResult:
     """Run a probe, record the result and return it.
 
-    by_hand: also try the logins and recipients that were refused in the last hour.
+    by_hand: also try the logins and recipients that were refused in the last hour, and run the
+        hourly tests.
     Raises errors.Failed.
     """
     machine.files.make_directory(watch_settings.RUN_DIRECTORY)
@@ -59,16 +71,14 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         machine.clock.sleep(0.2)
     try:
         last = result.read(machine) or ProbeResult(0.0)
-        probe = _Probe(machine, service, settings, {
-            name: time for name, time in last.refused.items()
-            if not by_hand and abs(machine.clock.wall() - time) < RETRY_DELAY})
+        probe = _Probe(machine, service, settings, last.successor(machine.clock.wall()), by_hand)
         try:
             # Use a child process: a socket on a hung disk would block us and hold up the alert.
             current = documents.load(ProbeResult, json.loads(
                 machine.children.bounded(probe.run, timeout=PROBE_TIMEOUT)))
         except ChildFailed as error:
-            current = ProbeResult(machine.clock.wall(), [_unfinished_outcome(service, error)],
-                                  refused=last.refused)
+            current = last.successor(machine.clock.wall())
+            current.tests.append(_unfinished_outcome(service, error))
         current.count_failures(last)
         documents.write(machine, result.FILE, current)
         return current
@@ -88,48 +98,130 @@ def _unfinished_outcome(service: MailService, error: ChildFailed) -> Outcome:
 class _Probe:
     """The tests that make up one probe.
 
-    refused: see ProbeResult.
+    current: the result to fill in.
     """
 
     def __init__(self, machine: Machine, service: MailService, settings: WatchSettings,
-                 refused: dict[str, float]) -> None:
+                 current: ProbeResult, by_hand: bool) -> None:
         self._machine = machine
         self._service = service
         self._settings = settings
-        self._result = ProbeResult(0.0, refused=refused)
+        self._by_hand = by_hand
+        self._result = current
+        current.refused = {name: time for name, time in current.refused.items()
+                           if not by_hand and abs(current.time - time) < RETRY_DELAY}
+        self._attempts = Attempts(current, by_hand)
+        self._ports: list[OpenPort] = []
+        self._executor = ThreadPoolExecutor(32)
+        self._optional: dict[Future[None], Outcome | None] = {}
 
     def run(self) -> bytes:
-        """Return the result as JSON."""
+        """Return the result as JSON. The process must then exit, which ends unfinished tests."""
+        signal.signal(signal.SIGPIPE, signal.SIG_IGN)       # a server may drop a connection
         machine, tests = self._machine, self._result.tests
+        deadline = machine.clock.monotonic() + OPTIONAL_TIMEOUT
         try:
             instances = postfix.running(machine)
         except errors.Failed as error:
             instances = []
             tests.append(Outcome(TABLE, "main.cf", WARNING, "Postfix's configuration cannot be "
                                  f"read ({error.reason})", "'postfix check' shows the error"))
+        self._ports = ports.find(machine, self._service.addresses, instances)
+        self._start_outside_tests()
+        self._start_address_tests()
+        if self._by_hand or certificates.is_due(self._result):
+            self._optional[self._executor.submit(self._read_certificates)] = None
         with ThreadPoolExecutor(8) as executor:
-            client_future = executor.submit(self._test_as_client, instances)
-            queue_future = executor.submit(self._test_queue, instances)
-            futures = [executor.submit(test) for instance in instances
-                       for test in dependencies.tests(machine, instance)]
-        outcomes = [*client_future.result(), *(future.result() for future in futures),
-                    queue_future.result()]
-        tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
+            futures = [executor.submit(self._test_queue, instances)]
+            for instance in instances:
+                futures += map(executor.submit, dependencies.tests(machine, instance))
+            tests += self._test_as_client(instances)
+        tests += [future.result() for future in futures]
+        tests += list(self._unfinished_tests(deadline))
+        return self._to_json()
+
+    def _to_json(self) -> bytes:
+        """Return a copy of the result, because an unfinished test may still change the original."""
+        current = self._result
+        tests = sorted({(test.kind, test.target): test for test in list(current.tests)}.values(),
+                       key=lambda test: (KINDS.index(test.kind), test.target))
         for outcome in tests:
             outcome.text = errors.one_line(outcome.text)
-        _improve_remedies(machine, tests)
-        self._result.time = machine.clock.wall()
-        return json.dumps(asdict(self._result)).encode()
+        _improve_remedies(self._machine, tests)
+        return json.dumps(asdict(replace(
+            current, time=self._machine.clock.wall(), tests=tests,
+            attempts=dict(current.attempts), last_sent=dict(current.last_sent)))).encode()
+
+    # The optional tests. If one is slow, it is "not probed", and no proof that mail is down.
+
+    def _start(self, kind: str, target: str, test: Callable[[], Outcome | Iterator[Outcome]]
+               ) -> None:
+        def record() -> None:
+            outcomes = test()
+            for outcome in [outcomes] if isinstance(outcomes, Outcome) else outcomes:
+                self._result.tests.append(outcome)
+
+        self._optional[self._executor.submit(record)] = Outcome(
+            kind, target, UNKNOWN, f"the test did not end within {OPTIONAL_TIMEOUT:g} s")
+
+    def _unfinished_tests(self, deadline: float) -> Iterator[Outcome]:
+        wait(self._optional, max(0.0, deadline - self._machine.clock.monotonic()))
+        for future, unfinished in self._optional.items():
+            if future.done():
+                future.result()     # raises the test's exception
+            elif unfinished:
+                yield unfinished
+
+    def _start_outside_tests(self) -> None:
+        for port in ports.distinct(self._ports, [SMTP_PORT]):
+            self._start(OUTSIDE, str(port), partial(outside.test_stranger, self._machine, port,
+                                                    self._settings.test_mailbox))
+            if port.smtpd and port.smtpd.dns_restriction():
+                self._start(RESOLVER, str(port),
+                            partial(outside.test_resolver, self._machine, port, port.smtpd))
+
+    def _start_address_tests(self) -> None:
+        offered = [port for port in self._ports
+                   if port.number in ports.BANNER_PORTS and not port.is_restricted]
+        for address in self._service.addresses[1:]:
+            for number in {port.number for port in offered}:
+                outcome = self._attempts.run(f"listen {address} {number}", partial(
+                    ports.test_listener, address, number, self._ports))
+                if outcome.state != OK:
+                    self._result.tests.append(outcome)
+        for port in offered:
+            if port.address != self._service.address:
+                self._start(ADDRESS, str(port), partial(ports.test_banner, port))
+
+    def _start_submission_test(self, may_log_in: bool) -> None:
+        test = submission.SubmissionTest(self._machine, self._attempts, self._settings, may_log_in)
+        self._start(SUBMISSION, "",
+                    partial(test.run, ports.distinct(self._ports, SUBMISSION_PORTS)))
+
+    def _read_certificates(self) -> None:
+        self._result.certificates = certificates.read(self._machine, self._ports)
+        self._result.certificates_time = self._result.time
+
+    # The tests that must end in time
 
     def _test_queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
         if not instances:
             return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: Postfix is not running")
-        try:
-            waiting = [mail for instance in instances for mail in queue.local(
-                self._machine, instance, postqueue.read(self._machine, instance))]
-        except errors.Failed as error:
-            return Outcome(QUEUE, "", UNKNOWN, error.reason)
-        now = self._machine.clock.wall()
+        machine, test_mailbox = self._machine, self._settings.test_mailbox
+        waiting = []
+        for instance in instances:
+            try:
+                local, remote = queue.split(machine, instance, postqueue.read(machine, instance))
+            except errors.Failed as error:
+                self._result.tests.append(Outcome(OUTGOING, instance.directory, UNKNOWN,
+                                                  "the queue was not read"))
+                return Outcome(QUEUE, "", UNKNOWN, error.reason)
+            waiting += local
+            self._start(OUTGOING, instance.directory, partial(
+                outgoing.test, machine, instance, remote, self._result, test_mailbox))
+            self._start(SENDING, test_mailbox,
+                        partial(submission.find_deferred, machine, instance, local, test_mailbox))
+        now = machine.clock.wall()
         self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
         return queue.evaluate(instances[0], waiting, now)
 
@@ -141,22 +233,28 @@ class _Probe:
                     for kind in (SMTP, LOGIN, MESSAGE)]
         with contextlib.ExitStack() as stack:
             login, client = self._log_in()
+            self._start_submission_test(may_log_in=client is not None)
             if client:
                 stack.callback(mailbox.close, client)
             session = stack.enter_context(contextlib.closing(smtp.SmtpSession(address)))
             smtp_outcome = self._offer(session, instances)
             message = Outcome(MESSAGE, recipient, UNKNOWN, "no test message was sent" if recipient
                               else "there is no test mailbox")
-            if recipient and self._is_refused(recipient):
+            if recipient and self._is_refused(_OWN_IDENTITY):
+                message.text += ": the site rejects the probe's host name or null sender"
+            elif recipient and self._is_refused(recipient):
                 message = Outcome(MESSAGE, recipient, WARNING, f"{address} refuses mail for the "
                                   f"test mailbox {recipient}", self._account_remedy("test-mailbox"))
-            elif client and session.takes_message:
-                try:
-                    message = mailbox.RoundTrip(self._machine, instances, client,
-                                                recipient).run(session)
-                except REFUSED as error:
-                    login = Outcome(LOGIN, login.target, CRITICAL, "the test mailbox cannot be "
-                                    f"read ({reply_of(error)})", smtp.SEE_LOG_REMEDY)
+            try:
+                if client and session.takes_message and session.recipient == recipient:
+                    trip = mailbox.RoundTrip(self._machine, instances, client, recipient)
+                    message = trip.run(session)
+                    self._result.is_message_overdue = trip.is_overdue
+                elif client:
+                    mailbox.delete_test_messages(client)
+            except REFUSED as error:
+                login = Outcome(LOGIN, login.target, CRITICAL, "the test mailbox cannot be "
+                                f"read ({reply_of(error)})", smtp.SEE_LOG_REMEDY)
         return [smtp_outcome, login, message]
 
     def _log_in(self) -> tuple[Outcome, imaplib.IMAP4 | None]:
@@ -181,15 +279,19 @@ class _Probe:
     def _offer(self, session: smtp.SmtpSession, instances: Sequence[PostfixInstance]) -> Outcome:
         """Offer mail for the test mailbox, falling back to postmaster."""
         endpoint = f"{self._service.address}:{SMTP_PORT}"
-        if instances and instances[0].expects_proxy:
+        if any(port.is_restricted for port in self._ports
+               if (port.address, port.number) == (self._service.address, SMTP_PORT)):
             return Outcome(SMTP, endpoint, UNKNOWN,
-                           f"{endpoint} only accepts connections through a proxy")
+                           f"{endpoint} only accepts connections through a proxy, or with a "
+                           "client certificate")
         domains = instances[0].local_domains if instances else []
         # Prefer a full address. Every server must accept a bare "postmaster", but Postfix skips
         # all lookups for it, so it tests the least.
         recipient = next((candidate for candidate in (
             self._settings.test_mailbox, *(f"postmaster@{domain}" for domain in domains[:1]))
             if candidate and not self._is_refused(candidate)), "postmaster")
+        if self._is_refused(_OWN_IDENTITY):
+            recipient = "postmaster"
         try:
             outcome = session.offer(recipient)
         except ConnectionRefusedError:
@@ -197,10 +299,15 @@ class _Probe:
                 return Outcome(SMTP, endpoint, CRITICAL, f"nothing is listening on {endpoint}",
                                smtp.SEE_LOG_REMEDY)
             return Outcome(SMTP, endpoint, UNKNOWN, f"this site does not accept mail at {endpoint}")
-        if session.is_recipient_unknown and recipient != "postmaster":
+        if recipient == "postmaster":
+            return outcome
+        if session.is_probe_rejected:
+            self._record_refusal(_OWN_IDENTITY)
+        elif session.is_recipient_unknown:
             self._record_refusal(recipient)
-            return session.offer("postmaster")
-        return outcome
+        elif not session.is_greylisted:
+            return outcome
+        return session.offer("postmaster")
 
     def _must_listen(self) -> bool:
         """Return True if port 25 is meant to be open. An MTA may serve only local programs."""
@@ -216,10 +323,10 @@ class _Probe:
             return self._service.has_mta        # the MTA is not Postfix
 
     def _is_refused(self, attempt: str) -> bool:
-        return _digest(attempt) in self._result.refused
+        return digest(attempt) in self._result.refused
 
     def _record_refusal(self, attempt: str) -> None:
-        self._result.refused[_digest(attempt)] = self._machine.clock.wall()
+        self._result.refused[digest(attempt)] = self._machine.clock.wall()
 
     @staticmethod
     def _account_remedy(setting: str) -> str:
@@ -245,9 +352,6 @@ def _improve_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
             cause.remedy = f"systemctl restart {unit}; if it stays down: journalctl -u {unit}"
     remedy = next((cause.remedy for cause in causes if cause.state == CRITICAL), "")
     for test in tests:
-        if remedy and test.state == CRITICAL and test.kind in (SMTP, MESSAGE):
+        if remedy and test.state == CRITICAL and test.kind in (SMTP, MESSAGE, OUTSIDE, SENDING,
+                                                               RELAY):
             test.remedy = remedy
-
-
-def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()[:16]

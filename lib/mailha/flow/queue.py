@@ -24,11 +24,14 @@ NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list",
 """Matches the replies and delay reasons that concern only one mailbox or one sender."""
 
 
-def local(machine: Machine, instance: PostfixInstance,
-          waiting: Sequence[QueuedMail]) -> list[QueuedMail]:
-    """Return the mail for local domains, except mail that is waiting for a harmless reason."""
-    return postqueue.local(machine, instance, [
-        mail for mail in waiting if mail.queue != "hold" and not NO_OUTAGE.search(mail.reason)])
+def split(machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedMail]
+          ) -> tuple[list[QueuedMail], list[QueuedMail]]:
+    """Return the mail for local and for remote domains, unless it waits for a harmless reason."""
+    delayed = [mail for mail in waiting
+               if mail.queue != "hold" and not NO_OUTAGE.search(mail.reason)]
+    local = postqueue.local(machine, instance, delayed)
+    domains = {mail.domain for mail in local}
+    return local, [mail for mail in delayed if mail.domain not in domains]
 
 
 def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: float) -> Outcome:

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from mailha.node import documents
 from mailha.node.machine import Machine
@@ -24,7 +24,23 @@ UNKNOWN: mail flow could not be probed.
 
 SMTP, QUEUE, LOGIN, MESSAGE = "smtp", "queue", "login", "message"
 FILTER, POLICY, DELIVERY, TABLE = dependencies.KINDS
-KINDS = (SMTP, FILTER, POLICY, DELIVERY, TABLE, QUEUE, LOGIN, MESSAGE)
+OUTSIDE, RESOLVER, ADDRESS, OUTGOING = "outside", "resolver", "address", "outgoing"
+SUBMISSION, SENDING, RELAY = "submission", "sending", "relay"
+KINDS = (SMTP, LOGIN, MESSAGE, FILTER, POLICY, DELIVERY, TABLE, QUEUE, RESOLVER, OUTSIDE,
+         SUBMISSION, SENDING, RELAY, OUTGOING, ADDRESS)
+
+_EFFECTS = {SMTP: "mail is refused", POLICY: "mail is refused", QUEUE: "mail is stuck",
+            DELIVERY: "mail is stuck", LOGIN: "users cannot read mail",
+            **dict.fromkeys((OUTSIDE, RESOLVER), "mail from outside is refused"),
+            **dict.fromkeys((SUBMISSION, SENDING, RELAY), "users cannot send mail")}
+
+_NOT_PROBED = {OUTSIDE: "mail from outside", RESOLVER: "DNS", SUBMISSION: "submission",
+               SENDING: "submission", RELAY: "sending to other domains", OUTGOING: "outgoing mail"}
+
+WARN_BEFORE_EXPIRY = 14 * 24 * 3600.0
+"""How long before a certificate's expiry to warn, in seconds. Certbot renews 30 days before expiry,
+so by this time the renewal has failed.
+"""
 
 FAILURES_TO_CONFIRM = 2
 """The number of consecutive failures before a test is reported. A single failure may be caused by a
@@ -65,9 +81,35 @@ class Outcome:
         """The text, preceded by the effect on mail flow if the failure is critical."""
         if self.state != CRITICAL:
             return self.text
-        effect = {SMTP: "mail is refused", POLICY: "mail is refused", QUEUE: "mail is stuck",
-                  DELIVERY: "mail is stuck", LOGIN: "users cannot read mail"}
-        return f"{effect.get(self.kind, 'mail is not flowing')}: {self.text}"
+        return f"{_EFFECTS.get(self.kind, 'mail is not flowing')}: {self.text}"
+
+
+@dataclass
+class LastAttempt:
+    """The last run of a test that depends on its earlier results.
+
+    has_passed: True if any run has passed.
+    """
+
+    time: float
+    outcome: Outcome
+    has_passed: bool
+
+
+@dataclass
+class PresentedCertificate:
+    """The certificate that clients get at an address and port.
+
+    unit: the service on that port; looked up only if the certificate expires soon.
+    """
+
+    endpoint: str
+    expiry: float
+    unit: str = ""
+
+    def expires_soon(self, now: float) -> bool:
+        """Return True if the certificate has expired, or should have been renewed."""
+        return self.expiry <= now + WARN_BEFORE_EXPIRY
 
 
 @dataclass
@@ -79,12 +121,29 @@ class ProbeResult:
         not read.
     refused: the time at which the server refused each login or recipient, by digest. The probes
         of the next hour do not repeat these attempts, so that fail2ban does not ban this node.
+    is_message_overdue: the test message of an earlier probe is still in the queue.
+    since: the time from which this node has probed without a gap.
+    attempts: see mailha.flow.attempts.
+    certificates_time: when the certificates were read.
+    last_sent: the last known time at which outgoing mail left each Postfix instance.
     """
 
     time: float
     tests: list[Outcome] = field(default_factory=list)
     queue_age: float | None = None
     refused: dict[str, float] = field(default_factory=dict)
+    is_message_overdue: bool = False
+    since: float = 0.0
+    attempts: dict[str, LastAttempt] = field(default_factory=dict)
+    certificates: list[PresentedCertificate] = field(default_factory=list)
+    certificates_time: float = 0.0
+    last_sent: dict[str, float] = field(default_factory=dict)
+
+    def successor(self, now: float) -> ProbeResult:
+        """Return an empty result for the next probe, with all that it must remember."""
+        has_gap = not self.since or abs(now - self.time) > MAX_AGE
+        return replace(self, time=now, tests=[], queue_age=None, is_message_overdue=False,
+                       since=now if has_gap else self.since)
 
     def count_failures(self, last: ProbeResult) -> None:
         """Carry the failure counts over from the previous probe."""
@@ -107,13 +166,31 @@ class ProbeResult:
             if test.has_failed:
                 return UNKNOWN, f"one probe has failed: {test.text}; it is repeated in a " \
                     "minute, or now with 'mailha status --probe'"
+        if self.is_message_overdue:
+            return UNKNOWN, self._text_of(MESSAGE)
         passed = {test.kind for test in self.tests if test.state == OK}
         if MESSAGE in passed:
-            return OK, "a test message is accepted and delivered, and its recipient can log in"
-        if SMTP not in passed:
-            return UNKNOWN, next((test.text for test in self.tests if test.kind == SMTP), "")
-        missing = ["logins"] * (LOGIN not in passed) + ["the queue"] * (QUEUE not in passed)
-        return OK, f"mail is accepted; not probed: {', '.join(['filtering', *missing])}"
+            text = "a test message is accepted and delivered, and its recipient can log in"
+        elif SMTP in passed:
+            text = "mail is accepted"
+        else:
+            return UNKNOWN, self._text_of(SMTP)
+        missing = self._not_probed(passed)
+        return OK, f"{text}; not probed: {', '.join(missing)}" if missing else text
+
+    def _text_of(self, kind: str) -> str:
+        return next((test.text for test in self.tests if test.kind == kind), "")
+
+    def _not_probed(self, passed: set[str]) -> list[str]:
+        names = []
+        if MESSAGE not in passed:
+            for kind, name in (MESSAGE, "filtering"), (LOGIN, "logins"), (QUEUE, "the queue"):
+                if kind not in passed:
+                    names.append(name)
+        for test in self.tests:
+            if test.state == UNKNOWN and test.kind in (*_NOT_PROBED, ADDRESS):
+                names.append(_NOT_PROBED.get(test.kind, test.target))
+        return list(dict.fromkeys(names))
 
 
 def read(machine: Machine) -> ProbeResult | None:

@@ -3,15 +3,18 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import re
 import smtplib
 import socket
 import ssl
 
-from mailha.flow.clients import SMTP_PORT, reply_of, text_of, tls_context
+from mailha.flow.clients import SMTP_PORT, reply_of, text_of
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
+from mailha.site.handshake import tls_context
+from mailha.site.watch_settings import WatchSettings
 
 TIMEOUT = 20.0
 """Timeout for each reply, in seconds. The server may have to wait for a DNS resolver first."""
@@ -22,6 +25,22 @@ _GREYLISTED = "451 4.7.1 Try again later"
 """Rspamd's greylisting reply, which is no outage. Postfix uses the same codes for an unreachable
 milter, but with the text "Service unavailable".
 """
+
+_RATE_LIMIT = re.compile(r"(\b|rate)limit(s|ed)?\b|too many|too much|throttl", re.IGNORECASE)
+
+_PROBE_REJECTED = re.compile(r"(450|5\d\d) .*(Helo command rejected|Sender address rejected|"
+                             r"Client host rejected: cannot find)")
+"""Matches a rejection of the probe's host name, or of its null sender."""
+
+
+def is_greylisting(reply: str) -> bool:
+    """Return True if a reply asks an unknown sender to try again."""
+    return reply == _GREYLISTED or re.match(r"4.*gr[ae]y-?list", reply, re.IGNORECASE) is not None
+
+
+def is_limit(reply: str) -> bool:
+    """Return True for greylisting, a quota or a rate limit."""
+    return is_greylisting(reply) or bool(NO_OUTAGE.search(reply) or _RATE_LIMIT.search(reply))
 
 
 def is_outage(reply: str) -> bool:
@@ -35,10 +54,13 @@ class SmtpSession:
 
     def __init__(self, address: str) -> None:
         self._address = address
-        self._client = smtplib.SMTP(local_hostname=_own_name(address), timeout=TIMEOUT)
+        self._client = smtplib.SMTP(local_hostname=own_name(address))
         self._tls_refusal = ""
+        self.recipient = ""
         self.takes_message = False
         self.is_recipient_unknown = False
+        self.is_probe_rejected = False
+        self.is_greylisted = False
 
     def offer(self, recipient: str) -> Outcome:
         """Send the commands up to RCPT. A second call repeats only RCPT.
@@ -46,10 +68,11 @@ class SmtpSession:
         Raises ConnectionRefusedError if nothing is listening.
         """
         endpoint = f"{self._address}:{SMTP_PORT}"
+        self.recipient = recipient
         try:
             command, reply = ("", "") if self._client.sock else self._begin()
             if not command:
-                command, reply = "RCPT", _line(*self._client.rcpt(recipient))
+                command, reply = "RCPT", line(*self._client.rcpt(recipient))
         except ConnectionRefusedError:
             raise
         except ssl.SSLError as error:
@@ -61,6 +84,9 @@ class SmtpSession:
         self.takes_message = command == "RCPT" and reply.startswith("2")
         self.is_recipient_unknown = command == "RCPT" and reply.startswith("5") \
             and not NO_OUTAGE.search(reply)
+        self.is_greylisted = command == "RCPT" and is_greylisting(reply)
+        self.is_probe_rejected = command == "RCPT" and not self.is_greylisted \
+            and _PROBE_REJECTED.match(reply) is not None
         if is_outage(reply):
             return Outcome(SMTP, endpoint, CRITICAL, f"{endpoint} answers "
                                                      f"'{reply}'", SEE_LOG_REMEDY)
@@ -75,45 +101,94 @@ class SmtpSession:
 
     def send(self, message: str) -> str:
         """Send the message after an accepted RCPT, and return the reply. Raises OSError."""
-        try:
-            return _line(*self._client.data(message))
-        except smtplib.SMTPDataError as error:
-            return reply_of(error)
+        return send_text(self._client, message)
 
     def close(self) -> None:
-        """End with QUIT, so that the server does not log a lost connection."""
-        with contextlib.suppress(OSError):
-            self._client.quit()
-        self._client.close()
+        """End the session."""
+        close(self._client)
 
     def _begin(self) -> tuple[str, str]:
         """Send the commands up to MAIL. Return a refused command and its reply, or ("", "")."""
         client = self._client
-        client._host = self._address        # type: ignore[attr-defined]  # starttls() needs it
-        reply = _line(*client.connect(self._address, SMTP_PORT))
+        reply = connect(client, self._address, SMTP_PORT)
         if not reply.startswith("2"):
             return "connection", reply
-        reply = _line(*client.ehlo())
+        reply = line(*client.ehlo())
         if reply.startswith("2") and client.has_extn("starttls"):
             try:
                 client.starttls(context=tls_context())
-                reply = _line(*client.ehlo())
+                reply = line(*client.ehlo())
             except smtplib.SMTPResponseException as error:
                 self._tls_refusal = reply_of(error)
         if not reply.startswith("2"):
             return "EHLO", reply
-        reply = _line(*client.mail(""))
+        reply = line(*client.mail(""))
         return ("", "") if reply.startswith("2") else ("MAIL", reply)
 
 
-def _line(code: int, text: bytes) -> str:
+def connect(client: smtplib.SMTP, address: str, port: int) -> str:
+    """Connect, and return the banner. Raises OSError."""
+    client.timeout = TIMEOUT
+    client._host = address      # type: ignore[attr-defined]  # TLS needs it
+    return line(*client.connect(address, port))
+
+
+def log_in(client: smtplib.SMTP, account: WatchSettings) -> str:
+    """Log in as the test account. Return the reply; "" if no login is offered. Raises OSError.
+
+    smtplib's login() allows only ASCII, and repeats a refused password with each mechanism.
+    """
+    user = account.test_user or account.test_mailbox
+    mechanisms = client.esmtp_features.get("auth", "").upper().split()
+    if "PLAIN" in mechanisms:
+        mechanism, responses = "PLAIN", [f"\0{user}\0{account.test_password}"]
+    elif "LOGIN" in mechanisms:
+        mechanism, responses = "LOGIN", [user, account.test_password]
+    else:
+        return ""
+    reply = line(*client.docmd("AUTH", mechanism))
+    for response in responses:
+        if reply.startswith("334"):
+            encoded = base64.b64encode(response.encode("utf-8", "surrogateescape"))
+            reply = line(*client.docmd(encoded.decode()))
+    return reply
+
+
+def send_envelope(client: smtplib.SMTP, sender: str, recipient: str) -> str:
+    """Send MAIL and RCPT, and return the last reply. Raises OSError."""
+    reply = line(*client.docmd("MAIL", f"FROM:<{sender}>"))
+    return line(*client.docmd("RCPT", f"TO:<{recipient}>")) if reply.startswith("2") else reply
+
+
+def send_text(client: smtplib.SMTP, message: str) -> str:
+    """Send DATA and the message, and return the last reply. Raises OSError."""
+    try:
+        return line(*client.data(message))
+    except smtplib.SMTPDataError as error:
+        return reply_of(error)
+
+
+def close(client: smtplib.SMTP) -> None:
+    """End with QUIT, so that the server does not log a lost connection."""
+    with contextlib.suppress(OSError):
+        client.quit()
+    client.close()
+
+
+def line(code: int, text: bytes) -> str:
+    """Return a reply of smtplib as one line."""
     return f"{code} {text_of(text)}"
 
 
-def _own_name(address: str) -> str:
+def own_name(address: str) -> str:
     """Return the EHLO name: the host name if it is qualified, else the address in brackets.
 
     Servers refuse unqualified names. DNS is not asked for the full name, because it may be down.
     """
     name = socket.gethostname()
-    return name if "." in name else f"[{'IPv6:' * (':' in address)}{address}]"
+    return name if "." in name else address_literal(address)
+
+
+def address_literal(address: str) -> str:
+    """Return an IP address in the form that SMTP allows in place of a domain."""
+    return f"[IPv6:{address}]" if ":" in address else f"[{address}]"

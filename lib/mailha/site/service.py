@@ -13,6 +13,8 @@ from mailha.products.catalog import mail_servers, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site.model import ADDRESS, is_mta
 
+_ADDRESS_PARAMETERS = {ADDRESS: "ip", "ocf:heartbeat:IPv6addr": "ipv6addr"}
+
 
 class MailService(NamedTuple):
     """A mail server and the resources that move with it.
@@ -31,6 +33,15 @@ class MailService(NamedTuple):
     address: str
     directories: list[str]
     has_mta: bool
+
+    @property
+    def addresses(self) -> list[str]:
+        """All floating addresses, `address` first."""
+        addresses = [self.address]
+        for member in self.members:
+            if member.agent in _ADDRESS_PARAMETERS:
+                addresses.append(member.value(_ADDRESS_PARAMETERS[member.agent]))
+        return list(dict.fromkeys(filter(None, addresses)))
 
     def node(self, status: Status) -> str | None:
         """Return the active node, or None if no online node is running the mail server."""

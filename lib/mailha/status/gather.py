@@ -162,7 +162,7 @@ def _cluster_report(machine: Machine, view: View, settings: WatchSettings, now: 
         takeover=parts.takeover(situation, service, findings, compared),
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings),
-        certificate=parts.certificate(last, findings),
+        certificate=parts.certificate(last, flow.last_probe(situation), findings),
         last_served=served.part(situation, compared, now),
         last_failover=parts.last_failover(
             [watch_facts.failover, last.failover if last else None], now),

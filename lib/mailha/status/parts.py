@@ -181,13 +181,15 @@ def _witness_text(situation: Situation) -> str:
         + ": do not restart it or corosync-qdevice while a node is off" * ballot.needs_witness
 
 
-def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> TimedPart:
-    """Return the line that shows the earliest certificate expiry date."""
-    if compared is None:
-        return TimedPart(text="not read yet")
-    if not compared.certificates:
-        return TimedPart(OK, "none configured")
-    expiry = min(compared.certificates.values())
+def certificate(compared: Comparison | None, probed: tuple[ProbeResult, float] | None,
+                findings: Sequence[Finding]) -> TimedPart:
+    """Return the line that shows the earliest expiry of a certificate, in a file or at a port."""
+    expiries = list(compared.certificates.values()) if compared else []
+    if probed:
+        expiries += [presented.expiry for presented in probed[0].certificates]
+    if not expiries:
+        return TimedPart(OK, "none configured") if compared else TimedPart(text="not read yet")
+    expiry = min(expiries)
     worst = _worst_finding(findings, catalog.CERTIFICATE)
     if worst:
         return TimedPart(_STATE_BY_LEVEL[worst.level], worst.found, expiry)

@@ -117,7 +117,14 @@ class Settings:
 
     def listens(self) -> list[Listening]:
         """Return the TCP listeners. Those that send no banner get the protocol "tls" or "tcp"."""
-        listens = []
+        return [listening for listening, _ in self._inet_listeners()]
+
+    def proxied_ports(self) -> set[int]:
+        """Return the ports that expect the PROXY protocol."""
+        return {listening.port for listening, is_proxied in self._inet_listeners() if is_proxied}
+
+    def _inet_listeners(self) -> Iterator[tuple[Listening, bool]]:
+        """Yield each TCP listener, and whether it expects the PROXY protocol."""
         protocols = self.protocols()
         for service in self.all.below("service"):
             protocol = _PROTOCOL_BY_SERVICE.get(service.name, "")
@@ -135,8 +142,8 @@ class Settings:
                     or self.all["listen"] or "*"
                 speaks = "tls" if tls else "tcp" if haproxy == "yes" else \
                     "smtp" if protocol == "submission" else protocol
-                listens += [Listening(speaks, host, port) for host in _hosts(hosts)]
-        return listens
+                for host in _hosts(hosts):
+                    yield Listening(speaks, host, port), haproxy == "yes"
 
     def unix_listeners(self) -> list[str]:
         """Return the sockets that Dovecot creates outside its base_dir, mostly for Postfix."""

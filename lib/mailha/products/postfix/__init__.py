@@ -10,6 +10,8 @@ instances     the running instances and their settings
 settings      local domains, mailboxes and source addresses
 dependencies  filters, policy services, LMTP servers and lookup tables
 postqueue     the queued messages
+deliveries    the messages that have left, from the log
+smtpd         the service behind a port, and a private copy of it that trusts no client
 block_lists   DNS block lists that reject every sender
 sync_hooks    rebuilds tables and reloads Postfix after config-sync has changed their files
 """

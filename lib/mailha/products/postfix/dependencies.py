@@ -64,7 +64,8 @@ def _dependencies(instance: PostfixInstance, settings: Mapping[str, str]) -> Ite
         yield Dependency(FILTER, _address(settings["smtpd_proxy_filter"]), has_banner=True)
     for name in ("content_filter", *_TRANSPORTS):
         transport, _, nexthop = settings.get(name, "").partition(":")
-        address = _nexthop(instance.programs.get(transport, ""), nexthop, settings)
+        entry = instance.services.get(f"{transport}/unix")
+        address = _nexthop(entry.program, nexthop, settings) if entry else ""
         # virtual_transport is unused unless there is a virtual domain.
         if address and (name != "virtual_transport" or settings.get("virtual_mailbox_domains")):
             yield Dependency(FILTER if name == "content_filter" else DELIVERY, address, True)

@@ -15,32 +15,35 @@ TIMEOUT = 15.0
 _BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 
 
+class MasterCfRow(NamedTuple):
+    """Two columns of master.cf. chroot is "y", "n" or "-"."""
+
+    chroot: str
+    program: str
+
+
 class PostfixInstance(NamedTuple):
     """A running instance of Postfix.
 
     settings: all main.cf parameters, with variables expanded.
     explicit: the names of the parameters that are set in main.cf.
     overrides: the -o options of each service in master.cf.
-    programs: the command of each service.
+    services: the entries of master.cf, by names such as "smtp/inet".
     """
 
     directory: str
     settings: Mapping[str, str]
     explicit: frozenset[str]
     overrides: Mapping[str, Mapping[str, str]]
-    programs: Mapping[str, str]
+    services: Mapping[str, MasterCfRow]
 
     def command(self, program: str, *arguments: str) -> list[str]:
         """Return the command line that runs a Postfix program for this instance."""
         return [f"{self.settings['command_directory']}/{program}", "-c", self.directory, *arguments]
 
-    @property
-    def expects_proxy(self) -> bool:
-        """True if port 25 only accepts connections through HAProxy."""
-        return any(self.overrides.get(service, {}).get(name, self.settings.get(name))
-                   for service in ("smtp/inet", "25/inet")
-                   for name in ("smtpd_upstream_proxy_protocol",
-                                "postscreen_upstream_proxy_protocol"))
+    def value(self, service: str, parameter: str) -> str:
+        """Return the value that a parameter has for one service."""
+        return self.overrides.get(service, {}).get(parameter, self.settings.get(parameter, ""))
 
     @property
     def local_domains(self) -> list[str]:
@@ -89,7 +92,7 @@ def parse(directory: str, expanded: str, explicit: str, options: str,
         service, _, name = key.rpartition("/")
         overrides.setdefault(service, {})[name] = value
     return PostfixInstance(directory, pairs(expanded), frozenset(pairs(explicit)), overrides,
-                           {row[0]: row[7]
+                           {f"{row[0]}/{row[1]}": MasterCfRow(row[4], row[7])
                             for row in map(str.split, master.splitlines()) if len(row) > 7})
 
 

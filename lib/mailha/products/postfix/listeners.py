@@ -89,17 +89,17 @@ def _services(master: str, settings: str) -> Iterator[InetService]:
               for name, _, value in [line.partition(" =")]}
     for row in map(str.split, master.splitlines()):
         if len(row) < 8 or row[1] != "inet" \
-                or _is_disabled(row[0], values.get("master_service_disable", "")):
+                or is_disabled(row[0], values.get("master_service_disable", "")):
             continue
         host, _, name = row[0].rpartition(":")
-        port, prefix = _port(name, values.get("known_tcp_ports", "")), f"{row[0]}/inet/"
+        port, prefix = port_number(name, values.get("known_tcp_ports", "")), f"{row[0]}/inet/"
         if port:
             yield InetService(host, port, row[7], {**values, **{
                 key[len(prefix):]: value for key, value in values.items()
                 if key.startswith(prefix)}})
 
 
-def _is_disabled(name: str, patterns: str) -> bool:
+def is_disabled(name: str, patterns: str) -> bool:
     """Return True if master_service_disable disables a TCP service. The first match decides."""
     for pattern in patterns.replace(",", " ").split():
         if pattern.lstrip("!") in ("inet", *(f"{service}{separator}{kind}"
@@ -109,7 +109,7 @@ def _is_disabled(name: str, patterns: str) -> bool:
     return False
 
 
-def _port(name: str, aliases: str) -> int:
+def port_number(name: str, aliases: str) -> int:
     """Return a port number, or 0 if it is unknown.
 
     aliases: port names, in the form "smtp=25, smtps=submissions=465".
