@@ -282,6 +282,37 @@ systemctl restart dovecot postfix@-
 """
 """Postfix and Dovecot with one virtual user. The archives for TOWN contain its packages."""
 
+FOR_GUARDED_SHOP = Recipe("guarded", (
+    "sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", "postgrey", "rsyslog", "fail2ban",
+    "nftables"), before=_ARCHIVE, after=_AS_INSTALLED)
+
+GUARDED_SHOP = f"""
+{INSTALL} rsyslog nftables postgrey
+{SHOP}
+echo 'probe@shop.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/probe::' >>/etc/dovecot/users
+echo 'probe@shop.example x' >>/etc/postfix/mailboxes
+printf '%s\\n' 'service auth {{' 'unix_listener /var/spool/postfix/private/auth {{' \\
+    'user = postfix' '}}' '}}' >>/etc/dovecot/local.conf
+echo 'POSTGREY_OPTS="--inet=127.0.0.1:10023 --delay=60 --auto-whitelist-clients=0"' \\
+    >/etc/default/postgrey
+postconf -e mynetworks=127.0.0.0/8 smtpd_sasl_type=dovecot smtpd_sasl_path=private/auth \\
+    "smtpd_recipient_restrictions=permit_mynetworks, permit_sasl_authenticated, \\
+reject_unauth_destination, reject_unauth_pipelining, check_policy_service inet:127.0.0.1:10023"
+login='inet n - y - - smtpd -o smtpd_sasl_auth_enable=yes'
+postconf -M "submission/inet=submission $login -o smtpd_tls_security_level=encrypt" \\
+    "submissions/inet=submissions $login -o smtpd_tls_wrappermode=yes"
+systemctl restart rsyslog postgrey dovecot postfix@-
+
+mkdir -p /etc/fail2ban; touch /var/log/mail.log
+printf '%s\\n' '[DEFAULT]' 'banaction = nftables' '[sshd]' 'enabled = false' \\
+    >/etc/fail2ban/jail.local
+printf '[%s]\\nenabled = true\\nlogpath = /var/log/mail.log\\n' postfix postfix-sasl dovecot \\
+    >>/etc/fail2ban/jail.local
+{INSTALL} fail2ban
+systemctl restart fail2ban
+"""
+"""SHOP with a test mailbox, the ports 587 and 465, greylisting and fail2ban."""
+
 FOR_PROVIDER = Recipe("provider", (
     "sudo", "cron", "postfix", "postfix-mysql", "dovecot-imapd", "dovecot-lmtpd", "dovecot-mysql",
     "rspamd", "redis-server", "libapache2-mod-php", "roundcube-core", "roundcube-mysql"),
