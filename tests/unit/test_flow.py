@@ -11,8 +11,9 @@ import pytest
 from fake_machine import FakeMachine
 
 from mailha.flow import mailbox, outgoing, queue, smtp
+from mailha.flow.attempts import Attempts, Pauses
 from mailha.flow.dependencies import tests as dependency_tests
-from mailha.flow.result import ProbeResult
+from mailha.flow.result import Outcome, ProbeResult
 from mailha.node.commands import ChildResult
 from mailha.products.postfix import dependencies as postfix
 from mailha.products.postfix import instances, smtpd
@@ -245,3 +246,21 @@ def test_test_messages_are_found_without_the_search_that_kopano_logs(flags, is_e
     assert mailbox.delete_test_messages(client)
     client.store.assert_called_once_with("2", "+FLAGS", "\\Deleted")
     assert client.expunge.called == is_expunged
+
+
+@pytest.mark.parametrize("first, later, minutes, reported", [
+    ("ok", "ok", [0, 60], "ok"),
+    ("ok", "warning", [0, 60, 61, 76], "warning"),
+    ("warning", "warning", [0], "unknown")])
+def test_refusal_is_repeated_rarely_and_reported_only_if_new(first, later, minutes, reported):
+    result, tried = ProbeResult(0), []
+
+    def attempt():
+        tried.append(minute)
+        return Outcome("sending", "", later if minute else first, "")
+
+    for minute in range(80):
+        result = result.successor(1000 + 60 * minute)
+        outcome = Attempts(result, False).run("a", attempt,
+                                              Pauses(ok=3600, warning=900, unknown=86400))
+    assert (tried, outcome.state) == (minutes, reported)

@@ -93,7 +93,7 @@ def test_listener(address: str, number: int, ports: Sequence[OpenPort]) -> Outco
     if any((port.address, port.number) == (address, number) for port in ports):
         return Outcome(ADDRESS, endpoint, OK, f"{endpoint} is open")
     return Outcome(ADDRESS, endpoint, WARNING, f"nothing is listening on {endpoint}",
-                   "compare 'ip address' with 'ss -ltn', and check the server's listen addresses")
+                   "check the server's listen addresses; 'ss -ltn' shows the open ports")
 
 
 def test_banner(port: OpenPort) -> Outcome:

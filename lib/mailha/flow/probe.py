@@ -21,7 +21,7 @@ from mailha.flow.ports import OpenPort
 from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, KINDS, LOGIN, MESSAGE, OK, OUTGOING,
                                 OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP, SUBMISSION,
                                 TABLE, UNKNOWN, WARNING, Outcome, ProbeResult)
-from mailha.node import documents
+from mailha.node import documents, sockets
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.products.postfix import instances as postfix
@@ -184,6 +184,11 @@ class _Probe:
         offered = [port for port in self._ports
                    if port.number in ports.BANNER_PORTS and not port.is_restricted]
         for address in self._service.addresses[1:]:
+            if not sockets.is_local(address, self._machine.sockets.local_addresses()):
+                # Pacemaker reports an address that has failed or is stopped.
+                self._result.tests.append(Outcome(ADDRESS, address, UNKNOWN,
+                                                  f"{address} is not on this node"))
+                continue
             for number in {port.number for port in offered}:
                 outcome = self._attempts.run(f"listen {address} {number}", partial(
                     ports.test_listener, address, number, self._ports))
