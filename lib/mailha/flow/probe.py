@@ -204,8 +204,12 @@ class _Probe:
                     partial(test.run, ports.distinct(self._ports, SUBMISSION_PORTS)))
 
     def _read_certificates(self) -> None:
-        self._result.certificates = certificates.read(self._machine, self._ports)
-        self._result.certificates_time = self._result.time
+        current = self._result
+        presented = certificates.read(self._machine, self._ports)
+        # If one is missing, its server may be restarting, so the next probe reads them again.
+        is_complete = len(presented) >= len(current.certificates)
+        current.certificates = presented
+        current.certificates_time = current.time if is_complete else 0.0
 
     # The tests that must end in time
 
