@@ -35,8 +35,9 @@ def read(machine: Machine, ports: Sequence[OpenPort]) -> list[PresentedCertifica
     ports = [port for port in ports if not port.is_restricted]
     name = _server_name(ports)
     with ThreadPoolExecutor(len(ports) + 1) as executor:
-        presented = list(executor.map(
-            lambda port: port.shake_hands(start_tls=True, server_name=name).certificate, ports))
+        futures = [executor.submit(port.shake_hands, start_tls=True, server_name=name)
+                   for port in ports]
+    presented = [future.result().certificate for future in futures]
     decoded = {data: _decode(machine, data) for data in set(presented)}
     # A web server may also serve other sites. Its certificate counts if a mail port has its name.
     mail_subjects = {decoded[data][0] for port, data in zip(ports, presented)

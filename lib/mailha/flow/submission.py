@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import smtplib
+from functools import partial
 from typing import Iterator, Sequence
 
 from mailha.common import errors
@@ -78,7 +79,7 @@ class SubmissionTest:
         yield run(f"{SENDING} {name}", lambda: self._send(port, client), _MESSAGE_PAUSES)
         if service:
             yield run(f"{RELAY} {name}",
-                      lambda: outside.test_user(self._machine, port, service, account),
+                      partial(outside.test_user, self._machine, port, service, account),
                       _RELAY_PAUSES)
 
     def _log_in(self, port: OpenPort, client: smtplib.SMTP) -> Outcome:
