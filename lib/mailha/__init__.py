@@ -17,8 +17,8 @@ alerts      the rules for alerts, and their delivery
 findings    the catalog of findings, and what each means for a takeover
 check       the facts that are collected from a running cluster, and the rules about them
 status      the state of the pair as text, JSON and metrics
-drill       a test failover with test messages
 steps       the changes to a node, each with done() and apply(); the runner
+drill       a test failover with test messages
 console     the administrator's terminal: output, progress and questions
 operations  switchover, update, backup and the other tasks: a list of steps each
 setup       the questions and the phases of `mailha setup`

@@ -73,9 +73,9 @@ def withdraw(lab):
         sh(lab, node, f"rm {REPOSITORY}/*; touch {REPOSITORY}/Packages")
 
 
-def postinst(line):
-    """Return the script that gives a package this postinst."""
-    return f"printf '#!/bin/sh\\n%s\\n' '{line}' >DEBIAN/postinst; chmod 755 DEBIAN/postinst"
+def postinst(line, name="postinst"):
+    """Return the script that gives a package this postinst, or another named script."""
+    return f"printf '#!/bin/sh\\n%s\\n' '{line}' >DEBIAN/{name}; chmod 755 DEBIAN/{name}"
 
 
 def packages(lab, node):

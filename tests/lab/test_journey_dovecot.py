@@ -12,11 +12,13 @@ import pytest
 import runbooks
 from alert_relay import AlertRelay
 from bare_machines import drill, install_again, set_up_unattended
+from failing_starts import advised, failing_start
 from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mailserver.outages import down
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from mirrored import active, other, replace, task
-from newer_packages import add_repository, boots, finish, publish, require_finished, starts
+from newer_packages import (add_repository, boots, finish, postinst, publish, require_finished,
+                            starts)
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
 
@@ -142,6 +144,19 @@ def test_dry_run_and_answer_no_change_nothing(lab, node):
     assert task(lab, node, "switchover", answer="n\n").returncode == 1
     assert "--yes" in task(lab, node, "maintenance", "on").stderr
     assert task(lab, node, "switchover", node, "--yes").returncode == 0 and active(lab) == node
+
+
+def test_mail_returns_after_a_start_that_bars_all_nodes(lab, node, traffic):
+    """IPaddr2 exits with 6 if its interface was renamed. The next stage shows the remedy works."""
+    standby = other(lab, node)
+    with failing_start(lab, standby, "heartbeat/IPaddr2", 6):
+        result = task(lab, node, "switchover", "--yes")
+    assert result.returncode == 1 and active(lab) == node
+    assert f"on {standby}: out of order; they are running on {node} again" in words(result)
+    traffic.flows("on the old node")
+    assert "cli-" not in sh(lab, node, CONSTRAINTS)
+    assert task(lab, node, "status").returncode == 1
+    sh(lab, node, *advised(result))
 
 
 def test_switchover_from_the_standby_syncs_and_leaves_no_constraint(lab, node, traffic):
@@ -327,6 +342,26 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node)
     finish(lab)
     assert active(lab) == other(lab, node) and starts(lab) == started + 1
     assert all(boots(lab)[name] != before[name] for name in before)
+    require_finished(lab)
+
+
+def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node):
+    """The first run stops at the active node, and leaves config-sync paused."""
+    def remedies():
+        findings = json.loads(task(lab, node, "status", "--json").stdout)["findings"]
+        return [finding["remedy"] for finding in findings if finding["check"] == "degraded"]
+
+    standby, started = other(lab, node), starts(lab)
+    publish(lab, "ssl-cert", script=postinst("doveadm reload") + "; "
+            + postinst("[ ! -e /run/broken ]", "preinst"))
+    sh(lab, node, "touch /run/broken")
+    result = task(lab, node, "update", "--yes")
+    assert result.returncode == 1 and f"{standby} is in service" in words(result)
+    assert not succeeds(lab, standby, "pgrep -x dovecot")
+    assert wait_for("the finding", remedies) == advised(result) == ["mailha update"]
+    sh(lab, node, "rm /run/broken")
+    succeed(lab, node, "update", "--yes")
+    assert active(lab) == standby and starts(lab) == started + 1
     require_finished(lab)
 
 

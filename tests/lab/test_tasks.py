@@ -10,12 +10,13 @@ import pytest
 
 import dovecot_site
 from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
+from failing_starts import advised, failing_start
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
 from mirrored import Traffic, active, other, task
 from waiting import wait_for
-from whole_sites import sh, succeeds, wait_for_pair
+from whole_sites import sh, succeeds, wait_for_pair, words
 
 pytestmark = pytest.mark.matrix     # test_journey_dovecot has the usual cases
 
@@ -84,6 +85,51 @@ def test_mail_returns_if_start_on_target_fails(lab, traffic, unit):
     finally:
         sh(lab, other(lab, node), f"rm {drop_in}/broken.conf; systemctl daemon-reload; "
            "systemctl reset-failed; crm_resource --cleanup")
+
+
+@pytest.mark.parametrize("agent, code", [
+    ("mailha/fencing-guard", 6), ("heartbeat/Filesystem", 1), ("mailha/site-mounts", 5),
+    ("mailha/dovecot", 6), ("mailha/postfix", 5), ("mailha/postfix", 6)])
+def test_maintenance_ends_on_the_old_node_after_a_failed_start(lab, traffic, agent, code):
+    node = active(lab)
+    with failing_start(lab, other(lab, node), agent, code):
+        result = task(lab, node, "maintenance", "on", "--yes")
+    assert result.returncode == 1 and f"they are running on {node} again" in words(result)
+    traffic.flows("on the old node")
+    assert "cli-" not in constraints(lab, node) and not succeeds(lab, node, "mailha status")
+    sh(lab, node, *advised(result))
+
+
+def test_message_names_the_cause_on_each_node_if_none_can_serve(lab, traffic):
+    node = active(lab)
+    with failing_start(lab, other(lab, node), "heartbeat/IPaddr2", 6), \
+            failing_start(lab, node, "mailha/dovecot", 1):
+        result = task(lab, node, "switchover", "--yes")
+    assert "no node can run" in words(result) and words(result).count("out of order") == 2
+    sh(lab, node, *advised(result))
+    traffic.flows("after the remedy")
+
+
+@pytest.mark.parametrize("verb", ["stop", "kill --signal=KILL"])
+def test_mail_returns_if_a_failing_switchover_is_aborted(lab, traffic, verb):
+    node = active(lab)
+    with failing_start(lab, other(lab, node), "heartbeat/IPaddr2", 6):
+        sh(lab, node, "{ while mountpoint -q /var/lib/mailha-disk; do sleep 0.2; done; "
+           f"systemctl {verb} mailha-task; }} >/dev/null 2>&1 &")
+        result = task(lab, node, "switchover", "--yes")
+    assert "the task was" in result.stderr and active(lab) == node
+    traffic.flows("on the old node")
+    assert "cli-" not in constraints(lab, node)
+    sh(lab, node, "crm_resource --cleanup")
+
+
+def test_switchover_ends_and_names_a_resource_that_is_degraded_at_once(lab):
+    node = active(lab)
+    target = other(lab, node)
+    sh(lab, target, "mailha sync pause")
+    result = task(lab, node, "switchover", "--yes")
+    sh(lab, target, "mailha sync resume")
+    assert result.returncode == 0 and f"'dovecot_config' is degraded on {target}" in words(result)
 
 
 @pytest.mark.parametrize("has_bmc", [True, False])

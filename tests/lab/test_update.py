@@ -141,10 +141,31 @@ def test_failing_script_on_standby_spares_active_node(lab):
     sh(lab, standby, "touch /root/broken")
     result = task(lab, node, "update", "--yes")
     assert result.returncode == 1 and packages(lab, node) == before
-    assert re.search(f"apt failed on {standby} at rsync: .*no room.* Dovecot is running on {node}, "
-                     f"and {standby} is out of service.* 'mailha update' again", words(result))
+    assert re.search(f"apt failed on {standby} at rsync: .*no room.* Dovecot is running on {node}. "
+                     f".* {standby} is out of service.* 'mailha update' again", words(result))
     sh(lab, standby, "rm /root/broken")
     assert task(lab, standby, "update", "--yes").returncode == 0 and active(lab) == node
+    require_finished(lab)
+
+
+def test_advised_option_finishes_a_vital_package_that_needs_the_mail_server(lab):
+    node = active(lab)
+    publish(lab, "rsync", script=postinst("doveadm reload"))
+    assert "'mailha update --ignore unconfigured'" in words(task(lab, node, "update", "--yes"))
+    assert task(lab, node, "update", "--ignore", "unconfigured", "--yes").returncode == 0
+    assert active(lab) == other(lab, node)
+    require_finished(lab)
+
+
+def test_advised_hold_ends_an_update_whose_package_cannot_be_unpacked(lab):
+    node = active(lab)
+    publish(lab, "ssl-cert", script=postinst("doveadm reload", "preinst"))
+    publish(lab, "zlib1g")
+    message = words(task(lab, node, "update", "--yes"))
+    assert "'apt-mark hold PACKAGE'" in message and f"{other(lab, node)} is in service" in message
+    for name in lab.plan.nodes:
+        sh(lab, name, "apt-mark hold ssl-cert")
+    assert task(lab, node, "update", "--yes").returncode == 0
     require_finished(lab)
 
 

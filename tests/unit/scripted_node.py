@@ -7,6 +7,7 @@ import itertools
 import signal
 
 from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.steps.transitions import SNAPSHOT
 
 
 class ScriptedNode(SiteNode):
@@ -18,7 +19,7 @@ class ScriptedNode(SiteNode):
 
     def __init__(self, name, outputs=()):
         super().__init__(None, name)
-        self.outputs = dict(outputs)
+        self.outputs = {SNAPSHOT: "<snapshot/>", **dict(outputs)}
         self.ran = []
         self.before_command = lambda: None
 

@@ -20,11 +20,14 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult
-from mailha.operations import unit, update
+from mailha.operations import roles, unit, update, update_recovery
+from mailha.operations.safeguard import Safeguard
 from mailha.site import access
 from mailha.site.node import SiteNode
 from mailha.status.topics import GRACE_PERIOD, problems
 from mailha.steps import upgrades
+from mailha.steps.mail_flow import RequireMail
+from mailha.steps.transitions import SNAPSHOT
 from mailha.steps.upgrades import InstalledVersion, UpgradeOffer
 
 MAIL = group(GUARD, disk("lib"), primitive("imapd", "ocf:mailha:cyrus"), IP)
@@ -204,24 +207,69 @@ def test_only_maintenance_set_by_the_update_is_ended(pair, identifier):
             'name="bob"', 'name="bob" standby="true"').encode())
     if identifier.startswith("mailha"):
         assert BACK[0] in pair.plan()[0]
+        assert '"remedy": "mailha update"' in call(pair.machine, "check", "--json").out
     else:
         assert "mailha maintenance off bob" in pair.refusal()
 
 
 def test_switchover_waits_until_drbd_allows_the_standby(pair, monkeypatch):
-    monkeypatch.setattr(update.roles, "require_ready", lambda *_: None)
+    monkeypatch.setattr(update.roles, "objection", lambda *_: None)
     monkeypatch.setattr(update, "READY_TIMEOUT", 20)
-    pair.answers["crm_resource --wait"] = ""
+    pair.answers[SNAPSHOT] = "<snapshot/>"
     pair.machine.children.answer(QUERY, stdout=configuration(
         resources=DEVICES + MAIL + MIRROR, constraints=newest("alice")))
     with pytest.raises(errors.Failed, match="bob cannot take over: the constraint drbd-newest"):
         update.WaitForStandby(pair.machine, "bob", []).apply()
 
 
-def test_failure_reports_the_state_and_the_next_command(pair):
-    assert update.describe_failure(pair.machine, errors.Failed("it broke")) == (
-        "it broke. The update has stopped: Cyrus is running on alice, and bob is in service. "
-        "Fix the cause, and run 'mailha update' again.")
+def planned_update(pair):
+    return update.plan(pair.machine, roles.read_view(pair.machine), SiteNode(pair.machine, "bob"))
+
+
+def steps_after_failed_script(pair, name, state, ignored=()):
+    """Return the steps that follow an apt run that leaves a package in a state on the standby."""
+    for offer in pair.offers.values():
+        offer.installed[name] = InstalledVersion(name, "1")
+    pair.offer({name: "1+1"})
+    version = "1" if state == "installed" else "1+1"
+    pair.answers.update({"dpkg-query": f"amd64\n{state} {name} {name} {version}", "cat >": ""})
+    steps = update.steps(pair.machine, planned_update(pair), ignored, lambda member: False,
+                         RequireMail(pair.machine))
+    next(step for step in steps if isinstance(step, upgrades.Install)).apply()
+    return list(steps)
+
+
+@pytest.mark.parametrize("name, ignored", [("webmail", []), ("postfix", ["unconfigured"])])
+def test_script_that_needs_a_service_runs_when_the_standby_is_active(pair, name, ignored):
+    steps = steps_after_failed_script(pair, name, "half-configured", ignored)
+    assert [step.title for step in steps] == [*BACK, *IN_PLACE, BACK[1], "switch over to bob",
+                                              *IN_PLACE]
+    assert [step.node.name for step in steps if step.title == IN_PLACE[0]] == ["alice", "bob"]
+
+
+@pytest.mark.parametrize("name, state, remedy", [
+    ("postfix", "half-configured", "--ignore unconfigured"),
+    ("systemd", "unpacked", "--ignore unconfigured"),
+    ("webmail", "installed", "apt-mark hold"), ("webmail", "half-installed", "apt-mark hold")])
+def test_half_updated_standby_does_not_become_active(pair, name, state, remedy):
+    with pytest.raises(errors.Failed, match=remedy):
+        steps_after_failed_script(pair, name, state)
+
+
+@pytest.mark.parametrize("package, is_installing, returns", [
+    ("installed postfix postfix", False, True), ("half-configured webmail webmail", False, True),
+    ("half-configured postfix postfix", False, False), ("installed postfix postfix", True, False)])
+def test_failed_update_returns_a_standby_that_can_serve(pair, monkeypatch, package, is_installing,
+                                                        returns):
+    applied = []
+    monkeypatch.setattr(update_recovery, "is_taken_out", lambda cib, name: name == "bob")
+    monkeypatch.setattr(update_recovery.runner, "run", lambda steps, say: applied.extend(steps))
+    monkeypatch.setattr(upgrades, "is_installing", lambda site_node: is_installing)
+    pair.answers["dpkg-query"] = f"amd64\n{package} 1"
+    message = update_recovery.recover(pair.machine, planned_update(pair),
+                                      Safeguard(pair.machine, print), print, errors.Failed("no"))
+    assert [step.title for step in applied] == (BACK[:1] if returns else [])
+    assert message.endswith("Fix the cause, and run 'mailha update' again.")
 
 
 def test_handed_over_task_is_not_a_failure(pair):

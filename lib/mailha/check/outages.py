@@ -13,10 +13,10 @@ import time
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
-from mailha.cluster import constraints, mirrors, witness
+from mailha.cluster import constraints, mirrors, update_labels, witness
 from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.devices import has_watchdog
-from mailha.cluster.pacemaker import DEGRADED
+from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, Finding
@@ -35,8 +35,7 @@ RESUME_COMMAND = "crm_attribute --name stop-all-resources --delete"
 def explain(situation: Situation, resource: Resource) -> Finding:
     """Return the finding for a resource that is not running on any node."""
     name = resource.identifier
-    dependencies = constraints.closure({name}, constraints.reverse(
-        [*constraints.orders(situation.cib), *constraints.colocations(situation.cib)]))
+    dependencies = constraints.needed_by(situation.cib, [name])
     needed = [resource, *(candidate for candidate in all_resources(situation.cib)
                           if candidate.identifier in dependencies - {name})]
     if backup.banned(situation.cib, time.time()).intersection(dependencies):
@@ -60,8 +59,18 @@ def explain(situation: Situation, resource: Resource) -> Finding:
                    "Users get no mail.", remedy)
 
 
+def is_barring(status: Status, failure: Failure) -> bool:
+    """Return True if a failure keeps its resource from starting on that node, or on all nodes."""
+    return failure.code not in DEGRADED and (
+        failure.action == "start" or failure.code in (*HARD_EXIT_CODES, FATAL_EXIT_CODE)
+        or (failure.resource, failure.node) in status.at_threshold)
+
+
 def leave_standby(situation: Situation, node: str) -> str:
     """Return the command that lets a node run resources again."""
+    if update_labels.is_taken_out(situation.cib, node) and situation.service \
+            and situation.service.node(situation.status):
+        return update_labels.REMEDY     # its packages may be incomplete
     return f"mailha maintenance off {shlex.quote(node)}" if situation.service \
         else f"crm_standby --node {shlex.quote(node)} --delete"
 
@@ -102,10 +111,8 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
     for name in (resource.identifier
                  for resource in needed if not status.places.get(resource.identifier)):
         bans = {failure.node: failure.reason for failure in status.failures
-                if failure.resource == name and failure.code not in DEGRADED
-                and (failure.code == FATAL_EXIT_CODE or failure.node in usable and (
-                    failure.action == "start" or failure.code in HARD_EXIT_CODES
-                    or (name, failure.node) in status.at_threshold))}
+                if failure.resource == name and is_barring(status, failure)
+                and (failure.code == FATAL_EXIT_CODE or failure.node in usable)}
         if bans:
             subject = "it" if name == needed[0].identifier else f"'{name}'"
             return ("; ".join(f"{subject} has failed on {node}{reason and f': {reason}'}"

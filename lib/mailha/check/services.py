@@ -10,6 +10,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.check import maintenance, outages, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
+from mailha.cluster import update_labels
 from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.common.errors import one_line
@@ -204,8 +205,12 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason until the exit code changes
         why += f" This reason dates from {failure.since}; the journal has the latest one."
-    return Finding(kind, WARNING, f"{subject} is degraded{detail}", why,
-                   f"after fixing the cause: {cleanup}", resource=failure.resource)
+    remedy = f"after fixing the cause: {cleanup}"
+    if resource.agent == SYNC:      # a cleanup ends no pause, and the next monitor sees a repair
+        remedy = update_labels.REMEDY if update_labels.PAUSE_REASON in failure.reason \
+            else f"'mailha sync status' on {failure.node} shows the present cause and what to do"
+    return Finding(kind, WARNING, f"{subject} is degraded{detail}", why, remedy,
+                   resource=failure.resource)
 
 
 def _units(situation: Situation) -> Iterator[Finding]:

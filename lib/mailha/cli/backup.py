@@ -23,7 +23,7 @@ from mailha.site.backup import node_with_disks, resources
 from mailha.site.backup_target import TargetCheck
 from mailha.site.node import local
 from mailha.status.gather import View
-from mailha.steps import cluster
+from mailha.steps import transitions
 
 DESCRIPTION = """\
 Dump the databases, and run COMMAND with these paths as additional arguments:
@@ -111,7 +111,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.error(ending)
     if options.stop:
         terminal.line(f"{plan.node}: start the services")
-        cluster.wait_until_idle(local(machine))
+        transitions.wait_for(local(machine), plan.stopped,
+                             [member.identifier for member in view.service.members])
         # Wait for mail flow only if the mail server was running before. If the administrator had
         # stopped it, it stays stopped.
         if view.active:

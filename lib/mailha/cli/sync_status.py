@@ -16,6 +16,7 @@ from typing import Any, Mapping
 
 import mailha
 from mailha.cli import sync_resource
+from mailha.cluster import update_labels
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
@@ -73,7 +74,9 @@ def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None
     sender, name = status["sender"], status["resource"]
     if status.get("trouble"):
         terminal.warn(status["trouble"])
-    if status["paused"]:
+    if update_labels.PAUSE_REASON in status["paused"]:
+        terminal.warn(f"{name}: {status['paused']}; '{update_labels.REMEDY}' ends it")
+    elif status["paused"]:
         terminal.warn(f"{name}: {status['paused']}; 'mailha sync resume' ends it" if "administrator"
                       in status["paused"] else f"{name}: {status['paused']}")
     if sender is None:

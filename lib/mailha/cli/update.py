@@ -11,11 +11,13 @@ from mailha.cli import arguments, switchover
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import roles, task, unit, update
+from mailha.operations import roles, task, unit, update, update_recovery
+from mailha.operations.safeguard import Safeguard
 from mailha.operations.update import UpdatePlan
 from mailha.site import access
 from mailha.site.node import SiteNode, local, wait_until
 from mailha.steps import apt, upgrades
+from mailha.steps.mail_flow import RequireMail
 from mailha.steps.step import Step
 
 DESCRIPTION = """\
@@ -67,16 +69,26 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
     The package lists are not refreshed again, so that apt installs what the administrator has
     confirmed.
     """
+    guard = Safeguard(machine, terminal.line)
+    planned: UpdatePlan | None = None
+
+    def recover(error: errors.MailhaError) -> str:
+        if planned is None:
+            return f"{error}. Fix the cause, and run 'mailha update' again."
+        return update_recovery.recover(machine, planned, guard, terminal.line, error)
+
     with contextlib.ExitStack() as stack:
         def steps() -> Iterator[Step]:
+            nonlocal planned
             view = roles.read_view(machine)
             other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
             unit.wait_for_predecessor(other)
-            return update.steps(machine, update.plan(machine, view, other), options.ignore,
-                                lambda member: member.node.exists(upgrades.REBOOT_FLAG))
+            planned = update.plan(machine, view, other)
+            return guard.around(update.steps(
+                machine, planned, options.ignore,
+                lambda member: member.node.exists(upgrades.REBOOT_FLAG), guard.check))
 
-        unit.run_steps(machine, steps, terminal.line,
-                       lambda error: update.describe_failure(machine, error))
+        unit.run_steps(machine, steps, terminal.line, recover)
 
 
 def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
@@ -101,7 +113,8 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
                           "compare 'apt-cache policy NAME' on both nodes")
         return False
     _introduce(terminal, planned)
-    for step in update.steps(machine, planned, options.ignore, lambda member: False):
+    for step in update.steps(machine, planned, options.ignore, lambda member: False,
+                             RequireMail(machine)):
         terminal.line(f"[open] {step.node.name}: {step.title}")
     return task.confirm(terminal, options)
 
@@ -131,7 +144,8 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
     terminal.say(f"Reboot: {errors.join_names(reboots) or 'none, unless a package asks for one'}.")
     terminal.say(f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
                  if planned.needs_move else
-                 f"Switchover: none, unless {active.name} needs a reboot.")
+                 f"Switchover: none, unless {active.name} needs a reboot, or the script of a "
+                 f"package needs a running service on {standby.name}.")
     here = planned.view.situation.here
     terminal.say(f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
                  f"update continues on {roles.other_node(planned.view, here)}; run 'mailha update' "

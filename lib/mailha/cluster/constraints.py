@@ -20,6 +20,11 @@ def started_after(cib: Cib, name: str) -> set[str]:
     return closure({name}, orders(cib))
 
 
+def needed_by(cib: Cib, names: Iterable[str]) -> set[str]:
+    """Return the resources and all resources without which they cannot start."""
+    return closure(names, reverse([*orders(cib), *colocations(cib)]))
+
+
 def on_same_node(cib: Cib, name: str) -> set[str]:
     """Return the resource and all resources that always run on the same node."""
     pairs = colocations(cib)

@@ -31,6 +31,9 @@ TASK = "mailha-task"
 It is removed when the systemd unit that runs the command ends, or when the node leaves the cluster.
 """
 
+FAIL_COUNT_SET = "mailha-fail-count-set"
+"""The node attribute that shows that a task has set a fail count since the node joined."""
+
 ONLINE = "online"
 STOPPED = "stopped"
 OFF = "off"
@@ -284,7 +287,13 @@ def _is(element: Element, name: str) -> bool:
 
 def status(machine: Machine, timeout: float) -> Status:
     """Return what crm_mon shows. Raises errors.Failed."""
-    return Status(query_xml(machine, MONITOR, timeout))
+    root = query_xml(machine, MONITOR, timeout)
+    result = Status(root)
+    if root.find(f"node_attributes/node/attribute[@name='{FAIL_COUNT_SET}']") is not None:
+        # The list of operations omits a resource that was only probed, and so its fail count.
+        counts = query_xml(machine, (*MONITOR, "--exclude=operations"), timeout)
+        result.at_threshold = Status(counts).at_threshold
+    return result
 
 
 def query_xml(machine: Machine, command: tuple[str, ...], timeout: float) -> Element:

@@ -14,6 +14,9 @@ from mailha.cluster.devices import configured_devices, ways_to_fence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers, of_resource
+from mailha.site.node import local
+from mailha.steps.interruptions import Uninterrupted
+from mailha.steps.placement import MailPlacement
 
 ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
 OMITTED_AGENTS = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
@@ -39,12 +42,14 @@ class MovingGroup(NamedTuple):
 
     name: the name of the group, or of the resource if it is not in a group.
     address: the address that clients connect to.
+    server: the mail server's resource.
     """
 
     name: str
     members: list[Resource]
     node: str
     address: str
+    server: str = ""
 
 
 def find(machine: Machine, cib: Cib) -> MovingGroup:
@@ -67,7 +72,7 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
                            "")
             containers = next(member.containers for member in members if member.identifier == name)
             group = MovingGroup(containers[0] if containers else name, members, sorted(nodes)[0],
-                                address)
+                                address, name)
     if group is None:
         raise errors.Failed("no mail server is running in this cluster",
                             remedy="'mailha check' shows why")
@@ -93,32 +98,23 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
 
 
 def move(machine: Machine, group: MovingGroup, target: str) -> None:
-    """Move the group with crm_resource. Raises errors.Failed.
-
-    The caller must call release() afterwards. If it never does, the constraint that the move
-    creates expires after ten minutes.
-    """
-    machine.children.run(["crm_resource", "--resource", group.name, "--move", "--node", target,
-                          "--lifetime", "PT10M"], timeout=30.0)
-
-
-def release(machine: Machine, group: MovingGroup) -> None:
-    """Remove the constraint that move() created. Raises errors.Failed.
-
-    The constraint binds the group to the target node. After a later failover, the group would move
-    back there, causing a second outage.
-    """
-    machine.children.run(["crm_resource", "--resource", group.name, "--clear"], timeout=30.0)
+    """Switch over, and move back if the group does not start. Raises errors.Failed."""
+    with Uninterrupted():
+        MailPlacement(local(machine), group.server).move(target)
 
 
 def has_moved(machine: Machine, group: MovingGroup) -> bool:
-    """Return True if all members have moved to another node."""
+    """Return True if all members have moved to another node, except disabled or failed ones."""
     try:
-        places = pacemaker.status(machine, QUERY_TIMEOUT).places
+        status = pacemaker.status(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         return False
-    return all(places.get(member.identifier) and group.node not in places[member.identifier]
-               for member in group.members)
+    for member in group.members:
+        places = status.places.get(member.identifier, set())
+        stays_down = member.is_stopped or member.identifier in status.failed
+        if group.node in places or not places and not stays_down:
+            return False
+    return True
 
 
 def events(machine: Machine, group: MovingGroup, since: float) -> list[TimelineEvent]:

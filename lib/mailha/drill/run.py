@@ -150,16 +150,14 @@ class Drill:
         begin, deadline = machine.clock.wall(), machine.clock.monotonic() + TIMEOUT
         fault = contextlib.ExitStack()
         try:
-            if self._switchover:
-                failover.move(machine, group, self.target)
-            elif self.by_watchdog:
+            if self.by_watchdog:
                 fault.enter_context(watchdog.resetting(machine, self._cib, group.node))
-            else:
+            elif not self._switchover:
                 failover.cut_power(machine, self._cib, group.node)
             self._inform("The drill has started. Waiting until messages are accepted again.")
-            self._wait_for_mail(senders, deadline)
             if self._switchover:
-                failover.release(machine, group)
+                failover.move(machine, group, self.target)
+            self._wait_for_mail(senders, deadline)
             machine.clock.sleep(EXTRA_DELIVERY_TIME)
         except KeyboardInterrupt:
             raise KeyboardInterrupt(

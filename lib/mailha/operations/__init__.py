@@ -12,7 +12,8 @@ dissolve    turn a finished pair back into one machine
 roles       switchover and node maintenance
 schedule    the regular switchover
 takeover    start the mail service on the only surviving node
-update      update the packages of both nodes
+update      update the packages of both nodes; update_recovery acts after a failure
+safeguard   end a switchover, a maintenance or an update with mail running
 approval    allow a new release of the mail server to upgrade the data
 replace     replace a node with a new machine
 grow        enlarge the mail disks

@@ -35,7 +35,7 @@ from mailha.node.machine import Machine
 from mailha.site import backup
 from mailha.site.backup import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
-from mailha.steps.cluster import SERVING_TIMEOUT
+from mailha.steps.transitions import SERVING_TIMEOUT
 from mailha.steps.runner import Reporter
 
 BAN_DURATION = 120.0

@@ -16,8 +16,8 @@ from mailha.site import watch_settings
 from mailha.site.model import SYNC
 from mailha.status import gather
 from mailha.status.gather import View
-from mailha.steps.roles import (CONFIG_SYNC, FinishSync, SetService, SwitchOverTo, WaitForSync,
-                                pending_switchover)
+from mailha.steps.placement import pending_switchover
+from mailha.steps.roles import CONFIG_SYNC, FinishSync, SetService, SwitchOverTo, WaitForSync
 from mailha.steps.step import Step
 
 

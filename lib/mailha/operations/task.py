@@ -16,10 +16,14 @@ from typing import Callable, Sequence
 from mailha.common import errors
 from mailha.console import questions, status_screen
 from mailha.console.terminal import Terminal
+from mailha.flow.result import UNKNOWN
 from mailha.node.machine import Machine
-from mailha.operations import unit
+from mailha.operations import safeguard, unit
+from mailha.operations.safeguard import Safeguard
+from mailha.site.node import local
 from mailha.status import remote
 from mailha.steps import runner
+from mailha.steps.placement import MailPlacement
 from mailha.steps.step import Step
 
 NO_TERMINAL_REMEDY = "run the command in a terminal, or with --yes"
@@ -52,7 +56,7 @@ def follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Na
                                    f"stop {unit.UNIT}' aborts it")
     terminal.say(f"'{command}' is already running.")
     follow(machine, terminal, arguments)
-    show_final_status(machine, terminal)
+    show_final_status(machine, terminal, is_probed=arguments[0] in safeguard.TASKS)
     return True
 
 
@@ -64,7 +68,8 @@ def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     introduce: returns a description of the task, or raises errors.Failed to refuse it.
     """
     if options.in_unit:
-        unit.run_steps(machine, steps, terminal.line)
+        guard = Safeguard(machine, terminal.line)
+        unit.run_steps(machine, lambda: guard.around(steps()), terminal.line, guard.recover)
         return
     introduction, plan = introduce(), steps()
     if all(step.done() for step in plan):
@@ -96,12 +101,17 @@ def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
     """Start the unit, follow it, and show the status. Raises errors.Failed."""
     unit.start(machine, arguments)
     follow(machine, terminal, arguments)
-    show_final_status(machine, terminal)
+    show_final_status(machine, terminal, is_probed=arguments[0] in safeguard.TASKS)
 
 
-def show_final_status(machine: Machine, terminal: Terminal) -> None:
-    """Wait until mail flows, and show the status. Raises errors.Failed if mail is not flowing."""
-    report = remote.wait_for_mail_flow(machine)
+def show_final_status(machine: Machine, terminal: Terminal, *, is_probed: bool = False) -> None:
+    """Wait until mail flows, and show the status. Raises errors.Failed if mail is not flowing.
+
+    is_probed: True if the last step has already waited for that.
+    """
+    report = remote.fetch(machine) if is_probed else None
+    if report is None or UNKNOWN in (report.state, report.flow.state):
+        report = remote.wait_for_mail_flow(machine)
     terminal.say()
     status_screen.show(terminal, report)
     if report.is_mail_down:
@@ -115,6 +125,10 @@ def follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
     os.chdir("/")
     try:
         unit.follow(machine, terminal.line)
+    except unit.TaskKilled:
+        if arguments[0] in safeguard.TASKS:
+            MailPlacement(local(machine)).restore("")
+        raise
     except KeyboardInterrupt:
         raise KeyboardInterrupt(f"The task continues in the background; 'mailha {arguments[0]}' "
                                 "shows its progress.") from None

@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import contextlib
 import shlex
+import signal
 from dataclasses import dataclass
-from typing import Callable, Iterable, NoReturn, Sequence
+from typing import Callable, Iterable, Iterator, NoReturn, Sequence
 
+from mailha.agent import internal_error
 from mailha.cluster import pacemaker
 from mailha.cluster.pacemaker import TASK
 from mailha.common import errors
@@ -39,9 +41,16 @@ During an update the nodes run different releases, so every later release must k
 
 TIMEOUT, POLL = 30.0, 0.5
 
+STOP_TIMEOUT = 600
+"""Seconds that an aborted task has to bring the mail back."""
+
 
 class HandedOver(errors.Failed):
     """The task has ended on this node, and continues on the other node."""
+
+
+class TaskKilled(errors.Failed):
+    """The unit has ended without a result."""
 
 
 @dataclass
@@ -74,7 +83,7 @@ def _is_active(machine: Machine) -> bool:
         state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
                                      accept=range(256)).stdout.strip()
         if state or machine.clock.monotonic() > deadline:
-            return state in (b"active", b"activating")
+            return state in (b"active", b"activating", b"deactivating")
         machine.clock.sleep(POLL)
 
 
@@ -93,17 +102,17 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
     machine.children.run(
         ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--working-directory=/",
          f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
-         f"--property=StandardError=append:{LOG}",
+         f"--property=StandardError=append:{LOG}", f"--property=TimeoutStopSec={STOP_TIMEOUT}",
          f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
          "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT_OPTION, *arguments[1:]],
         timeout=TIMEOUT)
 
 
 def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Reporter,
-              explain: Callable[[errors.MailhaError], str] = str) -> None:
+              recover: Callable[[errors.MailhaError], str] | None = None) -> None:
     """Apply the steps inside the unit, and record the result.
 
-    explain: a function that formats an error.
+    recover: called if a step fails or the unit is stopped. It returns the message.
     """
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
@@ -113,13 +122,32 @@ def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Report
         with contextlib.suppress(errors.Failed):
             pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
         require_none_elsewhere(machine)
-        runner.run(steps(), say)
+        with _any_end_as_error() if recover else contextlib.nullcontext():
+            runner.run(steps(), say)
         record.is_done = True
     except HandedOver as error:
         record.error, record.is_handed_over = str(error), True
     except errors.MailhaError as error:
-        record.error = explain(error)
+        record.error = recover(error) if recover else str(error)
     documents.write(machine, RECORD, record)
+
+
+@contextlib.contextmanager
+def _any_end_as_error() -> Iterator[None]:
+    """Turn 'systemctl stop' and a bug into errors.Failed, which no step can catch on its way."""
+    handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    except errors.MailhaError:
+        raise
+    except KeyboardInterrupt:
+        raise errors.Failed("the task was aborted") from None
+    except Exception as error:
+        raise errors.Failed(
+            f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
+            f"{error}", remedy="please report this bug to the authors of mailha") from None
+    finally:
+        signal.signal(signal.SIGTERM, handler)
 
 
 def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event: str) -> NoReturn:
@@ -154,5 +182,7 @@ def follow(machine: Machine, show: Reporter) -> None:
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     if record.is_handed_over:
         raise HandedOver(record.error)
+    if record.error:
+        raise errors.Failed(record.error)
     if not record.is_done:
-        raise errors.Failed(record.error or "the task was interrupted; run it again to continue")
+        raise TaskKilled("the task was interrupted", remedy="run it again to continue")

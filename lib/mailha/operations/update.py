@@ -3,7 +3,8 @@
 
 The standby is fully updated first, so that a failover never lets old software open newer data. The
 packages of the mail site are then updated "in place": on the active node while it is active,
-because their installation scripts need the data on the mail disk.
+because their installation scripts need the data on the mail disk. If such a script fails on the
+standby, it runs there again after a switchover.
 
 The plan depends only on the current state of the nodes, so a second run continues where the first
 one ended.
@@ -17,7 +18,9 @@ from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster import mirrors, witness
 from mailha.cluster.cib import all_resources
+from mailha.cluster.update_labels import is_taken_out
 from mailha.common import errors
+from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.operations import roles, unit
@@ -26,14 +29,16 @@ from mailha.products.catalog import in_cluster, mail_servers
 from mailha.services import contents, release
 from mailha.site.model import SYNC
 from mailha.site.node import SiteNode, local
-from mailha.site.packages import DPKG, MACHINE, kind_of, matcher
+from mailha.site.packages import DPKG, MACHINE, SITE, kind_of, matcher
 from mailha.status.gather import View
-from mailha.steps import cluster, updating, upgrades
+from mailha.steps import transitions, updating, upgrades
+from mailha.steps.placement import pending_switchover
 from mailha.steps.roles import (CONFIG_SYNC, ClusterStep, FinishSync, SetService, SwitchOverTo,
-                                WaitForSync, pending_switchover)
+                                WaitForSync)
 from mailha.steps.step import Step
-from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut
-from mailha.steps.upgrades import Download, Install, UpgradeOffer
+from mailha.steps.updating import PauseSync, Reboot, TakeOut
+from mailha.steps.upgrades import (UNCONFIGURED, Download, Install, InstalledVersion,
+                                   InstallOnStandby, UpgradeOffer)
 
 MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and 'mailha " \
     "maintenance off'"
@@ -41,7 +46,7 @@ MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and '
 READY_TIMEOUT = 900.0
 """How long a returning standby may take to become ready, including the DRBD resync, in seconds."""
 
-DIFFERENCES = (CONFIG_SYNC, "version-differs", "file-differs")
+DIFFERENCES = (CONFIG_SYNC, catalog.VERSION_DIFFERS.name, catalog.FILE_DIFFERS.name)
 """The findings that are normal while the nodes have different packages."""
 
 _disturbs_mail = matcher("""corosync* pacemaker* libqb kronosnet drbd* sbd dlm* open-iscsi
@@ -111,7 +116,7 @@ class UpdatePlan(NamedTuple):
         """True if an earlier run left a paused sync, a node out of service, or a constraint."""
         cib = self.view.situation.cib
         return self.active.is_paused or self.standby.is_paused \
-            or updating.is_taken_out(cib, self.standby.name) \
+            or is_taken_out(cib, self.standby.name) \
             or bool(pending_switchover(cib, self.view.service))
 
     @property
@@ -127,6 +132,15 @@ def needs_reboot(offer: UpgradeOffer, versions: Collection[str] | None = None) -
     return offer.requires_reboot or any(
         _needs_reboot_after(name) or _disturbs_mail(offer.source(name))
         for name in (offer.pending if versions is None else versions))
+
+
+def is_vital(name: str, package: InstalledVersion) -> bool:
+    """Return True for a package of the system, the cluster, the mail server, the MTA or a database.
+
+    A node must not serve while such a package is not configured.
+    """
+    return kind_of(name, package.source) != SITE \
+        or bool(_serves_mail(package.source) or _disturbs_mail(package.source))
 
 
 def require_supported(view: View) -> str:
@@ -172,8 +186,7 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         _refuse_conversions(member)
     server_source, new_release = _new_release(view, active, standby)
     offer = active.offer
-    synced = _synced_packages(offer, contents.read(machine).machine
-                              if machine.files.exists(contents.FILE) else ())
+    synced = _synced_packages(machine, offer.installed)
     synced_on_both = sorted(synced & {*standby.offer.installed, *standby.offer.pending})
     _require_same_versions(active, standby, synced_on_both)
 
@@ -193,12 +206,17 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         view, active, standby, in_place,
         {name: version for name, version in offer.pending.items() if name not in in_place},
         needs_reboot(offer) or bool(new_release),
-        [name for name in synced_on_both if name in standby.offer.installed
-         and standby.offer.installed[name].version != offer.installed[name].version],
-        new_release, sync)
+        differing_packages(machine, offer.installed, standby.offer.installed), new_release, sync)
 
 
-def _synced_packages(offer: UpgradeOffer, staying: Collection[str]) -> set[str]:
+def differing_packages(machine: Machine, active: Mapping[str, InstalledVersion],
+                       standby: Mapping[str, InstalledVersion]) -> list[str]:
+    """Return the packages whose configuration is replicated, and whose versions differ."""
+    return [name for name in sorted(_synced_packages(machine, active))
+            if name in standby and standby[name].version != active[name].version]
+
+
+def _synced_packages(machine: Machine, installed: Mapping[str, InstalledVersion]) -> set[str]:
     """Return the packages whose configuration config-sync copies, including the base system.
 
     Other packages that are built from the same sources are included, too.
@@ -206,10 +224,11 @@ def _synced_packages(offer: UpgradeOffer, staying: Collection[str]) -> set[str]:
     These packages must be updated on the active node before any switchover. Otherwise config-sync
     would first copy their old files over the standby's new ones, which would then be lost.
     """
-    sources = {package.source for name, package in offer.installed.items()
+    staying = contents.read(machine).machine if machine.files.exists(contents.FILE) else ()
+    sources = {package.source for name, package in installed.items()
                if kind_of(name, package.source) != MACHINE} \
-        - {offer.source(name) for name in staying}
-    return {name for name, package in offer.installed.items() if package.source in sources}
+        - {installed[name].source if name in installed else name for name in staying}
+    return {name for name, package in installed.items() if package.source in sources}
 
 
 def _refuse_conversions(member: Member) -> None:
@@ -301,7 +320,7 @@ def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[s
     if needs_reboot(planned.standby.offer) or planned.needs_move:
         witness.require_spare_vote(machine, "the update")
         updating.require_spare_vote(planned.active.node)
-    if not updating.is_taken_out(planned.view.situation.cib, planned.standby.name):
+    if not is_taken_out(planned.view.situation.cib, planned.standby.name):
         has_begun = planned.is_resumed or planned.differing
         roles.require_ready(machine, planned.view, planned.standby.name,
                             [*ignored, *(DIFFERENCES if has_begun else ())])
@@ -313,26 +332,41 @@ def arguments(ignored: Collection[str]) -> list[str]:
 
 
 def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
-          asks_for_reboot: Callable[[Member], bool]) -> Iterator[Step]:
+          asks_for_reboot: Callable[[Member], bool], check_flow: Step) -> Iterator[Step]:
     """Yield the steps. The caller must apply each step before it takes the next one.
 
     asks_for_reboot: returns True if a package script has requested a reboot by now.
+    check_flow: the step that stops the update if it has stopped the mail.
     """
     view, active, standby = planned.view, planned.active, planned.standby
     service = view.service
 
-    def install(member: Member, versions: Mapping[str, str], *, in_place: bool) -> Iterator[Step]:
+    def install_in_place(versions: Mapping[str, str]) -> Iterator[Step]:
         if versions:
-            yield Install(member.node, versions, in_place=in_place,
-                          needs_reboot=needs_reboot(member.offer, versions))
-        if versions and in_place:
-            yield RequireMail(machine)
+            yield Install(active.node, versions, in_place=True,
+                          needs_reboot=needs_reboot(active.offer, versions))
+            yield check_flow
+
+    def may_wait(name: str, package: InstalledVersion) -> bool:
+        return UNCONFIGURED in ignored or not is_vital(name, package)
+
+    postponed: dict[str, dict[str, str]] = {active.name: {}, standby.name: {}}
+
+    def switch_to(member: Member) -> Iterator[Step]:
+        yield SwitchOverTo(machine, service, member.name)
+        if postponed[member.name]:
+            yield Install(member.node, postponed[member.name], in_place=True, needs_reboot=False)
+        yield check_flow
 
     def update_out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
         if needs_reboot(member.offer):      # these packages may restart Corosync
             witness.require_spare_vote(machine, f"the update of {member.name}")
         yield TakeOut(machine, service, member.name)
-        yield from install(member, versions, in_place=False)
+        if versions:
+            install = InstallOnStandby(member.node, versions, may_wait=may_wait,
+                                       needs_reboot=needs_reboot(member.offer, versions))
+            yield install
+            postponed[member.name] = install.postponed
         if needs_reboot(member.offer) or asks_for_reboot(member):
             other = active if member is standby else standby
             yield HandOverUpdate(machine, other.node, ignored) \
@@ -355,24 +389,29 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
     if must_pause_sync:
         yield PauseSync(active.node, planned.sync, paused=True)
     if standby.offer.pending or standby.offer.requires_reboot \
-            or updating.is_taken_out(view.situation.cib, standby.name):
+            or is_taken_out(view.situation.cib, standby.name):
         yield from update_out_of_service(standby, standby.offer.pending)
     for is_mail_service in (False, True):
-        yield from install(active, {
+        yield from install_in_place({
             name: version for name, version in planned.in_place.items()
-            if bool(_serves_mail(active.offer.source(name))) == is_mail_service}, in_place=True)
+            if bool(_serves_mail(active.offer.source(name))) == is_mail_service})
     yield from (PauseSync(member.node, planned.sync, paused=False) for member in (active, standby)
                 if member.is_paused or must_pause_sync and member is active)
     rest = planned.rest
     if not planned.needs_move and not asks_for_reboot(active):
-        yield from install(active, rest, in_place=True)
+        yield from install_in_place(rest)
         rest = {}
-    if planned.needs_move or asks_for_reboot(active):
+    must_leave = planned.needs_move or asks_for_reboot(active)
+    if must_leave or postponed[standby.name]:
         yield WaitForStandby(machine, standby.name, ignored)
         yield from push_steps * (not planned.new_release)
-        yield SwitchOverTo(machine, service, standby.name)
-        yield RequireMail(machine)
+        yield from switch_to(standby)
+    if must_leave:
         yield from update_out_of_service(active, rest)
+    if postponed[active.name]:
+        if has_sync:
+            yield FinishSync(machine, standby.name, view.situation.here)
+        yield from switch_to(active)
     if planned.sync:
         yield WaitForSync(machine, planned.sync)
 
@@ -395,30 +434,31 @@ class WaitForStandby(ClusterStep):
         machine = self._machine
         deadline = machine.clock.monotonic() + READY_TIMEOUT
         while True:
-            cluster.wait_until_idle(self.node)
+            transitions.wait_for_node(self.node, self._name)
             try:
-                self._require_ready()
+                objection = self._objection()
+            except errors.Failed as error:      # Pacemaker may not answer while a node joins
+                objection = error
+            if objection is None:
                 return
-            except errors.Failed as error:
-                if machine.clock.monotonic() > deadline:
-                    # Drop the prefix from roles.require_ready(): the update has changed something
-                    # by now.
-                    raise errors.Failed(f"{self._name} cannot take over: "
-                                        + error.reason.removeprefix("nothing was changed: "),
-                                        remedy=error.remedy) from None
+            if machine.clock.monotonic() > deadline:
+                raise errors.Failed(f"{self._name} cannot take over: {objection.reason}",
+                                    remedy=objection.remedy)
             machine.clock.sleep(10)
 
-    def _require_ready(self) -> None:
+    def _objection(self) -> errors.Failed | None:
         view = roles.read_view(self._machine)
-        roles.require_ready(self._machine, view, self._name, self._ignored)
+        if objection := roles.objection(self._machine, view, self._name, self._ignored):
+            return objection
         # Also wait for the constraint that keeps DRBD from promoting the standby. After the resync,
         # it may remain until the next monitor operation of the fencing-guard resource.
         for resource in all_resources(view.situation.cib):
             name = resource.value("drbd_resource")
             if resource.agent == mirrors.AGENT \
                     and mirrors.node_with_newest_data(view.situation.cib, name):
-                raise errors.Failed(f"the constraint {mirrors.constraint(name)} blocks its copy",
-                                    remedy=f"see 'drbdadm status {name}'")
+                return errors.Failed(f"the constraint {mirrors.constraint(name)} blocks its copy",
+                                     remedy=f"see 'drbdadm status {name}'")
+        return None
 
 
 class HandOverUpdate(ClusterStep):
@@ -438,18 +478,3 @@ class HandOverUpdate(ClusterStep):
         """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
         unit.hand_over(self._machine, self._other, arguments(self._ignored),
                        f"{self.node.name} reboots")
-
-
-def describe_failure(machine: Machine, error: errors.MailhaError) -> str:
-    """Format an error, adding the state of both nodes and the command to run next."""
-    try:
-        view = roles.read_view(machine)
-    except errors.Failed:
-        return f"{error}. The update has stopped; 'mailha status' shows what is running."
-    status = view.situation.status
-    state = [f"{view.service.title} is running on {view.active or 'no node'}", *(
-        f"{name} is out of service, so no failover is possible" if name in status.standby
-        else f"{name} is {'in service' if name in status.online else 'not online'}"
-        for name in status.nodes if name != view.active)]
-    return f"{error}. The update has stopped: {', and '.join(state)}. Fix the cause, and run " \
-        "'mailha update' again."

@@ -64,9 +64,9 @@ class MailService(NamedTuple):
                     if (member.identifier, node) in status.started), default=None)
 
 
-def find(cib: Cib) -> MailService | None:
-    """Return the mail service, or None. If there are several mail servers, use the last one."""
-    servers = mail_servers(cib)
+def find(cib: Cib, name: str = "") -> MailService | None:
+    """Return the mail service, or None. Of several mail servers, use the named or the last one."""
+    servers = [server for server in mail_servers(cib) if name in ("", server.identifier)]
     if not servers:
         return None
     server, colocated = servers[-1], on_same_node(cib, servers[-1].identifier)

@@ -25,6 +25,9 @@ configuration       adjust the settings for a pair; copy /etc and /usr/local to 
 units               write the units' guards; stop and start the single server
 rehearsal           run the site from the copy, with clients locked out
 cluster             simulate and apply a patch to the CIB
+transitions         wait until Pacemaker has acted on a change
+placement           move the mail services, and bring them back if they do not start
+mail_flow           check that a task has not stopped the mail
 addresses           change the floating address, or add an IPv6 address
 roles, takeover     switch over; take a node out of service; let one node continue alone
 upgrades, updating  upgrade the packages of one node; pause config-sync and reboot

@@ -21,7 +21,7 @@ from mailha.site import addresses, model, render, survey
 from mailha.site.model import Pair
 from mailha.site.node import DIRECTORY, SiteNode, remote
 from mailha.site.render import Patch
-from mailha.steps import cluster, units
+from mailha.steps import cluster, transitions, units
 from mailha.steps.step import Step
 
 CHANGED = f"{DIRECTORY}/addresses-changed"
@@ -241,8 +241,8 @@ class AddAddress6(Step):
                                             *find_network(self._pair.nodes, self._ip)))
         render.tie_address6(patch, self._pair.site, self._name)
         cluster.require_harmless(self.node, patch, [self._name])
-        self.node.run(cluster.MODIFY, stdin=str(patch), timeout=cluster.SIMULATION_TIMEOUT)
-        cluster.wait_until_idle(self.node)
+        self.node.run(cluster.MODIFY, stdin=str(patch), timeout=transitions.SIMULATION_TIMEOUT)
+        transitions.wait_for(self.node, [self._name])
         _require_started(self.node, self._name, self._ip)
 
 

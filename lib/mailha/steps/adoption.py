@@ -22,7 +22,7 @@ from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.node import BACKUP_SUFFIX, SiteNode, remote
 from mailha.site.places import is_within
-from mailha.steps import cluster, configuration, data, rehearsal, units
+from mailha.steps import cluster, configuration, data, rehearsal, transitions, units
 from mailha.steps.step import Step
 
 HOLD_DROP_IN = "zz-mailha-hold.conf"
@@ -285,14 +285,14 @@ done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
                     f'operation="lt" end="{until}"/></rule><nvpair id="{name}-hold-role" '
                     'name="target-role" value="Stopped"/></meta_attributes></primitive>'))
             if names:
-                cluster.wait_until_idle(self.node)
+                transitions.wait_for(self.node, names)
             yield require_stopped
         finally:
             for name in names:
                 self.node.run("cibadmin --delete --xml-text "
                               f"'<meta_attributes id=\"{name}-hold\"/>'")
             if names:
-                cluster.wait_until_idle(self.node)
+                transitions.wait_for(self.node, names, [site.sync])
 
 
 def release_units(node: SiteNode) -> None:
@@ -341,6 +341,7 @@ class SyncWholeSite(Step):
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
+        self._resource = pair.site.sync
         self._command = f"crm_resource --resource {pair.site.sync}"
 
     def done(self) -> bool:
@@ -350,7 +351,7 @@ class SyncWholeSite(Step):
     def apply(self) -> None:
         """Change the parameter. config-sync applies it without a restart of the mail services."""
         self.node.run(f"{self._command} --set-parameter profile --parameter-value site")
-        cluster.wait_until_idle(self.node)
+        transitions.wait_for(self.node, [self._resource])
 
 
 class SwitchoverTest(cluster.Switchover):

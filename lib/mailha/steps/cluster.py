@@ -12,26 +12,24 @@ from typing import Callable, Collection, Mapping, Sequence
 from xml.etree import ElementTree
 
 from mailha.cluster.cib import all_resources
-from mailha.cluster.constraints import started_after
+from mailha.cluster.constraints import closure, orders
+from mailha.cluster.devices import devices
 from mailha.common import errors
 from mailha.prove import scheduler
 from mailha.site import model, render
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, install_hint, wait_until
 from mailha.site.render import Patch
-from mailha.steps import drbd
+from mailha.steps import drbd, transitions
+from mailha.steps.placement import MailPlacement
 from mailha.steps.state import COMMITTED, STOPPED
 from mailha.steps.step import Step
+from mailha.steps.transitions import SERVING_TIMEOUT, SIMULATION_TIMEOUT
 
 DRAFT = f"{DIRECTORY}/new.xml"
 """A copy of the CIB with the patch applied."""
 
 MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
-
-SERVING_TIMEOUT = 900.0
-"""Seconds to wait for the cluster to start the site. Databases may need to recover first."""
-
-SIMULATION_TIMEOUT = 120.0
 
 
 def is_old_pacemaker(node: SiteNode) -> bool:
@@ -99,9 +97,9 @@ def require_harmless(node: SiteNode, patch: Patch, allowed_resources: Collection
                    "cluster is idle")
 
 
-def wait_until_idle(node: SiteNode) -> None:
-    """Wait until Pacemaker has nothing left to do. Raises errors.Failed."""
-    node.run(f"crm_resource --wait --timeout {SERVING_TIMEOUT:.0f}", timeout=SERVING_TIMEOUT + 30)
+def wait_for_devices(node: SiteNode) -> None:
+    """Wait until Pacemaker has acted on a change of the fencing devices. Raises errors.Failed."""
+    transitions.wait_for(node, (), companions=devices(model.configuration(node)))
 
 
 def has_element(node: SiteNode, identifier: str) -> bool:
@@ -133,7 +131,7 @@ class ApplyPatch(Step):
         patch = self._patch()
         require_harmless(self.node, patch)
         self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION_TIMEOUT)
-        wait_until_idle(self.node)
+        transitions.wait_for(self.node, patch.resources())
 
 
 class ChangeResources(Step):
@@ -153,22 +151,24 @@ class ChangeResources(Step):
                    for resource in all_resources(model.configuration(self.node))
                    for name, value in self._values.get(resource.identifier, {}).items())
 
+    def _restarted(self) -> set[str]:
+        return closure(self._values, orders(model.configuration(self.node)))
+
     def simulate(self) -> Patch:
         """Return the patch. Raises errors.Failed if it would restart unrelated resources."""
         running, patch = model.configuration(self.node), Patch(old=is_old_pacemaker(self.node))
         for name, values in self._values.items():
             render.set_parameters(patch, running, name, values)
         # Pacemaker may restart a failing fencing device at any time, so allow that, too.
-        require_harmless(self.node, patch, [
-            *(later for name in self._values for later in started_after(running, name)),
-            *(resource.identifier for resource in all_resources(running)
-              if resource.standard == "stonith")])
+        require_harmless(self.node, patch, [*self._restarted(), *(
+            resource.identifier for resource in all_resources(running)
+            if resource.standard == "stonith")])
         return patch
 
     def apply(self) -> None:
         """Simulate the patch, apply it, and wait for Pacemaker."""
         self.node.run(MODIFY, stdin=str(self.simulate()), timeout=SIMULATION_TIMEOUT)
-        wait_until_idle(self.node)
+        transitions.wait_for(self.node, self._restarted())
 
 
 class LoadSite(Step):
@@ -251,21 +251,6 @@ class GuardProducts(Step):
             self.node.run(f"mailha guards on {resource}")
 
 
-def move(node: SiteNode, resource: str, target: str) -> None:
-    """Move a resource, wait for Pacemaker, and leave no constraint behind. Raises errors.Failed.
-
-    The constraint is a preference with a lifetime, not a ban. So the resource returns if it cannot
-    start on the target.
-    """
-    command = f"crm_resource --quiet --resource {resource}"
-    try:
-        node.run(f"{command} --move --node {target} --lifetime PT30M")
-        wait_until_idle(node)
-    finally:
-        node.run(f"{command} --clear")
-    wait_until_idle(node)
-
-
 class Switchover(Step):
     """Switch the whole site over to a node, as a test during setup."""
 
@@ -285,7 +270,7 @@ class Switchover(Step):
         if behind := self._site.mirror and drbd.why_behind(self.node):
             raise errors.Failed(f"the mirrored disk is not up to date ({behind})",
                                 remedy="run 'mailha setup' again when it is synchronised")
-        move(self.node, self._site.server[-1].name, self.node.name)
+        MailPlacement(self.node, self._site.server[-1].name).move(self.node.name)
         if not self.done():
             raise errors.Failed(f"the site did not start on {self.node.name}",
                                 remedy="'mailha check' shows where it is running, and 'mailha why' "

@@ -17,7 +17,7 @@ from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
 from mailha.site.node import CommandFailed, SiteNode
-from mailha.steps import bmc, cluster
+from mailha.steps import bmc, cluster, transitions
 from mailha.steps.fencing import UUID
 from mailha.steps.step import Step
 
@@ -143,5 +143,5 @@ class RetryDevices(Step):
         for resource in all_resources(model.configuration(self.node)):
             if resource.standard == "stonith":
                 self.node.run(f"crm_resource --quiet --cleanup --resource {resource.identifier}",
-                              timeout=cluster.SIMULATION_TIMEOUT)
-        cluster.wait_until_idle(self.node)
+                              timeout=transitions.SIMULATION_TIMEOUT)
+        cluster.wait_for_devices(self.node)

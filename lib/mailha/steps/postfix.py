@@ -19,7 +19,7 @@ from mailha.products.postfix.product import PRODUCT
 from mailha.site import model, render
 from mailha.site.model import Pair
 from mailha.site.node import CommandFailed, install_hint, rsync
-from mailha.steps import cluster, configuration, data, rehearsal, units
+from mailha.steps import cluster, configuration, data, rehearsal, transitions, units
 from mailha.steps.step import Step
 
 FILES_TO_COPY = ("/etc/postfix", "/etc/aliases", "/etc/aliases.db")
@@ -218,8 +218,9 @@ class AddPostfix(Step):
         # profile from an earlier release config-sync skips such files.
         table = programs.POSTFIX.files[-1]
         pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
-        self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION_TIMEOUT)
-        cluster.wait_until_idle(self.node)
+        self.node.run(cluster.MODIFY, stdin=str(self._patch),
+                      timeout=transitions.SIMULATION_TIMEOUT)
+        transitions.wait_for(self.node, [PRODUCT.resource], [pair.site.sync])
         if model.locate(self.node, PRODUCT.resource) != self.node.name:
             raise errors.Failed("Postfix is not running in the cluster",
                                 remedy="'crm_mon -1rf' shows why")

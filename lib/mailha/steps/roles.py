@@ -6,13 +6,13 @@ from __future__ import annotations
 import shlex
 
 from mailha.cluster import cib, pacemaker
-from mailha.cluster.pacemaker import DEGRADED, Status
+from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.model import ADDRESS, is_mta
 from mailha.site.node import local, wait_until
 from mailha.site.service import MailService
-from mailha.steps import cluster
+from mailha.steps import transitions
+from mailha.steps.placement import MailPlacement, describe, pending_switchover
 from mailha.steps.step import Step
 from mailha.sync import ssh
 
@@ -61,7 +61,7 @@ class FinishSync(ClusterStep):
             else:
                 self.node.run(ssh.PUSH, timeout=PUSH_TIMEOUT)
         except errors.Failed as error:
-            raise errors.Failed(f"config-sync is behind, so nothing was changed: {error}",
+            raise errors.Failed(f"config-sync is behind: {error}",
                                 remedy=f"--ignore {CONFIG_SYNC} continues without it") from None
 
 
@@ -76,16 +76,20 @@ class WaitForSync(ClusterStep):
 
     def done(self) -> bool:
         """Return True if Pacemaker does not show config-sync as degraded."""
-        return not any(failure.resource == self._resource and failure.code in DEGRADED
-                       for failure in self._status().failures)
+        return not self._degraded()
 
-    def apply(self) -> None:
-        """Wait. If config-sync stays degraded, there is another cause, which the status shows."""
+    def _degraded(self) -> list[Failure]:
+        return [failure for failure in self._status().failures
+                if failure.resource == self._resource and failure.code in DEGRADED]
+
+    def apply(self) -> str:
+        """Wait. If config-sync stays degraded, there is another cause, which is returned."""
         wait_until(SYNC_MONITOR_TIMEOUT, self.done)
+        return "\n".join(map(describe, self._degraded()))
 
 
 class SwitchOverTo(ClusterStep):
-    """Switch over to a node. If the mail server cannot start there, Pacemaker moves it back."""
+    """Switch over to a node. If the mail services cannot start there, they move back."""
 
     def __init__(self, machine: Machine, service: MailService, target: str) -> None:
         super().__init__(machine)
@@ -98,55 +102,32 @@ class SwitchOverTo(ClusterStep):
         return self._service.node(self._status()) == self._target \
             and not pending_switchover(cib.read(self._machine, QUERY_TIMEOUT), self._service)
 
-    def apply(self) -> None:
+    def apply(self) -> str:
         """Switch over, and wait. Raises errors.Failed with the cause if the start fails."""
-        service = self._service
-        if service.node(self._status()) == self._target:        # crm_resource would refuse a move
-            self.node.run(f"crm_resource --quiet --resource {service.server} --clear")
-            cluster.wait_until_idle(self.node)
-        else:
-            cluster.move(self.node, service.server, self._target)
-        status = self._status()
-        needed = [member.identifier for member in service.members if not member.is_stopped and (
-            member.identifier == service.server or member.agent == ADDRESS or is_mta(member))]
-        if all(self._target in status.places.get(name, ()) for name in needed):
-            return
-        cause = next((f"'{failure.resource}' has failed there: {failure.reason or failure.action}"
-                      for failure in status.failures
-                      if failure.node == self._target and failure.code not in DEGRADED),
-                     "Pacemaker does not place it there; 'crm_simulate -sL' shows the scores")
-        node = service.node(status)
-        raise errors.Failed(
-            f"the mail services did not start on {self._target}: {cause}",
-            remedy=f"they are running on {node} again" if node and node != self._target
-            else "'mailha status' shows what to do")
-
-
-def pending_switchover(configuration: cib.Cib, service: MailService) -> str:
-    """Return the target of a switchover that has not removed its constraint yet, else ""."""
-    constraint = configuration.by_id(f"cli-prefer-{service.server}")
-    if constraint is None or constraint.find(".//date_expression") is None:
-        return ""
-    return next((test.get("value", "") for test in constraint.iter("expression")), "")
+        return MailPlacement(self.node, self._service.server).move(self._target)
 
 
 class SetService(ClusterStep):
-    """Take a node out of service, or put it back, with Pacemaker's "standby" attribute."""
+    """Take a node out of service, or put it back, with Pacemaker's "standby" attribute.
+
+    leaves_spare_node: True if the node goes out of service, and could serve again at any time.
+    """
 
     def __init__(self, machine: Machine, name: str, *, in_service: bool) -> None:
         super().__init__(machine)
         self.title = f"allow {name} to run resources again" if in_service \
             else f"stop all resources on {name}, and start none there"
-        self._name = name
+        self.name = name
         self._in_service = in_service
+        self.leaves_spare_node = not in_service
 
     def done(self) -> bool:
         """Return True if Pacemaker shows the node in that state."""
-        return (self._name not in self._status().standby) == self._in_service
+        return (self.name not in self._status().standby) == self._in_service
 
     def apply(self) -> None:
         """Set or delete the attribute, and wait for Pacemaker."""
-        command = f"crm_attribute --quiet --node {shlex.quote(self._name)} --name standby"
+        command = f"crm_attribute --quiet --node {shlex.quote(self.name)} --name standby"
         self.node.run(f"{command} --delete; {command} --lifetime reboot --delete || :"
                       if self._in_service else f"{command} --update on")
-        cluster.wait_until_idle(self.node)
+        transitions.wait_for_node(self.node, self.name)

@@ -12,7 +12,8 @@ from mailha.node import drbd
 from mailha.node.machine import Machine
 from mailha.site.node import CommandFailed, wait_until
 from mailha.site.service import MailService
-from mailha.steps import cluster
+from mailha.steps import transitions
+from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
 
 FENCING_TIMEOUT = 60
@@ -47,7 +48,7 @@ class FencePeer(ClusterStep):
             self._confirm()
             self.node.run(f"stonith_admin --confirm {peer}")
             remark = f"{self._peer} is treated as off."
-        if not wait_until(cluster.SIMULATION_TIMEOUT, self.done):
+        if not wait_until(transitions.SIMULATION_TIMEOUT, self.done):
             raise errors.Failed(f"Pacemaker still treats {self._peer} as lost",
                                 remedy="run 'mailha takeover' again")
         return remark
@@ -94,7 +95,7 @@ drbdadm primary --force {name}
 # Pacemaker may have mounted it meanwhile.
 drbdadm secondary {name} || :
 crm_resource --quiet --cleanup --resource {mirrors.clone_of(configuration, self._resource)}""",
-                      timeout=cluster.SERVING_TIMEOUT)
+                      timeout=transitions.SERVING_TIMEOUT)
 
     def _node_with_newest_data(self) -> str:
         return mirrors.node_with_newest_data(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
@@ -134,4 +135,4 @@ class WaitForMail(ClusterStep):
 
     def apply(self) -> None:
         """Wait for Pacemaker. If the start fails, the final status shows why."""
-        cluster.wait_until_idle(self.node)
+        MailPlacement(self.node).wait()

@@ -1,10 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps of an update other than apt: pause config-sync, take the standby out, and reboot.
-
-An update labels its temporary changes: the "standby" attribute by its id, and the pause of
-config-sync by its reason. So a second run can distinguish them from changes that the administrator
-has made, and needs no state file.
-"""
+"""The steps of an update other than apt: pause config-sync, take the standby out, and reboot."""
 
 from __future__ import annotations
 
@@ -12,33 +7,19 @@ import contextlib
 import shlex
 
 from mailha.cluster import pacemaker, quorum
-from mailha.cluster.cib import Cib
+from mailha.cluster.update_labels import PAUSE_REASON, standby_attribute_id
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import NodeUnreachable, SiteNode, local, wait_until
 from mailha.site.service import MailService
-from mailha.status import remote
-from mailha.steps import cluster
-from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep, SetService
+from mailha.steps import transitions
+from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.step import Step
 from mailha.steps.upgrades import REBOOT_FLAG
 from mailha.sync.settings import SyncPlaces
 
-PAUSE_REASON = "mailha update has not ended"
-
 BOOT_TIMEOUT = 1200.0
 """Guarantee: a node has this many seconds to reboot, and as long again to join the cluster."""
-
-
-def _standby_attribute_id(node: str) -> str:
-    """Return the id of the "standby" attribute when it is set by an update."""
-    return f"mailha-update-{node}"
-
-
-def is_taken_out(configuration: Cib, node: str) -> bool:
-    """Return True if an update has taken a node out of service."""
-    nvpair = configuration.by_id(_standby_attribute_id(node))
-    return nvpair is not None and nvpair.get("value") == "on"
 
 
 def is_sync_paused(node: SiteNode, resource: str) -> bool:
@@ -79,14 +60,15 @@ class TakeOut(SetService):
     def __init__(self, machine: Machine, service: MailService, name: str) -> None:
         super().__init__(machine, name, in_service=False)
         self._service = service
+        self.leaves_spare_node = False
 
     def apply(self) -> None:
         """Set the attribute, and wait for Pacemaker. Raises errors.Failed after a failover."""
-        _require_mail_elsewhere(self._machine, self._service, self._name)
-        command = f"crm_attribute --quiet --node {shlex.quote(self._name)} --name standby"
+        _require_mail_elsewhere(self._machine, self._service, self.name)
+        command = f"crm_attribute --quiet --node {shlex.quote(self.name)} --name standby"
         self.node.run(f"{command} --delete; {command} "
-                      f"--id {shlex.quote(_standby_attribute_id(self._name))} --update on")
-        cluster.wait_until_idle(self.node)
+                      f"--id {shlex.quote(standby_attribute_id(self.name))} --update on")
+        transitions.wait_for_node(self.node, self.name)
 
 
 def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -> None:
@@ -101,21 +83,6 @@ def require_spare_vote(node: SiteNode) -> None:
     if votes.total <= votes.needed:
         raise errors.Failed("rebooting a node would lose quorum and stop the mail server",
                             remedy="'corosync-quorumtool -s' shows the votes")
-
-
-class RequireMail(ClusterStep):
-    """Stop the update unless mail is flowing."""
-
-    title = "check mail flow"
-
-    def done(self) -> bool:
-        """Return False: the probe always runs."""
-        return False
-
-    def apply(self) -> None:
-        """Probe for up to two minutes. Raises errors.Failed."""
-        if remote.wait_for_mail_flow(self._machine).is_mail_down:
-            raise errors.Failed("mail is not flowing", remedy="'mailha status' shows the cause")
 
 
 class Reboot(Step):

@@ -11,7 +11,7 @@ import os
 import re
 import shlex
 from dataclasses import dataclass, field
-from typing import Mapping, NamedTuple
+from typing import Callable, Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.products.postfix.agent import STANDBY
@@ -35,9 +35,13 @@ READY_TIMEOUT = 60
 
 QUERY_TIMEOUT = 600.0
 
+UNCONFIGURED = "unconfigured"
+"""The value of --ignore that lets the standby serve while a vital package is not configured."""
+
 # Phased updates are excluded, because Ubuntu might offer one to only one of the two nodes.
 _APT = shlex.join(["apt-get", *apt.OPTIONS, "--fix-broken",
                    "-o", "APT::Get::Never-Include-Phased-Updates=true"])
+_CONFIGURE = "dpkg --force-confold --configure --pending >/dev/null 2>&1"
 _FORMAT = "${db:Status-Status} ${binary:Package} ${source:Package} ${Version}\\n"
 
 _ALLOW_ONLY_RESTARTS = """\
@@ -87,15 +91,21 @@ A package may stop its service, and not start it again because the unit is disab
 """
 
 
+class AptFailed(errors.Failed):
+    """apt has ended, and has not installed all packages."""
+
+
 class InstalledVersion(NamedTuple):
     """A package on a node.
 
     is_complete: False if its installation failed or was interrupted.
+    is_unpacked: False if some of its files may be missing.
     """
 
     source: str
     version: str
     is_complete: bool = True
+    is_unpacked: bool = True
 
 
 @dataclass
@@ -140,7 +150,7 @@ def installed(node: SiteNode) -> dict[str, InstalledVersion]:
                                     f"'{_FORMAT}'").splitlines()
     rows = [line.split(" ") for line in lines]
     return {name.removesuffix(f":{architecture}"):
-            InstalledVersion(source, version, state == "installed")
+            InstalledVersion(source, version, state == "installed", state != "half-installed")
             for state, name, source, version in rows
             if state not in ("not-installed", "config-files")}
 
@@ -246,14 +256,15 @@ class Install(Step):
             "trap 'code=$?; finish; apt-mark auto $automatic >/dev/null; sync; exit $code' EXIT",
             "trap 'exit 1' TERM",
             *[f"touch {REBOOT_FLAG}"] * self._needs_reboot,
-            "dpkg --force-confold --configure --pending >/dev/null 2>&1",
-            f"{_command(self._versions)} || exit",
+            _CONFIGURE,
+            # apt stops at a package that it cannot unpack, and leaves the others unconfigured.
+            f"{_command(self._versions)} || {{ {_CONFIGURE}; exit 1; }}",
             # Otherwise the config-sync sender would keep running the old release.
             *["systemctl try-restart 'mailha-sync@*.service'"] * ("mailha" in self._versions),
             "exit 0\n"])
 
-    def apply(self) -> None:
-        """Run apt in its unit. Raises errors.Failed with the package's error."""
+    def apply(self) -> str | None:
+        """Run apt in its unit. Raises AptFailed with the package's error, or errors.Failed."""
         node = self.node
         node.write(f"{DIRECTORY}/policy", apt.policy([_ALLOW_ONLY_RESTARTS]))
         node.write(f"{DIRECTORY}/install", self.script())
@@ -263,7 +274,50 @@ class Install(Step):
         missing = self._missing()
         if missing or not has_passed:
             cause = apt.cause(node.query(f"cat {LOG}"))
-            raise errors.Failed(
+            raise AptFailed(
                 f"apt failed on {node.name}"
                 f"{f' at {errors.join_names(missing)}' if missing else ''}: {cause}",
                 remedy=f"see {LOG} on that node")
+        return None
+
+
+class InstallOnStandby(Install):
+    """Install packages on the standby, where a script that needs a running service fails.
+
+    The service must not start there, because it would find no data.
+
+    may_wait: returns True if the node can serve while a package is not configured.
+    postponed: after apply(), the packages to configure once the node is active.
+    """
+
+    def __init__(self, node: SiteNode, versions: Mapping[str, str], *, needs_reboot: bool,
+                 may_wait: Callable[[str, InstalledVersion], bool]) -> None:
+        super().__init__(node, versions, in_place=False, needs_reboot=needs_reboot)
+        self._may_wait = may_wait
+        self.postponed: dict[str, str] = {}
+
+    def apply(self) -> str | None:
+        """Run apt. Raises errors.Failed unless all that it has left undone can be postponed."""
+        try:
+            return super().apply()
+        except AptFailed as error:
+            self.postponed = self._postpone(error)
+            return f"{error.reason}\nA script may need a running service, so it runs again when " \
+                f"{self.node.name} is active."
+
+    def _postpone(self, error: AptFailed) -> dict[str, str]:
+        packages = installed(self.node)
+        incomplete = {name: package for name, package in packages.items()
+                      if not package.is_complete}
+        if any(not packages[name].is_unpacked or packages[name].version != self._versions[name]
+               for name in self._missing()):
+            # The old version must not meet data that the new one has converted on the other node.
+            raise AptFailed(error.reason, remedy=f"{error.remedy}; to update without a package, "
+                            "run 'apt-mark hold PACKAGE' on both nodes")
+        if not incomplete:
+            raise error
+        if not all(self._may_wait(name, package) for name, package in incomplete.items()):
+            raise AptFailed(error.reason, remedy=f"{error.remedy}; if the script only needs a "
+                            f"running service, 'mailha update --ignore {UNCONFIGURED}' runs it "
+                            "after a switchover")
+        return {name: package.version for name, package in incomplete.items()}

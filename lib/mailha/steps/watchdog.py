@@ -13,14 +13,16 @@ import shlex
 from typing import Callable, Sequence
 
 from mailha.cluster import devices, mirrors, watchdog
-from mailha.cluster.cib import Cib
+from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.watchdog import SbdSettings
 from mailha.common import errors
+from mailha.products.catalog import mail_servers
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Site
 from mailha.site.node import BACKUP_SUFFIX, NodeUnreachable, SiteNode, wait_until
-from mailha.steps import cluster, corosync, disk, drbd, fencing, packages, units, witness
+from mailha.steps import (cluster, corosync, disk, drbd, fencing, packages, transitions, units,
+                          witness)
 from mailha.steps.step import Step
 
 DEVICE = SbdSettings().device
@@ -388,7 +390,9 @@ class WaitForBoth(Step):
         """Wait. Raises errors.Failed."""
         wait_until(READY_TIMEOUT, lambda: corosync.both_online(self._nodes))
         corosync.require_both(self._nodes)
-        cluster.wait_until_idle(self.node)
+        running = model.configuration(self.node)
+        transitions.wait_for(self.node, [server.identifier for server in mail_servers(running)],
+                             [resource.identifier for resource in all_resources(running)])
         if self._mirror and not wait_until(READY_TIMEOUT, self._is_mirror_ready):
             raise errors.Failed("the mirrored disk is not up to date",
                                 remedy="run 'mailha setup' again when 'mailha status' shows that "
@@ -432,8 +436,8 @@ class EnableWatchdogFencing(Step):
         """Apply the patch in one transaction."""
         require_armed(self._nodes, with_witness=self._site.watchdog == model.WITNESS)
         self.node.run(cluster.MODIFY, stdin=str(self.simulate()),
-                      timeout=cluster.SIMULATION_TIMEOUT)
-        cluster.wait_until_idle(self.node)
+                      timeout=transitions.SIMULATION_TIMEOUT)
+        cluster.wait_for_devices(self.node)
 
 
 class DisableWatchdogFencing(Step):
@@ -448,8 +452,8 @@ class DisableWatchdogFencing(Step):
     def apply(self) -> None:
         """Delete everything that EnableWatchdogFencing added, in one transaction."""
         self.node.run(removal_command(model.configuration(self.node)),
-                      timeout=cluster.SIMULATION_TIMEOUT)
-        cluster.wait_until_idle(self.node)
+                      timeout=transitions.SIMULATION_TIMEOUT)
+        cluster.wait_for_devices(self.node)
 
 
 def removal_command(running: Cib) -> str:

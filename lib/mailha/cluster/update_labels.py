@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The labels of the temporary changes that `mailha update` makes.
+
+An update labels the "standby" attribute by its id, and the pause of config-sync by its reason. So a
+second run and the status can distinguish them from changes that the administrator has made, and
+need no state file.
+"""
+
+from __future__ import annotations
+
+from mailha.cluster.cib import Cib
+
+PAUSE_REASON = "mailha update has not ended"
+
+REMEDY = "mailha update"
+"""The command that removes both changes."""
+
+
+def standby_attribute_id(node: str) -> str:
+    """Return the id of the "standby" attribute when it is set by an update."""
+    return f"mailha-update-{node}"
+
+
+def is_taken_out(configuration: Cib, node: str) -> bool:
+    """Return True if an update has taken a node out of service."""
+    nvpair = configuration.by_id(standby_attribute_id(node))
+    return nvpair is not None and nvpair.get("value") == "on"
