@@ -105,6 +105,20 @@ def test_postfix_starts_with_another_uid_after_a_message_was_deferred(node):
     assert node.sh("grep -c 'pickup.* uid=0 ' /var/log/mail.log") == "3", "root is still the sender"
 
 
+@pytest.mark.extended
+def test_running_probe_does_not_keep_the_mail_disk_busy(node):
+    node.mount()
+    node.sh("postfix start")
+    node.python("""
+from mailha.products.postfix import instances, smtpd
+child = smtpd.at_address(instances.running(machine), "127.0.0.1")[25].start_private(machine, {})
+child.connection.settimeout(60)
+assert child.connection.recv(1000).startswith(b"220")
+queue.unmount(machine, *places)
+assert child.connection.recv(1000) == b""
+""")
+
+
 MESSAGES = f"""
 mkdir -p {SHARED}/deferred/A {SHARED}/deferred/B
 cd {SHARED}/deferred; touch A/A1 A/A2 B/B1 B/B2; chown -R postfix .

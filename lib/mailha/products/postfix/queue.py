@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import pathlib
 import shutil
+import signal
 import stat
 from typing import Callable, Iterator, Sequence
 
@@ -34,6 +35,9 @@ HELD = "hold"
 """The subdirectory for held messages. Their names contain an inode number, which changes when they
 move to another disk; Postfix corrects the names when it starts.
 """
+
+PROBE_NAME = "mailha-probe"
+"""The syslog_name of the private smtpd that the mail flow probe starts."""
 
 
 def directory(machine: Machine, timeout: float) -> str:
@@ -164,12 +168,24 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
         # Filesystem agent kills it when the disk moves.
         machine.children.run(["umount", "--lazy", "--no-canonicalize", local], timeout=timeout)
     try:
+        _kill_probes(machine)
         if shared:
             _unbind(machine, shared, local, timeout)
         _restore_fstab_mounts(machine, [mount.mount_point for mount in table.below(local)], timeout)
     finally:
         if units:
             machine.children.run(["systemctl", "start", *units], timeout=timeout)
+
+
+def _kill_probes(machine: Machine) -> None:
+    """Kill the private smtpd processes of a running probe. Raises errors.Failed.
+
+    They work in the queue, but outside Postfix's unit. One that waits for DNS or a policy service
+    would keep the mail disk busy, and the node would be fenced.
+    """
+    for process in machine.processes.find_named(["smtpd"]):
+        if f"syslog_name={PROBE_NAME}" in process.arguments:
+            machine.processes.signal(process, signal.SIGKILL)
 
 
 def _was_mounted_by_start(machine: Machine, table: MountTable, shared: str, local: str,

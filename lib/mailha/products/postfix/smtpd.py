@@ -16,12 +16,14 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.products.postfix import listeners
 from mailha.products.postfix.instances import PostfixInstance, words
+from mailha.products.postfix.queue import PROBE_NAME
 
 RESTRICTION_LISTS = tuple(f"smtpd_{stage}_restrictions"
                           for stage in ("client", "helo", "sender", "relay", "recipient", "data"))
 
 _PRIVATE_SETTINGS = {
     "mynetworks": "",
+    "syslog_name": PROBE_NAME,
     # By default, each 451 reply sends mail to the postmaster.
     "notify_classes": "",
     # Log to a service that does not exist, so that the mail log and fail2ban see nothing.
