@@ -14,7 +14,7 @@ from test_check import CYRUS, MAIL, disk, findings_of, group, primitive, situati
 
 from mailha.check.needs import facts as needs
 from mailha.check.node import Facts, parse
-from mailha.cluster import cib
+from mailha.cluster import cib, update_labels
 from mailha.services import contents
 from mailha.services.contents import Contents, SiteUnit
 
@@ -169,13 +169,22 @@ def test_standby_with_an_earlier_release_raises_no_alarm(alice):
     assert "account-missing" in findings_of(replace(situation(), facts=facts))
 
 
-@pytest.mark.parametrize("present, shown", [
-    ({"config": ""}, None), ({"config": "new"}, "new"), ({}, "old (as reported Thu Dec 24)")])
-def test_old_reason_of_config_sync_is_not_shown_as_the_present_one(present, shown):
+def degraded_sync(present):
+    """Return the finding about a config-sync whose monitor has reported the reason "old"."""
     cluster = situation(resources=MAIL + primitive("config", "ocf:mailha:config-sync"), seen=status(
         others='<resource id="config"><node name="bob"/></resource>',
         more='<failures><failure op_key="config_monitor_30000" node="bob" exitcode="190" '
              'exitreason="old" last-rc-change="Thu Dec 24"/></failures>'))
     cluster.facts["bob"].sync = present
-    finding = findings_of(cluster).get("degraded")
+    return findings_of(cluster).get("degraded")
+
+
+def test_pause_of_an_update_has_the_remedy_of_the_update():
+    assert degraded_sync({"config": update_labels.PAUSE_REASON}).remedy == update_labels.REMEDY
+
+
+@pytest.mark.parametrize("present, shown", [
+    ({"config": ""}, None), ({"config": "new"}, "new"), ({}, "old (as reported Thu Dec 24)")])
+def test_old_reason_of_config_sync_is_not_shown_as_the_present_one(present, shown):
+    finding = degraded_sync(present)
     assert (finding and finding.found.partition(": ")[2]) == shown

@@ -183,11 +183,11 @@ def _sync_degraded(situation: Situation, failure: Failure) -> Iterator[Finding]:
     if reason is None:
         reason = f"{failure.reason} (as reported {failure.since or 'earlier'})"
     if reason:
+        remedy = update_labels.REMEDY if update_labels.PAUSE_REASON in reason \
+            else f"'mailha sync status' on {failure.node} shows the cause and what to do"
         yield Finding(catalog.SYNC_DEGRADED, WARNING,
                       f"'{failure.resource}' on {failure.node} is degraded: {one_line(reason)}",
-                      "The next failover may fail.",
-                      f"fix the cause; 'mailha sync status' on {failure.node} shows the details",
-                      resource=failure.resource)
+                      "The next failover may fail.", remedy, resource=failure.resource)
 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:
@@ -205,12 +205,8 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason until the exit code changes
         why += f" This reason dates from {failure.since}; the journal has the latest one."
-    remedy = f"after fixing the cause: {cleanup}"
-    if resource.agent == SYNC:      # a cleanup ends no pause, and the next monitor sees a repair
-        remedy = update_labels.REMEDY if update_labels.PAUSE_REASON in failure.reason \
-            else f"'mailha sync status' on {failure.node} shows the present cause and what to do"
-    return Finding(kind, WARNING, f"{subject} is degraded{detail}", why, remedy,
-                   resource=failure.resource)
+    return Finding(kind, WARNING, f"{subject} is degraded{detail}", why,
+                   f"after fixing the cause: {cleanup}", resource=failure.resource)
 
 
 def _units(situation: Situation) -> Iterator[Finding]:
