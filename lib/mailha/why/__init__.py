@@ -15,6 +15,8 @@ logs           the logs of all nodes, with corrected clocks
 fencings       which node was fenced, and by which node
 inputs         sorts the inputs of all nodes into one series
 changes        finds the changes between two inputs, and reverts them
+active_twice   finds the resources that are active on several nodes
+conditions     explains a stop that no change explains
 causes         runs the scheduler to find the effects of each change
 outages        finds which resources were down, and when
 incidents      groups causes, effects and outages into incidents

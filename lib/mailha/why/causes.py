@@ -11,13 +11,14 @@ An "input" is a CIB that Pacemaker saved when it ran its scheduler (a pe-input f
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Iterable, NamedTuple
+from typing import Collection, Iterable, NamedTuple
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.cluster.status import LOST, FailedRun, failures, histories
 from mailha.node.commands import Children
-from mailha.prove.scheduler import Scheduler, SchedulerFailed
+from mailha.prove.scheduler import PlannedAction, Scheduler, SchedulerFailed
+from mailha.why import active_twice, conditions
 from mailha.why.changes import QUORUM, CibChange, Effect, Key, assumed_healthy, changes, revert
 from mailha.why.inputs import SchedulerInput
 from mailha.why.record import parse_time
@@ -25,6 +26,8 @@ from mailha.why.record import parse_time
 VISIBLE_OPERATIONS = frozenset(("start", "stop", "promote", "demote", "migrate_to", "migrate_from",
                                 "stonith", "reload", "reload-agent"))
 """The operations that users notice."""
+
+_STOPPING_OPERATIONS = ("stop", "demote", "stonith")
 
 _NEEDS_SCHEMA_UPGRADE = ("master", "lifetime", "rsc_location/rule[2]")
 """Pacemaker 2 elements that Pacemaker 3 understands only after a schema upgrade."""
@@ -72,6 +75,8 @@ class InputAnalysis:
 
     These actions have no input of their own, because Pacemaker does not save an unchanged CIB.
     """
+    condition: Cause | None = None
+    """The cause of new stops that no change explains, unless they continue an earlier incident."""
 
 
 class CauseFinder:
@@ -85,6 +90,37 @@ class CauseFinder:
 
         before: the previous input; None for the oldest one.
         """
+        step = self._explain_changes(before, now)
+        known = active_twice.find(before) if before and not now.restarted else {}
+        self._add_duplicates(step, known)
+        stops = frozenset(effect for effect in step.effects - step.planned
+                          if effect[0] in _STOPPING_OPERATIONS)
+        if stops and not step.causes:
+            text = conditions.describe(now, self._actions(now.root), stops,
+                                       lambda root: self._effects_of_variant(step, root))
+            step.condition = Cause(CibChange(conditions.CONDITION, None, text), now.when,
+                                   step.effects)
+        return step
+
+    def _add_duplicates(self, step: InputAnalysis, known: Collection[str]) -> None:
+        """Add a cause for each resource that has become active on several nodes.
+
+        known: the resources that the previous input already showed on several nodes.
+        """
+        for name, duplicate in active_twice.find(step.now).items():
+            own = frozenset(effect for effect in step.effects if effect[1] == name)
+            # A known duplicate counts again when Pacemaker first acts on it, as after maintenance.
+            if name in known and (not own or any(effect[1] == name for effect in step.planned)):
+                continue
+            surplus: list[Element] = []
+            for node in duplicate.nodes[1:]:
+                surplus += [history for history in histories(step.now.states[node])
+                            if history.get("id") == name]
+            otherwise = self._effects_of_variant(step, conditions.without(step.now.root, surplus))
+            step.causes.append(Cause(CibChange((active_twice.ACTIVE_TWICE, name), None, duplicate),
+                                     step.now.when, own | (step.effects - otherwise)))
+
+    def _explain_changes(self, before: SchedulerInput | None, now: SchedulerInput) -> InputAnalysis:
         if before and now.restarted:
             effects = self._effects(now.root)
             return InputAnalysis(before, now, self._effects(before.root), effects,
@@ -111,6 +147,10 @@ class CauseFinder:
 
         when: if set, overrides the time of the input.
         """
+        return frozenset((action.operation, action.resource.partition(":")[0], action.node)
+                         for action in self._actions(root, when))
+
+    def _actions(self, root: Element, when: int = 0) -> list[PlannedAction]:
         cib = Element("cib", root.attrib)
         if when:
             cib.set("execution-date", str(when))
@@ -122,11 +162,13 @@ class CauseFinder:
         cib.extend(root)
         devices = {primitive.get("id") for primitive in root.iter("primitive")
                    if primitive.get("class") == "stonith"}
-        return frozenset((action.operation, action.resource.partition(":")[0], action.node)
-                         for action in self._scheduler.graph(
-                             ElementTree.tostring(cib, encoding="unicode")).actions
-                         if not action.pseudo and action.operation in VISIBLE_OPERATIONS
-                         and action.resource not in devices)
+        # A deleted fence device is only in the history.
+        devices.update(history.get("id") for history in root.iter("lrm_resource")
+                       if history.get("class") == "stonith")
+        graph = self._scheduler.graph(ElementTree.tostring(cib, encoding="unicode"))
+        return [action for action in graph.actions if not action.pseudo
+                and action.operation in VISIBLE_OPERATIONS and action.resource not in devices
+                and action.details.get("CRM_meta_stonith_action") != "on"]      # unfencing
 
     def _causes(self, step: InputAnalysis, changed: list[CibChange]) -> list[Cause]:
         without_any_change = self._effects_without(step, changed)
@@ -149,10 +191,13 @@ class CauseFinder:
     def _effects_without(self, step: InputAnalysis,
                          reverted: Iterable[CibChange]) -> frozenset[Effect]:
         """Return what the cluster would do without the given changes."""
+        return self._effects_of_variant(step, revert(step.now, step.before, reverted))
+
+    def _effects_of_variant(self, step: InputAnalysis, root: Element) -> frozenset[Effect]:
         try:
-            return self._effects(revert(step.now, step.before, reverted))
+            return self._effects(root)
         except SchedulerFailed:
-            return step.effects     # the reverted configuration is invalid, so nothing is proved
+            return step.effects     # the altered configuration is invalid, so nothing is proved
 
     def _add_timed_causes(self, step: InputAnalysis) -> None:
         """Add the cause of the actions that a failure-timeout or a date rule triggered."""

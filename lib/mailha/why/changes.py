@@ -8,6 +8,7 @@ from typing import Any, Iterable, Iterator, NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
+from mailha.cluster.cib import boolean
 from mailha.cluster.status import (FAILURE_ATTRIBUTE_PREFIXES, JOINING, LEFT, LOST, ONLINE,
                                    TRANSIENT_ATTRIBUTES_XPATH, UNRESPONSIVE, attributes, failures,
                                    histories, mark_online, membership, remove_failures)
@@ -21,16 +22,19 @@ For fencing, the resource is "".
 
 Key = tuple[str, ...]
 """Identifies what has changed: (NODE, name), (HISTORY, node), (ATTRIBUTE, node, name),
-(FAILURE, node, resource) or (CONFIGURATION, tag, id)."""
+(FAILURE, node, resource), (TICKET, name) or (CONFIGURATION, tag, id)."""
 
-NODE, HISTORY, ATTRIBUTE, FAILURE, CONFIGURATION = (
-    "node", "history", "attribute", "failure", "configuration")
+NODE, HISTORY, ATTRIBUTE, FAILURE, TICKET, CONFIGURATION = (
+    "node", "history", "attribute", "failure", "ticket", "configuration")
 
 QUORUM: Key = ("quorum",)
 """The key for the change in which the cluster lost or regained quorum."""
 
 PROMOTION_SCORE_PREFIX = "master-"
 """The prefix of the node attributes that hold promotion scores."""
+
+HEALTH_PREFIX = "#health"
+"""The prefix of the node attributes that node-health-strategy acts on."""
 
 SHUTDOWN = "shutdown"
 """The attribute of a node that is shutting down. Its value is the time of the request."""
@@ -73,6 +77,10 @@ def changes(before: SchedulerInput, now: SchedulerInput,
             by_key[change.key] = change
     if before.has_quorum != now.has_quorum:
         by_key[QUORUM] = CibChange(QUORUM, before.has_quorum, now.has_quorum)
+    old_tickets, new_tickets = _active_tickets(before), _active_tickets(now)
+    for name in sorted(old_tickets ^ new_tickets):
+        by_key[TICKET, name] = CibChange((TICKET, name), name in old_tickets, name in new_tickets,
+                                         [["status", "tickets", f"ticket_state[@id='{name}']"]])
     # Ignore an older configuration change unless the cluster was still busy. It has already had its
     # effect, even if the input that shows this is missing.
     configuration_matters = planned or now.configuration_age < REACTION_TIME
@@ -85,6 +93,12 @@ def changes(before: SchedulerInput, now: SchedulerInput,
             change.key, change.was or earlier.was, change.now or earlier.now,
             [*earlier.places, *change.places])
     return list(by_key.values())
+
+
+def _active_tickets(pe_input: SchedulerInput) -> set[str]:
+    """Return the tickets of a geo cluster that let their resources run at this site."""
+    return {ticket.get("id", "") for ticket in pe_input.root.iterfind("status/tickets/ticket_state")
+            if boolean(ticket.get("granted", "")) and not boolean(ticket.get("standby", ""))}
 
 
 def _node_changes(node: str, before: Element | None, now: Element | None, fencing_planned: bool
@@ -110,7 +124,9 @@ def _node_changes(node: str, before: Element | None, now: Element | None, fencin
 
     for name in {**old, **new}:
         old_value, new_value = old.get(name), new.get(name)
-        if old_value != new_value and not name.startswith((*FAILURE_ATTRIBUTE_PREFIXES, "#")) \
+        is_internal = name.startswith((*FAILURE_ATTRIBUTE_PREFIXES, "#")) \
+            and not name.startswith(HEALTH_PREFIX)
+        if old_value != new_value and not is_internal \
                 and not (name == SHUTDOWN and {old_value, new_value} <= {None, "0"}):
             yield CibChange((ATTRIBUTE, node, name), old_value, new_value, [pair(name)])
     old_failures, new_failures = failures(before), failures(now)

@@ -15,9 +15,12 @@ from mailha.cluster.mail_pair import is_mail_pair
 from mailha.cluster.status import JOINING, LEFT, LOST, ONLINE, UNRESPONSIVE, fail_counts, membership
 from mailha.common.errors import join_names
 from mailha.prove.agent_traits import MAIL, PING, PINGD, matches
+from mailha.why import active_twice
+from mailha.why.active_twice import ACTIVE_TWICE
 from mailha.why.causes import RESTART, TIME, Cause
 from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION_SCORE_PREFIX,
-                                QUORUM, SHUTDOWN, CibChange)
+                                QUORUM, SHUTDOWN, TICKET, CibChange)
+from mailha.why.conditions import CONDITION
 from mailha.why.fencings import Fencing
 from mailha.why.incidents import UNKNOWN, Incident, staying_nodes
 from mailha.why.inputs import SchedulerInput
@@ -71,6 +74,16 @@ def explain(cause: Cause, incident: Incident, losses: LossAnalyzer) -> Explanati
     if change.key == UNKNOWN:
         return Explanation("unknown", "of an unknown cause", "The record of that moment is "
                            "missing: Pacemaker has deleted it, or it is stored on another node.")
+    if change.key == CONDITION and change.now:
+        return Explanation(kind, change.now, "The records do not show when that began.")
+    if change.key == CONDITION:
+        return Explanation("unknown", "of a cause that these records do not show",
+                           f"'crm_simulate -Rs -x FILE' shows the scores in {pe_input.name}.")
+    if kind == ACTIVE_TWICE:
+        return Explanation(kind, change.now.text, change.now.reaction(cause.effects))
+    if kind == TICKET:
+        return Explanation(kind, f"the ticket {change.key[1]} was "
+                           + ("granted" if change.now else "revoked or put on standby"))
     if change.key == RESTART:
         nodes = staying_nodes(change.was)
         if nodes:
@@ -216,13 +229,19 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
         if outage.began <= until:
             shown.append(outage)
             until = max(included.ended or math.inf for included in shown)
+    if not shown and incident.duplicates:
+        return f"At {time_of_day(incident.began)}, {causes}."
     if not shown:
+        is_condition = incident.causes[0].change.key == CONDITION
         for verb, phrase in (("stop", "stop"), ("demote", "be demoted"), ("start", "start"),
                              ("promote", "be promoted")):
             affected = incident.affected(verb)
-            if affected:
+            if affected and (verb in ("stop", "demote") or not is_condition):
                 return (f"{_format_names(affected, incident.pe_input)} had to {phrase} at "
                         f"{time_of_day(incident.began)}, because {causes}.")
+        if is_condition:
+            return (f"Pacemaker decided at {time_of_day(incident.began)} to "
+                    f"{_describe_stops(incident)}, because {causes}.")
         if incident.is_disruptive:
             return f"The cluster started at {time_of_day(incident.pe_input.when)}, after {causes}."
         return f"Nothing was interrupted at {time_of_day(incident.began)}, when {causes}."
@@ -246,6 +265,13 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
             f"because {causes}.")
 
 
+def _describe_stops(incident: Incident) -> str:
+    """Describe the fencing of nodes, and the stops of clone instances and deleted resources."""
+    return join_names([f"{verb} {name} on {node}" if name else f"fence {node}"
+                       for verb, name, node in incident.actions
+                       if verb in ("stop", "demote", "stonith")])
+
+
 def _begin_is_unknown(incident: Incident) -> bool:
     return incident.causes[0].change.key == RESTART and not incident.estimated
 
@@ -253,6 +279,14 @@ def _begin_is_unknown(incident: Incident) -> bool:
 def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
     """Return the sentences that follow the headline."""
     sentences = [explain(cause, incident, losses).more for cause in incident.causes]
+    if incident.duplicates:
+        sentences.append(
+            "Usual causes are a start outside the cluster (by hand, by an enabled unit or by "
+            "/etc/fstab), and a split without fencing. If both nodes could write to the same data, "
+            "check the data.")
+    else:
+        for cause in incident.causes:
+            sentences += active_twice.presumed(incident.pe_input, cause.effects)
     if not all(cause.needed for cause in incident.causes):
         sentences.append("Not all of these causes were necessary.")
     sentences += [f"{resource} had been degraded on {node} since {time_of_day(since)}, for "
@@ -328,6 +362,11 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
     if now.lacks_quorum:
         stopped |= {name for name in services(now) - running_resources(now)
                     if not now.resources[name].is_cloned}
+    for name, duplicate in active_twice.find(now).items():
+        stopped.discard(name)
+        yield OpenItem(name, f"{duplicate.text} when the records ended ({time_of_day(end)}). If "
+                       "that is still so, stop it by hand where it does not belong, and run",
+                       shlex.join(["crm_resource", "--refresh", "-r", name]))
     names = _format_names({name for name, resource in now.resources.items()
                            if name in stopped and not resource.is_stopped}, now)
     if names:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Callable, Iterator, NamedTuple, Sequence
 
 from mailha.cluster.status import LEFT, LOST, ONLINE, FailedRun, attributes, membership
+from mailha.why.active_twice import ACTIVE_TWICE
 from mailha.why.causes import RESTART, Cause, CauseFinder, InputAnalysis
 from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION_SCORE_PREFIX, QUORUM, SHUTDOWN,
                                 CibChange, Effect, Key)
@@ -38,6 +39,10 @@ STOP_WINDOW = 30
 
 Likewise, an incident this soon after the end of maintenance mode may stem from the maintenance.
 """
+
+FOLLOW_UP_WINDOW = 120
+"""A stop without a new change belongs to an incident up to this many seconds after its last
+input."""
 
 INITIAL_INPUT_COUNT = 24
 """How many inputs are analyzed initially to find the last incident. An incident has about three."""
@@ -91,8 +96,15 @@ class Incident:
                    *(outage.ended for outage in self.outages if outage.ended))
 
     @property
+    def duplicates(self) -> list[Cause]:
+        """The causes that are a resource on several nodes."""
+        return [cause for cause in self.causes if cause.change.key[0] == ACTIVE_TWICE]
+
+    @property
     def is_disruptive(self) -> bool:
-        """True if a resource was down, or had to stop although it was not disabled."""
+        """True if a resource was down, active twice, or had to stop without being disabled."""
+        if self.duplicates:
+            return True
         key, was, _, _ = self.causes[0].change
         return bool(self.outages or key == RESTART and staying_nodes(was)) or any(
             not self.pe_input.resources[name].is_stopped
@@ -239,6 +251,9 @@ def _group_into_incidents(steps: Sequence[InputAnalysis], episode: Episode,
                           logged: dict[str, list[ResourceEvent]]) -> list[Incident]:
     """Group the analyzed inputs of an episode into incidents, and return them."""
     incidents: list[Incident] = []
+    oldest = steps[0].condition
+    if not episode.before and len(steps) > 1 and oldest and not oldest.change.now:
+        steps[0].condition = None       # the rest of an incident from before the records
     for step in steps:
         _add_step(step, incidents)
     for was, now in zip(episode.inputs, episode.inputs[1:]):
@@ -356,10 +371,18 @@ def _add_step(step: InputAnalysis, incidents: list[Incident]) -> None:
     for cause in step.causes:
         earlier = _earlier_incident(cause, incidents, step.planned)
         (earlier.consequences if earlier else new_causes).append(cause)
+    if step.condition and not (incidents and _continues(step, incidents[-1])):
+        new_causes.append(step.condition)
     if new_causes:
         incidents.append(Incident(new_causes, step.now))
     if new_causes or incidents and step.effects and (step.causes or not step.now.gap):
         incidents[-1].add_input(step.effects, step.now)
+
+
+def _continues(step: InputAnalysis, incident: Incident) -> bool:
+    """Return True if an input without a new change is a further reaction to an incident."""
+    return not step.now.gap and (bool(step.effects & step.planned)
+                                 or step.now.when - incident.inputs[-1].when < FOLLOW_UP_WINDOW)
 
 
 def _earlier_incident(cause: Cause, incidents: Sequence[Incident],

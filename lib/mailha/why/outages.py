@@ -72,6 +72,9 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
                  for name, resource in pe_input.resources.items()}
     for name, events in _events(series, fencings, logged).items():
         role, cloned = role_of(resources[name]), resources[name].is_cloned
+        # With these policies, one instance keeps running when a second one is stopped.
+        several = cloned or any(policy in ("block", "stop_unexpected")
+                                for policy in resources[name].meta("multiple-active"))
         serving: set[str] = set()
         outage = None
         # The history keeps only the last operation, so the start before a stop may be missing.
@@ -84,7 +87,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
             if state == UP and (not outage or when > outage.began):
                 if outage:
                     yield outage._replace(ended=when, is_on=node)
-                outage, serving = None, serving | {node} if cloned else {node}
+                outage, serving = None, serving | {node} if several else {node}
             elif not outage and (state == DOWN and (serving == {node} or presumed_running)
                                  or state == DEMOTED and serving <= {node}):
                 outage, serving = Outage(name, int(when), None, node, "", role), set()
@@ -93,7 +96,7 @@ def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] =
             elif state == UNRECORDED:
                 if outage:
                     yield outage._replace(unrecorded=True)
-                outage, serving = None, serving | {node} if cloned else {node}
+                outage, serving = None, serving | {node} if several else {node}
             presumed_running = False
         if outage:
             yield outage
