@@ -117,7 +117,8 @@ def _prove(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
     baseline = reading.read(machine.children, options.baseline).cib if options.baseline else None
     result = proof.prove(draft.cib, quorum, double=options.double,
                          bmc_power=options.bmc_power or "", limit=options.limit,
-                         progress=Progress(), accepted=ignored, baseline=baseline)
+                         progress=Progress(), accepted=ignored, baseline=baseline,
+                         absent_nodes=True)
     result.assumed += draft.notes
     return result
 

@@ -19,7 +19,7 @@ from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import fencing_disabled, fencing_option
 from mailha.common import errors
-from mailha.prove import agent_traits, bundles, remote
+from mailha.prove import absent, agent_traits, bundles, remote
 
 MAX_NODES, MAX_RESOURCES = 16, 100
 """The size limits. A larger proof would take hours. Fence devices count as resources."""
@@ -110,6 +110,7 @@ class ProvedConfiguration:
     quorum: the quorum settings.
     limited: True to enforce the size limits; False to test a remedy, which may add resources.
     assumed: the assumptions, as sentences without a full stop.
+    absent_nodes: why a node is out of service at present, by name. It is simulated as healthy.
     nodes: the id of each node, by name.
     remotes: maps each guest node to its virtual machine resource, and each remote node to "".
     fencing: True if fencing is enabled.
@@ -141,6 +142,7 @@ class ProvedConfiguration:
         self.assumed += [f"{name} is simulated as a clone, without its containers"
                          for name in bundles.unpack(configuration)]
         self.fencing_option = fencing_option(Cib(configuration))
+        self.absent_nodes = absent.find(Cib(configuration))
         self._remove_temporary_settings()
         self._use_old_names()
         self._make_non_ocf_clones_anonymous()
@@ -247,7 +249,7 @@ class ProvedConfiguration:
         if self.model.members():
             return
         names = list(self.quorum.nodes) or self._named_nodes()
-        if len(names) < 2:
+        if len(names) < 2 and not self.quorum.nodes:
             names = [*names, *(name for name in ("alice", "bob") if name not in names)][:2]
             self.assumed.append(f"the nodes are {' and '.join(names)}, because the file names none")
         for number, name in enumerate(names, start=1):

@@ -199,6 +199,8 @@ class FaultRunner:
 
     def advise(self, case: Case) -> Advice:
         """Return how to recover from a case, and the first remedy that prevents it."""
+        if case.flaw.cause == verdict.NO_SPARE:     # a replay would have all nodes in service
+            return Advice("", remedies.fallback(self._configuration, case.flaw.cause))
         world = self._replay(case.injected) if case.injected else self.start
         until = ""
         if case.injected and case.flaw.lost and case.flaw.severity == verdict.SERVICE \

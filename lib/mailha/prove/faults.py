@@ -97,7 +97,8 @@ def single_faults(configuration: ProvedConfiguration, start: World, bmc_power: s
                 yield Fault("power", node)
             if has_bmc and bmc_power != BMC_OWN:
                 yield Fault("power+bmc", node)
-        yield Fault("cut", node)
+        if len(configuration.all_nodes) > 1:
+            yield Fault("cut", node)
         if node in configuration.nodes:
             yield Fault("reboot", node)
             if len(configuration.nodes) == 2:

@@ -106,7 +106,8 @@ class Proof:
 
 def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, bmc_power: str = "",
           limit: float = DEFAULT_TIME_LIMIT, progress: Progress = lambda text: None,
-          accepted: Sequence[Accepted] = (), baseline: Element | None = None) -> Proof:
+          accepted: Sequence[Accepted] = (), baseline: Element | None = None,
+          absent_nodes: bool = False) -> Proof:
     """Simulate every single fault of a configuration, and with `double` every pair of faults.
 
     cib: the CIB from mailha.prove.reading, which is modified in place.
@@ -117,13 +118,15 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
         the same amount of time.
     accepted: the findings to omit.
     baseline: another configuration, whose findings are also omitted.
+    absent_nodes: also report the faults that need a node which is out of service at present.
 
     Raises UnsupportedConfiguration or SchedulerFailed.
     Raises Invalid if an accepted entry names something that does not exist.
     """
     began = time.monotonic()
     quorum = quorum or Quorum()
-    simulate = functools.partial(_simulate, limit=limit, double=double, bmc_power=bmc_power)
+    simulate = functools.partial(_simulate, limit=limit, double=double, bmc_power=bmc_power,
+                                 absent_nodes=absent_nodes)
     # Validate all input before the first simulation.
     configuration = ProvedConfiguration(cib, quorum)
     selection = FindingSelection(configuration, accepted)
@@ -145,7 +148,7 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
 
 
 def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: float, double: bool,
-              bmc_power: str) -> tuple[Proof, list[Case], list[verdict.Hazard]]:
+              bmc_power: str, absent_nodes: bool) -> tuple[Proof, list[Case], list[verdict.Hazard]]:
     """Simulate the faults. Return a report without findings, the cases and the hazards."""
     deadline = time.monotonic() + limit
     start = workers.run("starting the cluster", deadline, workers.runner.begin, [()])[0]
@@ -160,6 +163,9 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
     report = Proof(len(by_fault), starts=bool(start.world.serving(configuration)),
                    simulated=list(map(str, by_fault)))
     cases = [case for result in by_fault.values() for case in result.cases]
+    for fault in by_fault if absent_nodes else ():
+        cases += [Case((fault,), flaw)
+                  for flaw in verdict.find_missing_spare(configuration, start.world, fault)]
     report.with_outage = len({case.injected for case in cases if case.flaw.causes_outage})
     if double:
         report.double, double_cases = _simulate_double_faults(workers, deadline, start, singles,

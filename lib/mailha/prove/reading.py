@@ -22,7 +22,7 @@ from mailha.cluster.cib import document
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors, text_files
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
-from mailha.prove import crmsh, pcs, shell
+from mailha.prove import absent, crmsh, pcs, shell
 from mailha.prove.configuration import require_size
 
 MAX_SIZE = 8 << 20
@@ -268,6 +268,7 @@ def parse(children: Children, data: bytes) -> Element:
     empty = document(_empty_cib(children))
     status = cib.find("status")
     if status is not None:
+        absent.copy_from_status(cib)
         cib.remove(status)
     schema, newest = cib.get("validate-with", "none"), empty.get("validate-with", "none")
     if schema not in ("none", newest):

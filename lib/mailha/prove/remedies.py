@@ -54,6 +54,8 @@ def fallback(configuration: ProvedConfiguration, cause: str) -> str:
         return "three disks for SBD, on separate storage"
     if cause == verdict.COLD and is_mail_pair(configuration.model):
         return 'if the other node is dead, run "mailha takeover"'
+    if cause == verdict.ONE_NODE and len(configuration.all_nodes) == 1:
+        return "add a second node; if the cluster has one, save the configuration after it joins"
     return _FALLBACKS.get(cause, "")
 
 
@@ -322,6 +324,7 @@ _FALLBACKS = {
                      "'corosync-qdevice-tool -s' shows its state",
     verdict.ONE_NODE: "allow a second node in the location constraints, unless the resource must "
                       "run only on this node",
+    verdict.NO_SPARE: "put a second node back into service",
     verdict.MANUAL: "none: the configuration leaves the failover to an administrator",
     verdict.NEVER: "'crm_simulate -s -x FILE' shows the scores that ban it from each node",
     verdict.COLD: 'if you are certain that the other node is off, run "pcs quorum unblock" or '

@@ -86,7 +86,8 @@ WITNESS = "witness"             # too few votes without the quorum device
 WATCHDOG = "watchdog"           # SBD also resets the healthy node
 MANUAL = "manual"               # the failover needs an administrator
 NEVER = "never-starts"          # does not start even with all nodes healthy
-ONE_NODE = "one-node"           # constraints allow it on one node only
+ONE_NODE = "one-node"           # there is only one node, or constraints allow only one
+NO_SPARE = "no-spare"           # all other nodes are on standby, in maintenance or offline
 LEFT_OVER = "left-over"         # a manual move has left a constraint
 IGNORED = "ignored"             # Pacemaker ignores a part of the configuration
 RESTARTS = "restarts"           # a returning node causes restarts on the other nodes
@@ -102,7 +103,7 @@ COLLATERAL = "collateral"       # interrupted by the failure of a resource that 
 
 CAUSES = (DOUBLED, APART, UNORDERED, UNFENCED, HOSTAGE, NO_DEVICE, WRONG_NODE, MUTUAL, MINORITY,
           UNWATCHED, QUORUM, WITNESS, WATCHDOG, MANUAL, NEVER, ONE_NODE, LEFT_OVER, IGNORED,
-          RESTARTS, AWAY, COLD, MINOR, LINGERS, YIELDS, FAILBACK, COLLATERAL)
+          NO_SPARE, RESTARTS, AWAY, COLD, MINOR, LINGERS, YIELDS, FAILBACK, COLLATERAL)
 
 WAIT, CONFIRM, CLEANUP, REPAIR, BOTH, NOTHING = \
     "wait", "confirm", "cleanup", "repair", "repair+cleanup", "nothing"
@@ -139,6 +140,10 @@ def judge(configuration: ProvedConfiguration, start: World, world: World, inject
         # Resources that are down because they are pinned to one node get a finding of their own.
         return [_outage_flaw(configuration, world, frozenset(runnable if pinned else lost),
                              injected), *pinned]
+    if lost and not pinned and len(injected) == 1:      # two faults may take both nodes of any pair
+        labels = _labels(configuration, {name.partition(":")[0] for name in lost})
+        return [Flaw(SERVICE, f"{AWAY}:{injected[0].kind}",
+                     f"No node is left that can run {join_names(labels)}", frozenset(lost))]
     return pinned or _collateral_flaws(configuration, start, world, injected[-1])
 
 
@@ -163,6 +168,31 @@ def find_start_flaws(configuration: ProvedConfiguration, start: World) -> list[F
         return [Flaw(SERVICE, NEVER, f"{text}: {reason}", lost)]
     return [Flaw(SERVICE, NEVER, text, lost,
                  depends_on="nothing outside the cluster sets an attribute that it needs")]
+
+
+def find_missing_spare(configuration: ProvedConfiguration, start: World, fault: Fault
+                       ) -> list[Flaw]:
+    """Return a flaw if the recovery from a fault needs a node that is out of service at present.
+
+    The simulation cannot show that, because it begins with all nodes in service.
+    """
+    absent = configuration.absent_nodes
+    lost, spares = set(), set()
+    for name in start.serving(configuration) & configuration.resources.keys():
+        allowed = configuration.allowed(name)
+        usable = allowed - absent.keys()
+        if fault.kind in ("power", "power+bmc", "cut", "reboot", "users"):
+            is_hit = usable <= {fault.target} <= allowed
+        else:
+            is_hit = fault.kind in ("broken", "hang") and fault.target == name and len(usable) < 2
+        if is_hit and len(allowed) > 1:
+            lost.add(name)
+            spares |= allowed - usable
+    if not lost:
+        return []
+    states = join_names([f"{node} is {absent[node]}" for node in sorted(spares)])
+    return [Flaw(SERVICE, NO_SPARE, f"No other node can take over while {states}, so "
+                 + _stay_down(configuration, lost), frozenset(lost))]
 
 
 def _why_cannot_run(configuration: ProvedConfiguration, names: frozenset[str]) -> str:
@@ -304,7 +334,7 @@ def _outage_flaw(configuration: ProvedConfiguration, world: World, lost: frozens
     """Return the finding that resources stay down although they could run."""
     names = {name.partition(":")[0] for name in lost}
     labels = _labels(configuration, names)
-    down = f"{join_names(labels)} {'stay' if len(labels) > 1 else 'stays'} down"
+    down = _stay_down(configuration, names)
     if injected[-1].kind == "blackout" and configuration.quorum.wait_for_all:
         return Flaw(HINT, COLD, "It starts nothing until it has seen the other node, which may "
                     "have newer data (wait_for_all)", lost)
@@ -357,9 +387,12 @@ def _one_node_flaws(configuration: ProvedConfiguration, lost: set[str]) -> list[
     """Return the finding that constraints allow the lost resources on one node only."""
     names = {name.partition(":")[0] for name in lost}
     pinned = {name for name in names if len(configuration.allowed(name)) == 1}
-    if not pinned or len(configuration.all_nodes) == 1:
+    if not pinned:
         return []
     [node] = configuration.allowed(min(pinned))
+    if len(configuration.all_nodes) == 1:
+        return [Flaw(SERVICE, ONE_NODE, "The cluster has no other node, so "
+                     + _stay_down(configuration, names), frozenset(lost), only=node)]
     # Name only the pinned resources, not those that are merely colocated with them.
     pinned = {name for name in pinned if not any(
         configuration.may_run(configuration.resources[name], peer)
@@ -430,6 +463,11 @@ def clean_up(world: World) -> None:
         if history.failure and world.powered[node]:
             world.clean_up(name, node)
             del world.history[name, node]
+
+
+def _stay_down(configuration: ProvedConfiguration, resources: set[str]) -> str:
+    labels = _labels(configuration, resources)
+    return f"{join_names(labels)} {'stay' if len(labels) > 1 else 'stays'} down"
 
 
 def _labels(configuration: ProvedConfiguration, resources: set[str]) -> list[str]:
