@@ -48,7 +48,8 @@ class TargetCheck:
     def check_command(self) -> None:
         """Check the targets that the command names. Raises errors.Failed."""
         for call in self._calls:
-            for target in map(os.path.realpath, call.targets()):
+            for name in call.targets():
+                target = os.path.realpath(name)
                 # One of several calls may add a dump of its own, which the next call saves.
                 if len(self._calls) == 1 and mounts.is_at_or_below(target, self._dumps):
                     raise errors.Failed(f"the target {target} would be deleted with the dumps, so "
