@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The journey of a pair with BMCs that switches over by schedule, and gets and drops watchdogs."""
+"""The journey of a pair with BMCs that gets and drops watchdogs, and switches over by schedule."""
 
 from __future__ import annotations
 
@@ -59,53 +59,6 @@ def restarted(lab, since):
 def test_setup_creates_a_pair_without_watchdogs(lab):
     sh(lab, "alice", TEST_MAILBOX_AND_JOB)
     assert set_up_unattended(lab).returncode == 0
-
-
-def order_switchover_now(lab, node):
-    minute = sh(lab, node, "date -d '+30 seconds' +%H:%M").strip()
-    assert "Next run" in succeed(lab, node, "schedule", "daily", minute)
-
-
-def run_timer_until(lab, node, message, after=":"):
-    since = sh(lab, node, f"date +%s.%6N; {after}").strip()
-    wait_for(message, lambda: message in sh(
-        lab, node, f"systemctl start mailha-watch; journalctl -u mailha-watch --since @{since}"),
-        timeout=LONG_TIMEOUT)
-
-
-def test_regular_switchover_needs_a_test_mailbox(lab):
-    assert "without a test mailbox" in words(task(lab, "bob", "schedule", "Sunday", "03:00"))
-    for node in lab.plan.nodes:
-        sh(lab, node, f"umask 077; printf 'test-mailbox: {PROBE}\\ntest-password: {PASSWORD}\\n' "
-                      ">>/etc/mailha/watch.conf")
-
-
-def test_regular_switchover_waits_for_a_job_and_then_proves_the_standby(lab, traffic):
-    assert healthy(lab) == "alice" and "bob: not recorded" in succeed(lab, "alice", "status")
-    sh(lab, "alice", "systemctl start --no-block archive.service")
-    order_switchover_now(lab, "bob")
-    run_timer_until(lab, "alice", "archive.service was running")
-    run_timer_until(lab, "alice", "switchover begins", after="systemctl stop archive.service")
-    assert "Next run" in succeed(lab, "alice", "schedule")
-    assert healthy(lab) == "bob"
-    report = json.loads(task(lab, "alice", "status", "--json").stdout)
-    assert report["last_served"]["node"] == "alice" and report["last_served"]["time"]
-    assert report["last_served"]["next_switchover"] > time.time() + 20 * 3600
-    assert report["last_failover"]["time"] is None
-
-
-def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic):
-    # No check predicts this: the mail server starts on alice, but no user can read mail.
-    sh(lab, "alice", "chmod -x /usr/lib/dovecot/imap")
-    sh(lab, "bob", "systemctl start --no-block archive.service")
-    order_switchover_now(lab, "bob")
-    run_timer_until(lab, "bob", "switchover begins", after="systemctl stop archive.service")
-    assert "the mail has returned to bob" in words(task(lab, "bob", "schedule"))
-    assert active(lab) == "bob" and "[schedule-failed]" in words(task(lab, "bob", "status"))
-    sh(lab, "alice", "chmod +x /usr/lib/dovecot/imap")
-    succeed(lab, "bob", "switchover", "--yes")
-    assert "is off" in succeed(lab, "bob", "schedule", "off")
-    assert healthy(lab) == "alice"
 
 
 def test_witness_refuses_shell_pair_node_and_second_cluster(lab):
@@ -178,6 +131,56 @@ def test_watchdog_is_disabled_while_witness_is_down(lab, traffic):
                                      if word in configuration]
     traffic.cut_power(lab, active(lab))
     wait_for_both(lab)
+
+
+def order_switchover_now(lab, node):
+    minute = sh(lab, node, "date -d '+30 seconds' +%H:%M").strip()
+    assert "Next run" in succeed(lab, node, "schedule", "daily", minute)
+
+
+def run_timer_until(lab, node, message, after=":"):
+    since = sh(lab, node, f"date +%s.%6N; {after}").strip()
+    wait_for(message, lambda: message in sh(
+        lab, node, f"systemctl start mailha-watch; journalctl -u mailha-watch --since @{since}"),
+        timeout=LONG_TIMEOUT)
+
+
+def test_regular_switchover_needs_a_test_mailbox(lab):
+    assert "without a test mailbox" in words(task(lab, "bob", "schedule", "Sunday", "03:00"))
+    for node in lab.plan.nodes:
+        sh(lab, node, f"umask 077; printf 'test-mailbox: {PROBE}\\ntest-password: {PASSWORD}\\n' "
+                      ">>/etc/mailha/watch.conf")
+
+
+def run_regular_switchover(lab, node):
+    """Order a run during a job, end the job, and return the result of following the run."""
+    sh(lab, node, "systemctl start --no-block archive.service")
+    order_switchover_now(lab, other(lab, node))
+    run_timer_until(lab, node, "archive.service was running")
+    run_timer_until(lab, node, "switchover begins", after="systemctl stop archive.service")
+    return task(lab, node, "schedule")
+
+
+def test_regular_switchover_returns_from_a_node_where_no_mail_flows(lab, traffic):
+    node = healthy(lab)
+    standby = other(lab, node)
+    # No check predicts this: Dovecot starts there, but no user can read mail.
+    sh(lab, standby, "mount --bind /bin/false /usr/lib/dovecot/imap")
+    result = words(run_regular_switchover(lab, node))
+    sh(lab, standby, "umount /usr/lib/dovecot/imap")
+    assert f"on {standby}, users cannot" in result and f"Dovecot is running on {node}" in result
+    assert active(lab) == node and "[schedule-failed]" in words(task(lab, node, "status"))
+
+
+def test_regular_switchover_proves_the_standby(lab, traffic):
+    node, begin = active(lab), time.time()
+    assert "Next run" in words(run_regular_switchover(lab, node))
+    assert healthy(lab) == other(lab, node)
+    served = json.loads(task(lab, node, "status", "--json").stdout)["last_served"]
+    assert served["node"] == node and served["time"] > begin
+    assert served["next_switchover"] > begin + 20 * 3600
+    assert "is off" in succeed(lab, node, "schedule", "off")
+    assert "mailha-schedule" not in sh(lab, node, CONFIGURATION)
 
 
 def test_no_acknowledged_message_is_lost_and_no_disk_was_mounted_twice(lab, traffic):
