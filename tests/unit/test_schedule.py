@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import time
 from datetime import datetime
@@ -21,6 +22,7 @@ from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.services import contents
 from mailha.site import history, schedule, watch_settings
+from mailha.steps.mail_flow import RequireMail
 from mailha.steps.roles import SwitchOverTo
 
 DAY = 86400
@@ -161,15 +163,17 @@ def test_skipped_runs_alert_but_do_not_prevent_the_next_run(pair):
 
 
 @pytest.mark.parametrize("error, cause", [
-    (errors.Failed("no start on bob"), "no start on bob"), (KeyboardInterrupt(), "interrupted")])
+    (errors.Failed("no start on bob"), "no start on bob"), (SystemExit(), "interrupted")])
 def test_failed_run_alerts_and_suspends_the_schedule(pair, monkeypatch, error, cause):
     def fail(step):
         raise error
 
+    monkeypatch.setattr(RequireMail, "begin", lambda step: None)
     monkeypatch.setattr(SwitchOverTo, "apply", fail)
     pair.order()
     assert pair.starts_within(5)
-    call(pair.machine, "schedule", "--in-unit")
+    with contextlib.suppress(SystemExit):
+        call(pair.machine, "schedule", "--in-unit")
     [alert] = pair.minutes(3)
     assert cause in alert and "bob can take over" not in pair.status().out
     pair.machine.clock.sleep(DAY)

@@ -9,7 +9,7 @@ from mailha.cluster import cib
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import roles, task, unit
-from mailha.operations.schedule import ProveStandby, require_suitable
+from mailha.operations.schedule import require_suitable, run_in_unit
 from mailha.site import history, schedule, watch_settings
 from mailha.status import served
 from mailha.status.parts import when
@@ -43,7 +43,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Change the schedule if that is asked for, and show it. Raises errors.Failed."""
     if options.in_unit:
-        unit.run_steps(machine, lambda: [ProveStandby(machine, terminal.line)], terminal.line)
+        run_in_unit(machine, terminal.line)
         return
     text = " ".join(options.when)
     recurrence = None if text.lower() in ("", "off") else schedule.parse(text)

@@ -7,7 +7,9 @@ only when all is green, returns once if mail does not flow on the target, and is
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
+from typing import Iterator
 
 from mailha.check import safety
 from mailha.cluster import cib, pacemaker
@@ -18,15 +20,17 @@ from mailha.flow.result import MESSAGE, OK
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.operations import roles, unit
+from mailha.operations.safeguard import Safeguard
 from mailha.site import history, jobs, schedule, watch_settings
 from mailha.site.schedule import TIMEOUT
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import gather, remote
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.steps import runner
-from mailha.steps.roles import ClusterStep, SwitchOverTo
+from mailha.steps.mail_flow import FlowStopped
+from mailha.steps.roles import ClusterStep
 from mailha.steps.runner import Reporter
+from mailha.steps.step import Step
 
 
 def require_suitable(machine: Machine, view: View, settings: WatchSettings) -> None:
@@ -110,57 +114,58 @@ def _mail_flows(report: StatusReport) -> bool:
         and any(test.kind == MESSAGE and test.state == OK for test in report.flow.tests)
 
 
-class ProveStandby(ClusterStep):
-    """Switch over and probe the mail. Return once if it does not flow, and record the result."""
+def run_in_unit(machine: Machine, say: Reporter) -> None:
+    """Switch over, and record the result. After a failure, the safeguard brings the mail back."""
+    safeguard = Safeguard(machine, say)
 
-    title = "run the regular switchover"
+    def steps() -> Iterator[Step]:
+        view = roles.read_view(machine)
+        ordered = schedule.read(view.situation.cib)
+        if ordered is None or not view.is_serving:      # changed since the timer has looked
+            return
+        target = roles.other_node(view, view.situation.here)
+        schedule.begin_run(machine, ordered, target)
+        yield from safeguard.around([*roles.switchover(machine, view, target, ()),
+                                     RequireTestMessage(machine, target)])
+        schedule.end_run(machine, "")
 
-    def __init__(self, machine: Machine, say: Reporter) -> None:
+    def recover(error: errors.MailhaError) -> str:
+        outcome = safeguard.recover(error)
+        with contextlib.suppress(errors.Failed):        # the timer then reports an interruption
+            schedule.end_run(machine, outcome)
+        return outcome
+
+    unit.run_steps(machine, steps, say, recover)
+
+
+class RequireTestMessage(ClusterStep):
+    """Require a green probe on a node. Other tasks accept "unknown", because they are watched."""
+
+    def __init__(self, machine: Machine, target: str) -> None:
         super().__init__(machine)
-        self._say = say
+        self.title = f"wait until a test message arrives on {target}"
+        self._target = target
 
     def done(self) -> bool:
-        """Return False: the timer has found that a run is due."""
+        """Return False: the probe always runs."""
         return False
 
     def apply(self) -> None:
-        """Run the switchover, unless it was just turned off. Raises errors.Failed."""
-        view = roles.read_view(self._machine)
-        ordered = schedule.read(view.situation.cib)
-        if ordered is None or not view.is_serving:
-            return
-        target = roles.other_node(view, view.situation.here)
-        schedule.begin_run(self._machine, ordered, target)
-        try:
-            self._switch_over_and_probe(view, target)
-        except errors.MailhaError as error:
-            schedule.end_run(self._machine, error.reason)
-            raise
-        schedule.end_run(self._machine, "")
+        """Probe for two minutes, because the filters may still be starting. Raises FlowStopped."""
+        for pause in (0.0, *remote.PROBE_RETRY_DELAYS):
+            self._machine.clock.sleep(pause)
+            fault = self._probe()
+            if not fault:
+                return
+        raise FlowStopped(f"on {self._target}, {fault}")
 
-    def _switch_over_and_probe(self, view: View, target: str) -> None:
-        runner.run(roles.switchover(self._machine, view, target, ()), self._say)
-        fault = self._fault_of_flow(target)
-        for pause in remote.PROBE_RETRY_DELAYS:     # the filters may still be starting
-            if fault:
-                self._machine.clock.sleep(pause)
-                fault = self._fault_of_flow(target)
-        if not fault:
-            return
-        here = view.situation.here
-        try:
-            runner.run([SwitchOverTo(self._machine, view.service, here)], self._say)
-        except errors.Failed as error:
-            raise errors.Failed(f"on {target}, {fault}; and {error.reason}") from None
-        raise errors.Failed(f"on {target}, {fault}; the mail has returned to {here}")
-
-    def _fault_of_flow(self, target: str) -> str:
-        """Probe now. Return "" only if a test message has arrived on the target."""
+    def _probe(self) -> str:
+        """Return what is wrong; "" if a test message has arrived."""
         try:
             report = remote.fetch(self._machine, probe=True)
         except errors.MailhaError as error:
             return error.reason
-        if report.mail.node != target:
+        if report.mail.node != self._target:
             return "the mail server has stopped"
         if _mail_flows(report):
             return ""
