@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import difflib
+import gc
 import importlib
 import os
 import re
@@ -236,6 +237,7 @@ def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
     argv: the arguments, without the program name.
     program: see parser().
     """
+    gc.set_threshold(100_000)       # during the imports, a collection frees nothing
     terminal.open_standard_files()
     code = perform(sys.argv[1:] if argv is None else argv, Machine(), terminal.standard(), program)
     for stream in (sys.stdout, sys.stderr):
