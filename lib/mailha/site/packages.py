@@ -9,6 +9,7 @@ the site.
 from __future__ import annotations
 
 import fnmatch
+import functools
 import hashlib
 import os
 import re
@@ -80,7 +81,13 @@ _RPM_FORMAT = ("%{NAME}\\t%{SOURCERPM}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\\t%{I
 
 def matcher(patterns: Iterable[str]) -> Callable[[str], object]:
     """Return a function that tests whether a string matches one of these fnmatch(3) patterns."""
-    return re.compile("|".join(map(fnmatch.translate, patterns)) or "(?!)").match
+    alternatives = list(patterns)
+
+    @functools.cache        # most commands never match, and a long list is slow to compile
+    def expression() -> re.Pattern[str]:
+        return re.compile("|".join(map(fnmatch.translate, alternatives)) or "(?!)")
+
+    return lambda text: expression().match(text)
 
 
 _is_machine, _is_base = matcher(_MACHINE), matcher(_BASE)
