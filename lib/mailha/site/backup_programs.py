@@ -30,7 +30,7 @@ _WRAPPERS = ("env", "exec", "nice", "ionice", "chrt", "nocache", "nohup", "timeo
 
 
 @dataclass
-class Call:
+class BackupCommand:
     """One call of a program.
 
     program: its name without the directory.
@@ -112,7 +112,7 @@ class Call:
             return ""
 
 
-def parse(command: Sequence[str], environment: Mapping[str, str], directory: str) -> list[Call]:
+def parse(command: Sequence[str], environment: Mapping[str, str], directory: str) -> list[BackupCommand]:
     """Return the calls in a command, also behind a wrapper such as nice(1) and in "sh -c"."""
     if not command:
         return []
@@ -129,16 +129,16 @@ def parse(command: Sequence[str], environment: Mapping[str, str], directory: str
                 return _parse_script(script, variables, directory)
     if program in ("tar", "bsdtar"):
         arguments = list(_separate_tar_options(arguments))
-    return [Call(program, arguments, variables, directory)]
+    return [BackupCommand(program, arguments, variables, directory)]
 
 
-def is_written_to_stdout(calls: Sequence[Call], stdout: str) -> bool:
+def is_written_to_stdout(calls: Sequence[BackupCommand], stdout: str) -> bool:
     """Return True if a command prints the backup. stdout: the file that its output goes to."""
     return bool(ARCHIVE.fullmatch(stdout)) or any(
         call.prints_archive and not call.stdout for call in calls[-1:])
 
 
-def has_saved(calls: Sequence[Call], code: int) -> bool:
+def has_saved(calls: Sequence[BackupCommand], code: int) -> bool:
     """Return True if the exit code of a command means that there is a backup.
 
     With several calls or a redirection, the code may come from something other than the program.
@@ -152,7 +152,7 @@ def _assignments(words: Sequence[str]) -> dict[str, str]:
     return dict(word.split("=", 1) for word in words if "=" in word)
 
 
-def _parse_script(script: str, variables: dict[str, str], directory: str) -> list[Call]:
+def _parse_script(script: str, variables: dict[str, str], directory: str) -> list[BackupCommand]:
     """Return the calls in a line of shell. Nothing is run, so $(...) stays unknown."""
     calls = []
     for raw_words in _simple_commands(re.sub(r"\$\([^()]*\)|`[^`]*`", "${...}", script)):

@@ -19,7 +19,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.site.backup import DIRECTORY, UNIT
-from mailha.site.backup_programs import Call
+from mailha.site.backup_programs import BackupCommand
 
 MIN_WRITTEN = 1 << 20
 """An open file is a target once it has this many bytes. A lock or a pid file is smaller."""
@@ -35,7 +35,7 @@ class TargetCheck:
     """
 
     def __init__(self, machine: Machine, points: Sequence[str], paths: Sequence[str],
-                 calls: Sequence[Call], warn: Callable[[str], None]) -> None:
+                 calls: Sequence[BackupCommand], warn: Callable[[str], None]) -> None:
         self._machine = machine
         self._table = mounts.mounts(machine)
         self._mail_devices = {self._table.find(point).device for point in points}
