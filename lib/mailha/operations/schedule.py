@@ -152,11 +152,15 @@ class RequireTestMessage(ClusterStep):
 
     def apply(self) -> None:
         """Probe for two minutes, because the filters may still be starting. Raises FlowStopped."""
+        clock = self._machine.clock
+        deadline = clock.monotonic() + sum(remote.PROBE_RETRY_DELAYS)
         for pause in (0.0, *remote.PROBE_RETRY_DELAYS):
-            self._machine.clock.sleep(pause)
+            clock.sleep(min(pause, max(0.0, deadline - clock.monotonic())))
             fault = self._probe()
             if not fault:
                 return
+            if clock.monotonic() >= deadline:
+                break
         raise FlowStopped(f"on {self._target}, {fault}")
 
     def _probe(self) -> str:
