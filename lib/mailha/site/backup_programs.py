@@ -112,7 +112,8 @@ class BackupCommand:
             return ""
 
 
-def parse(command: Sequence[str], environment: Mapping[str, str], directory: str) -> list[BackupCommand]:
+def parse(command: Sequence[str], environment: Mapping[str, str], directory: str
+          ) -> list[BackupCommand]:
     """Return the calls in a command, also behind a wrapper such as nice(1) and in "sh -c"."""
     if not command:
         return []
