@@ -17,8 +17,8 @@ from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mailserver.outages import down
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from mirrored import active, other, replace, task
-from newer_packages import (add_repository, boots, finish, postinst, publish, require_finished,
-                            starts)
+from newer_packages import (add_repository, boots, finish, packages, postinst, publish,
+                            require_finished, starts)
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
 
@@ -346,23 +346,11 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node)
 
 
 def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node):
-    """The first run stops at the active node, and leaves config-sync paused."""
-    def remedies():
-        findings = json.loads(task(lab, node, "status", "--json").stdout)["findings"]
-        return [finding["remedy"] for finding in findings if finding["check"] == "degraded"]
-
-    standby, started = other(lab, node), starts(lab)
-    publish(lab, "ssl-cert", script=postinst("doveadm reload") + "; "
-            + postinst("[ ! -e /run/broken ]", "preinst"))
-    sh(lab, node, "touch /run/broken")
-    result = task(lab, node, "update", "--yes")
-    assert result.returncode == 1 and f"{standby} is in service" in words(result)
-    assert not succeeds(lab, standby, "pgrep -x dovecot")
-    assert wait_for("the finding", remedies) == advised(result) == ["mailha update"]
-    sh(lab, node, "rm /run/broken")
-    succeed(lab, node, "update", "--yes")
-    assert active(lab) == standby and starts(lab) == started + 1
-    require_finished(lab)
+    started = starts(lab)
+    publish(lab, "ssl-cert", script=postinst("doveadm reload"))
+    assert "Dovecot is not running" in succeed(lab, node, "update", "--yes")
+    assert active(lab) == other(lab, node) and starts(lab) == started + 1
+    assert packages(lab, "alice") == packages(lab, "bob")
 
 
 def test_approved_release_is_installed_with_switchover(lab, node):

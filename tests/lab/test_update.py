@@ -6,6 +6,7 @@ Messages arrive during each test, and no acknowledged message may be missing at 
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 import dovecot_site
 from alert_relay import AlertRelay
 from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
+from failing_starts import advised
 from failover import mailboxes
 from failover.mail import MailSender, Smtp
 from mailserver.recipe import DOVECOT
@@ -145,6 +147,26 @@ def test_failing_script_on_standby_spares_active_node(lab):
                      f".* {standby} is out of service.* 'mailha update' again", words(result))
     sh(lab, standby, "rm /root/broken")
     assert task(lab, standby, "update", "--yes").returncode == 0 and active(lab) == node
+    require_finished(lab)
+
+
+def test_advice_of_the_status_ends_the_pause_that_an_update_has_left(lab):
+    def remedies():
+        findings = json.loads(task(lab, node, "status", "--json").stdout)["findings"]
+        return [finding["remedy"] for finding in findings if finding["check"] == "degraded"]
+
+    node = active(lab)
+    standby, started = other(lab, node), starts(lab)
+    publish(lab, "ssl-cert", script=postinst("doveadm reload") + "; "
+            + postinst("[ ! -e /run/broken ]", "preinst"))
+    sh(lab, node, "touch /run/broken")
+    result = task(lab, node, "update", "--yes")
+    assert result.returncode == 1 and f"{standby} is in service" in words(result)
+    assert not succeeds(lab, standby, "pgrep -x dovecot")
+    assert wait_for("the finding", remedies) == advised(result) == ["mailha update"]
+    sh(lab, node, "rm /run/broken")
+    assert task(lab, node, "update", "--yes").returncode == 0
+    assert active(lab) == standby and starts(lab) == started + 1
     require_finished(lab)
 
 
