@@ -27,6 +27,18 @@ def test_standby_causes_switchover_without_failback(cluster: ServingCluster) -> 
     assert cluster.happenings("failed", "found", "fenced") == []
 
 
+@pytest.mark.extended
+def test_shell_in_the_queue_does_not_get_the_node_fenced(cluster: ServingCluster) -> None:
+    """Postfix's queue is unmounted lazily, so the Filesystem agent cannot find such a shell."""
+    before = cluster.active
+    cluster.run("sh", "-ec", """mkdir -p /run/queue; mount --bind /var/lib/kopano /run/queue
+        systemd-run --collect --service-type=exec --working-directory=/run/queue sleep infinity
+        umount --lazy /run/queue""", node=before)
+    cluster.bring_to(cluster.other(before))
+    assert cluster.happenings("failed", "found", "fenced") == []
+    assert "keeps an unmounted disk open" in cluster.journal(before)
+
+
 @pytest.mark.matrix
 def test_switchover_works_in_manually_built_cluster(cluster: ServingCluster) -> None:
     after = cluster.other(cluster.active)

@@ -251,6 +251,9 @@ class FakeProcesses:
         running = self.table.get(pid)
         return running.cgroup if running else ""
 
+    def find_using(self, device: str) -> List[Process]:
+        return []
+
     def directory_of(self, pid: int) -> str:
         running = self.table.get(pid)
         return running.program.directory if running else ""

@@ -17,8 +17,9 @@ nodes. A disk that a running resource has mounted is never unmounted here.
 
 from __future__ import annotations
 
+import contextlib
 import re
-from typing import Iterable, NamedTuple
+from typing import Callable, Iterable, NamedTuple
 
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -28,6 +29,7 @@ from mailha.node import disks, mounts
 from mailha.node.disks import read_sys_file
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
+from mailha.node.processes import Process
 
 FILESYSTEM = "ocf:heartbeat:Filesystem"
 
@@ -85,7 +87,8 @@ def find_filesystem_errors(machine: Machine, cib: Cib, guard: str) -> errors.Deg
     return None
 
 
-def unmount_stray_mounts(machine: Machine, cib: Cib, guard: str, node: str, seconds: float) -> str:
+def unmount_stray_mounts(machine: Machine, cib: Cib, guard: str, node: str, seconds: float,
+                         on_hidden_user: Callable[[Process], None] | None = None) -> str:
     """Unmount the guard's disks in every mount namespace on this node.
 
     Return "" on success. Otherwise, return a message that says which disk is still in use, and
@@ -93,6 +96,7 @@ def unmount_stray_mounts(machine: Machine, cib: Cib, guard: str, node: str, seco
 
     node: the name of this node.
     seconds: how long to keep trying to unmount a busy disk.
+    on_hidden_user: called for each process that keeps a disk open although no mount is left.
 
     Raises errors.Failed if the mounts cannot be read.
     """
@@ -119,6 +123,11 @@ def unmount_stray_mounts(machine: Machine, cib: Cib, guard: str, node: str, seco
             return ""
         if machine.clock.monotonic() + PAUSE > deadline:
             return _describe_held_disk(machine, held_mounts, lazily_unmounted)
+        if on_hidden_user and not held_mounts:
+            for number in devices_by_number:
+                with contextlib.suppress(errors.Failed):    # the next round checks the disk again
+                    for process in machine.processes.find_using(number):
+                        on_hidden_user(process)
         machine.clock.sleep(PAUSE)
     return ""
 

@@ -17,6 +17,7 @@ the group.
 from __future__ import annotations
 
 import contextlib
+import signal
 from typing import Iterator
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter
@@ -27,6 +28,7 @@ from mailha.cluster.absence import FencedPeers
 from mailha.common import errors, text_files
 from mailha.node.files import pack
 from mailha.node.machine import Machine
+from mailha.node.processes import Process
 
 DIRECTORY = "/run/mailha/fencing-guard"
 
@@ -188,7 +190,8 @@ def stop(call: Call, machine: Machine) -> None:
     """
     state_file = StateFile(machine, DIRECTORY, call.resource)
     if call.in_cluster and _was_started(state_file):
-        held_message = _unmount_stray_mounts(call, machine, _read_configuration(call, machine))
+        held_message = _unmount_stray_mounts(call, machine, _read_configuration(call, machine),
+                                             may_kill=True)
         if held_message:
             raise errors.Failed(
                 f"{held_message}, and the next node would damage it",
@@ -216,16 +219,26 @@ def _read_configuration(call: Call, machine: Machine) -> cib.Cib | None:
         return None
 
 
-def _unmount_stray_mounts(call: Call, machine: Machine, configuration: cib.Cib | None) -> str:
+def _unmount_stray_mounts(call: Call, machine: Machine, configuration: cib.Cib | None, *,
+                          may_kill: bool = False) -> str:
     """Remove stray mounts of the group's disks. Return a message if a disk is still in use.
 
     The result is "" if all disks are free, or if the mounts cannot be checked.
+
+    may_kill: kill what a lazy unmount has hidden from the Filesystem agent, such as a shell in
+        Postfix's queue. Otherwise fencing would kill it, together with the node.
     """
+    def kill(process: Process) -> None:
+        call.log.warning(f"process {process.pid} ({process.executable}) keeps an unmounted disk "
+                         "open; sending SIGKILL")
+        machine.processes.signal(process, signal.SIGKILL)
+
     if configuration is None:
         return ""
     try:
         return disks.unmount_stray_mounts(machine, configuration, call.resource, call.node,
-                                          min(UNMOUNT_TIMEOUT, call.time_left() / 2))
+                                          min(UNMOUNT_TIMEOUT, call.time_left() / 2),
+                                          kill if may_kill else None)
     except errors.Failed as error:
         call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return ""

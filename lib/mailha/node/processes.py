@@ -8,6 +8,7 @@ request 1147). If a process disappears between two reads, the result is None, ne
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import time
@@ -95,6 +96,22 @@ class Processes:
                      if self._executable(pid).rpartition("/")[2] in names
                      and self._is_in_namespace(pid))
         return [process for process in processes if process is not None and process.alive]
+
+    def find_using(self, device: str) -> list[Process]:
+        """Return the processes with a directory or an open file on a device, such as "8:17".
+
+        This finds them after a lazy unmount too, when their files no longer have a path.
+        """
+        number = os.makedev(*map(int, device.split(":")))
+        return [process for process in self.all() if number in self._devices_of(process.pid)]
+
+    def _devices_of(self, pid: int) -> Iterator[int]:
+        links = ["cwd", "root"]
+        with contextlib.suppress(OSError):          # the process has exited
+            links += [f"fd/{name}" for name in os.listdir(f"{self._proc}/{pid}/fd")]
+        for link in links:
+            with contextlib.suppress(OSError):
+                yield os.stat(f"{self._proc}/{pid}/{link}").st_dev
 
     def is_same(self, process: Process) -> bool:
         """Return True if this process is still running: same pid and start time, not a zombie."""

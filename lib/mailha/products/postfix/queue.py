@@ -165,7 +165,7 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
             machine.children.run(["systemctl", "stop", *units], timeout=timeout)
         # This also detaches the mounts below it. The unmount is lazy so that a shell whose working
         # directory is there does not get the node fenced. Such a shell keeps the disk busy, and the
-        # Filesystem agent kills it when the disk moves.
+        # fencing-guard kills it when the disk moves.
         machine.children.run(["umount", "--lazy", "--no-canonicalize", local], timeout=timeout)
     try:
         _kill_probes(machine)
