@@ -277,4 +277,4 @@ def test_unknown_part_is_reported() -> None:
                             stderr=subprocess.PIPE, encoding="utf-8")
     assert result.returncode == 2
     assert result.stderr == ("tests/run: unknown part unti; use all, unit, lint, contract, lab, "
-                             "journey, tools, matrix or kernels\n")
+                             "journey, chaos, tools, matrix or kernels\n")
