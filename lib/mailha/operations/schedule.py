@@ -16,7 +16,7 @@ from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.readiness import readiness
-from mailha.flow.result import MESSAGE, OK
+from mailha.flow.result import OK
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.operations import roles, unit
@@ -26,7 +26,6 @@ from mailha.site.schedule import TIMEOUT
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import gather, remote
 from mailha.status.gather import View
-from mailha.status.report import StatusReport
 from mailha.steps.mail_flow import FlowStopped
 from mailha.steps.roles import ClusterStep
 from mailha.steps.runner import Reporter
@@ -83,7 +82,7 @@ def _require_green(machine: Machine, view: View, settings: WatchSettings) -> Non
         settings, ignore=f"{settings.ignore} {catalog.SCHEDULE_SKIPPED.name}"))
     if report.state != OK:
         raise errors.Failed(report.summary.rstrip("."))
-    if not _mail_flows(report):
+    if not report.flow.has_delivered:
         raise errors.Failed(report.flow.text)
     if report.copy.state != OK:
         raise errors.Failed(report.copy.text)
@@ -107,11 +106,6 @@ def _require_quiet(machine: Machine) -> None:
     work = [f"'mailha {task}'" for task in tasks] + jobs.running(machine)
     if work:
         raise errors.Failed(f"{work[0]} was running")
-
-
-def _mail_flows(report: StatusReport) -> bool:
-    return report.flow.state == OK \
-        and any(test.kind == MESSAGE and test.state == OK for test in report.flow.tests)
 
 
 def run_in_unit(machine: Machine, say: Reporter) -> None:
@@ -171,7 +165,7 @@ class RequireTestMessage(ClusterStep):
             return error.reason
         if report.mail.node != self._target:
             return "the mail server has stopped"
-        if _mail_flows(report):
+        if report.flow.has_delivered:
             return ""
         failed = [test.headline for test in report.flow.tests if test.has_failed]
         return next(iter([*failed, *report.unknown]), report.flow.text)

@@ -19,8 +19,7 @@ from mailha.findings import finding as levels
 from mailha.findings.effects import Takeover
 from mailha.findings.finding import Finding
 from mailha.findings.readiness import readiness
-from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
-                                duration)
+from mailha.flow.result import CRITICAL, OK, STATES, UNKNOWN, WARNING, ProbeResult, duration
 from mailha.node.space import Space
 from mailha.site.history import Failover
 from mailha.site.model import ALERT_PROGRAM
@@ -237,8 +236,7 @@ def describe_mail_flow(report: StatusReport) -> str:
     """Describe what is known to work. Only a test message proves that mail is delivered."""
     if report.flow.state != OK:
         return f"{report.mail.server} is running"
-    return "mail flows" if any(test.kind == MESSAGE and test.state == OK
-                               for test in report.flow.tests) else "mail is accepted"
+    return "mail flows" if report.flow.has_delivered else "mail is accepted"
 
 
 def conclude(report: StatusReport) -> None:

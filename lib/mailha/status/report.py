@@ -13,7 +13,7 @@ from typing import Any
 
 from mailha.common import errors
 from mailha.findings.finding import Finding
-from mailha.flow.result import UNKNOWN, Outcome
+from mailha.flow.result import MESSAGE, OK, UNKNOWN, Outcome
 from mailha.node import documents
 from mailha.node.space import Space
 
@@ -63,6 +63,12 @@ class FlowPart(Part):
     time: float | None = None
     tests: list[Outcome] = field(default_factory=list)
     queue_age: float | None = None
+
+    @property
+    def has_delivered(self) -> bool:
+        """True if the probe has passed, and its test message has arrived."""
+        return self.state == OK \
+            and any(test.kind == MESSAGE and test.state == OK for test in self.tests)
 
 
 @dataclass
