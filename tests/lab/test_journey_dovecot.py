@@ -348,7 +348,7 @@ def test_update_of_the_cluster_reboots_both_nodes_with_one_switchover(lab, node)
 def test_update_finishes_a_package_whose_script_needs_the_mail_server(lab, node):
     started = starts(lab)
     publish(lab, "ssl-cert", script=postinst("doveadm reload"))
-    assert "Dovecot is not running" in succeed(lab, node, "update", "--yes")
+    assert "so it runs again when" in succeed(lab, node, "update", "--yes")
     assert active(lab) == other(lab, node) and starts(lab) == started + 1
     assert packages(lab, "alice") == packages(lab, "bob")
 
