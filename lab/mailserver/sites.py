@@ -63,6 +63,62 @@ echo 'count = 1;' >/etc/rspamd/local.d/worker-normal.inc
 echo 'disable_hyperscan = true;' >>/etc/rspamd/local.d/options.inc
 """
 
+_TOWN_DOVECOT_23 = """\
+!include conf.d/auth-passwdfile.conf.ext
+mail_location = maildir:~/Maildir
+mail_plugins = acl mail_crypt
+protocol lmtp {
+  mail_plugins = acl mail_crypt sieve
+}
+plugin {
+  sieve = file:/var/sieve/%u/scripts;active=/var/sieve/%u/active.sieve
+  sieve_before = /var/lib/dovecot/sieve/before
+  acl = vfile
+  acl_shared_dict = file:/var/lib/dovecot/shared/list
+  mail_crypt_global_private_key = </var/lib/keys/private.pem
+  mail_crypt_global_public_key = </var/lib/keys/public.pem
+  mail_crypt_save_version = 2
+}"""
+
+_TOWN_DOVECOT_24 = """\
+passdb passwd-file {
+  passwd_file_path = /etc/dovecot/users
+}
+userdb passwd-file {
+  passwd_file_path = /etc/dovecot/users
+}
+mail_driver = maildir
+mail_home =
+mail_path = ~/Maildir
+mail_inbox_path =
+mail_plugins = acl mail_crypt
+protocol lmtp {
+  auth_username_format = %{user}
+  mail_plugins = acl mail_crypt sieve
+}
+sieve_script personal {
+  path = /var/sieve/%{user}/scripts
+  active_path = /var/sieve/%{user}/active.sieve
+}
+sieve_script all {
+  type = before
+  path = /var/lib/dovecot/sieve/before
+}
+acl_driver = vfile
+acl_sharing_map {
+  dict file {
+    path = /var/lib/dovecot/shared/list
+  }
+}
+crypt_global_public_key_file = /var/lib/keys/public.pem
+crypt_global_private_key main {
+  crypt_private_key_file = /var/lib/keys/private.pem
+}"""
+
+POSTFIX_UNIT = "$(systemctl show --property=Type postfix | grep -q oneshot " \
+    "&& echo postfix@- || echo postfix)"
+"""Shell text for the unit of Postfix's default instance. Debian 13 has renamed it."""
+
 TOWN = f"""
 {_POSTFIX}
 {INSTALL} cron postfix dovecot-imapd dovecot-lmtpd dovecot-sieve opendkim redis-server postsrsd
@@ -79,29 +135,18 @@ for user in anna bert $(seq -f user%g 23) zoe; do
     echo "$user@town.example:{{PLAIN}}{PASSWORD}:5000:5000::$top/$user::" >>/etc/dovecot/users
     echo "$user@town.example x" >>/etc/postfix/mailboxes
 done
-sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
-    /etc/dovecot/conf.d/10-auth.conf
-cat >/etc/dovecot/local.conf <<'END'
-mail_location = maildir:~/Maildir
-mail_plugins = acl mail_crypt
+sed -i 's/^!include auth-system/#&/' /etc/dovecot/conf.d/10-auth.conf
+case $(dovecot --version) in
+    2.3.*) echo '{_TOWN_DOVECOT_23}' ;;
+    *) echo '{_TOWN_DOVECOT_24}' ;;
+esac >/etc/dovecot/local.conf
+cat >>/etc/dovecot/local.conf <<'END'
 haproxy_trusted_networks = 192.0.2.9
 service imap-login {{
   inet_listener proxied {{
     port = 10143
     haproxy = yes
   }}
-}}
-protocol lmtp {{
-  mail_plugins = acl mail_crypt sieve
-}}
-plugin {{
-  sieve = file:/var/sieve/%u/scripts;active=/var/sieve/%u/active.sieve
-  sieve_before = /var/lib/dovecot/sieve/before
-  acl = vfile
-  acl_shared_dict = file:/var/lib/dovecot/shared/list
-  mail_crypt_global_private_key = </var/lib/keys/private.pem
-  mail_crypt_global_public_key = </var/lib/keys/public.pem
-  mail_crypt_save_version = 2
 }}
 service lmtp {{
   unix_listener /var/spool/postfix/private/dovecot-lmtp {{
@@ -144,7 +189,7 @@ printf '[Service]\\nExecStart=/opt/notices/run\\n[Install]\\nWantedBy=multi-user
     >/etc/systemd/system/notices.service
 echo '* * * * * root hostname >/var/lib/notices/job' >/etc/cron.d/notices
 systemctl enable --quiet --now notices postfix@postfix-out
-systemctl restart opendkim postsrsd dovecot postfix@-
+systemctl restart opendkim postsrsd dovecot {POSTFIX_UNIT}
 """
 """Postfix and Dovecot with virtual users, and parts that their settings do not reveal."""
 

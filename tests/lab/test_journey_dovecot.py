@@ -15,7 +15,7 @@ from bare_machines import drill, install_again, set_up_unattended
 from failing_starts import advised, failing_start
 from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mailserver.outages import down
-from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, POSTFIX_UNIT, TOWN
 from mirrored import active, other, replace, task
 from newer_packages import (add_repository, boots, finish, packages, postinst, publish,
                             require_finished, starts)
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.journey
 ANNA, BERT, PROBE = "anna@town.example", "bert@town.example", "user1@town.example"
 ADMIN = "admin@elsewhere.example"
 
-MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
+MAIL = f"systemctl show --property=MainPID --value dovecot {POSTFIX_UNIT}"
 BOOT = "systemctl show --property=UserspaceTimestamp"
 CONSTRAINTS = "cibadmin --query --scope constraints"
 
@@ -375,7 +375,7 @@ dpkg-query -W -f '${source:Upstream-Version}' dovecot-core
 def test_undo_leaves_one_server_that_needs_no_mailha(lab, node, traffic):
     assert "are running on this node" in task(lab, node, "removal").stderr
     assert f"Dovecot is running on {node} alone" in succeed(lab, node, "setup", "--undo", "--yes")
-    sh(lab, node, "dpkg --remove mailha; systemctl restart dovecot postfix@-")
+    sh(lab, node, f"dpkg --remove mailha; systemctl restart dovecot {POSTFIX_UNIT}")
     traffic.flows("without the cluster")
 
 
