@@ -67,6 +67,9 @@ class Bob:
         self.fenced()
         self.log = "notice: Operation 'reboot' [647] targeting bob using st-bob returned 0"
 
+    def fencing_forgotten(self):
+        self.fencings = ""
+
     def probed(self):
         self.has_history = True
 
@@ -113,6 +116,17 @@ STALL = "-20 leaves, -18 joins_again, 0 fenced"
     ("-20 leaves, -19 heuristic_fails, -18 joins_again, -3 leaves, 0 fenced", 20),
     ("-99 heuristic_fails, -20 leaves, 0 fenced", 20)])
 def test_start_waits_only_if_peer_may_outlive_its_watchdog(guard, timeline, seconds):
+    guard.bob.simulate(timeline)
+    answer = guard.start(timeout=watchdog.GUARD_START_TIMEOUT)
+    assert answer.code == 0 and seconds <= answer.seconds <= seconds + 0.5
+
+
+@pytest.mark.parametrize("timeline, seconds", [
+    ("-20 leaves, -18 joins_again, -3 leaves, -2 fenced, -1 fencing_forgotten", 17),
+    ("-3 leaves, -2 fenced, -1 fencing_forgotten, 5 joins_again, 9 leaves", 29),
+    ("-50 leaves, -30 fenced, -1 fencing_forgotten", 0),
+    ("-50 leaves, -30 fenced, -9 fencing_forgotten, -1 joins_again", 0)])
+def test_cleaned_fencing_history_does_not_skip_the_wait(guard, timeline, seconds):
     guard.bob.simulate(timeline)
     answer = guard.start(timeout=watchdog.GUARD_START_TIMEOUT)
     assert answer.code == 0 and seconds <= answer.seconds <= seconds + 0.5

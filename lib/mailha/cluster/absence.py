@@ -104,6 +104,8 @@ class FencedPeers:
     def _require_off(self, cib: Cib, node: Node, timeout: float) -> None:
         fenced_at = self._last_fencing(node.name, timeout)
         if fenced_at is None:
+            fenced_at = self._forgotten_fencing(node, timeout)
+        if fenced_at is None:
             return
         required_absence = watchdog.fencing_time(cib, watchdog.read(self._machine)
                                                  or watchdog.SbdSettings())
@@ -138,6 +140,19 @@ class FencedPeers:
                     for event in history.iter("fence_event")
                     if event.get("status") == "success" and event.get("action") != "on"
                     for completed in [event.get("completed", "")]), default=None)
+
+    def _forgotten_fencing(self, node: Node, timeout: float) -> float | None:
+        """Return the latest uptime at which a node may have been fenced without a trace.
+
+        The fencing history can be cleaned up, and ends with the fencer. So a node that is absent,
+        and has not shut down cleanly, counts as fenced when we first see it so.
+        """
+        key = (node.name, "")
+        if key not in self._fenced and not self._has_rejoined(node, timeout):
+            sample = self._all_samples(node, timeout)[-1]
+            if not sample.is_member:
+                self._fenced[key] = sample.uptime
+        return self._fenced.get(key)
 
     def _age(self, completed: str) -> float:
         """Return the age in seconds of a timestamp in the fencing history; 0 if it is invalid."""
