@@ -13,7 +13,7 @@ from sync_node import SyncNode
 
 from mailha.common import errors
 from mailha.services.contents import Contents
-from mailha.sync import accounts
+from mailha.sync import accounts, exporting
 
 CONTENTS = Contents(address="198.51.100.10", nodes=("alice", "bob"),
                     mounts={"/home": "/srv/disk/home"})
@@ -158,6 +158,19 @@ def test_nothing_is_exported_before_the_merge(alice: Node, bob: Node) -> None:
         accounts.export(bob.machine, CONTENTS)
     follow(bob, alice)
     assert "anna" in bob.read("/etc/passwd")
+
+
+def test_failed_merge_heals_without_a_restart(alice: Node, bob: Node, monkeypatch) -> None:
+    monkeypatch.setattr(exporting.contents, "read", lambda machine: CONTENTS)
+    alice.useradd("anna", 1001)
+    bob.write(accounts.FILE, accounts.snapshot(alice.machine, CONTENTS))
+    exporter = exporting.AccountExporter(bob.machine)
+    bob.path("/etc/group").rename(bob.path("/etc/group-"))
+    exporter.refresh()
+    assert "restore it from /etc/group-" in exporter.trouble
+    bob.path("/etc/group-").rename(bob.path("/etc/group"))
+    exporter.refresh()
+    assert exporter.trouble == "" and "anna" in bob.read("/etc/passwd")
 
 
 def test_merge_on_the_active_node_keeps_a_new_password(alice: Node, bob: Node) -> None:

@@ -67,6 +67,10 @@ passed_on: the keys are "TABLE:NAME", for the users and groups that are pending 
 """
 
 
+class NotMerged(errors.Failed):
+    """An export would overwrite accounts that this node has received, and has yet to merge."""
+
+
 class _Base(NamedTuple):
     """The state after the last merge or export on this node.
 
@@ -187,8 +191,8 @@ def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None 
         if stored is not None and _digest(stored) != base.digest:
             node = _parse(stored).node
             if node != _node_name(machine):
-                raise errors.Failed(f"the accounts from {node} are not merged on this node yet",
-                                    remedy="restart the config-sync resource")
+                raise NotMerged(f"the accounts from {node} are not merged on this node yet",
+                                remedy="run 'mailha sync push'")
         tables, pending = _collect(machine, contents, base, keys or {})
         system = system_accounts.collect(read_rows(machine, (USERS, GROUPS)))
         exported = sorted({*base.exported, *(account.key for account in system)})

@@ -36,7 +36,7 @@ class AccountExporter:
     def poll(self) -> None:
         """Export if an account file has changed. Never touches the mail disk."""
         if self._current_signature() != self._signature:
-            self._export({})
+            self._export({}, may_merge=False)
 
     def refresh(self) -> None:
         """Export with the current SSH keys. If the mail disk hangs, keep the old keys."""
@@ -49,17 +49,32 @@ class AccountExporter:
         # Read in a child process, because a sender that hangs on a dead disk cannot be stopped.
         with suppress(errors.MailhaError):
             keys = json.loads(machine.children.bounded(read_keys, timeout=KEYS_TIMEOUT))
-        self._export(keys)
+        self._export(keys, may_merge=True)
 
-    def _export(self, keys: Mapping[str, str]) -> None:
+    def _export(self, keys: Mapping[str, str], *, may_merge: bool) -> None:
         with self._lock:
             self._signature = self._current_signature()
             try:
-                accounts.export(self._machine, contents.read(self._machine), keys)
+                site = contents.read(self._machine)
+                try:
+                    accounts.export(self._machine, site, keys)
+                except accounts.NotMerged:
+                    if not may_merge:
+                        raise
+                    self._merge(site)
+                    accounts.export(self._machine, site, keys)
                 self.trouble = ""
             except errors.MailhaError as error:
                 # The next full comparison tries again.
                 self.trouble = f"cannot export the accounts: {error}"
+
+    def _merge(self, site: contents.Contents) -> None:
+        """Repeat a merge that failed at the start. It may touch the mail disk; see refresh()."""
+        def merge() -> bytes:
+            accounts.merge(self._machine, site)
+            return b""
+
+        self._machine.children.bounded(merge, timeout=accounts.LOCK_TIMEOUT + KEYS_TIMEOUT)
 
     def _current_signature(self) -> list[tuple[int, int, int]]:
         signature = []
