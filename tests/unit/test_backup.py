@@ -137,6 +137,20 @@ def test_impossible_backup_fails_before_any_change(on_bob, seen, arguments, code
     assert result.code == code and words in result.err
 
 
+@pytest.mark.parametrize("name, is_refused", [("mariabd", True), ("postgresql@15-main", False)])
+def test_misspelt_database_is_refused_but_a_removed_one_is_not(name, is_refused):
+    machine, warnings = FakeMachine(), []
+    machine.children.answer(["systemctl", "list-units"], stdout=b"mariadb.service loaded\n")
+    databases = backup.databases(machine, [], Contents())
+    assert backup.without(databases, ["mariadb"], warnings.append) == warnings == []
+    if is_refused:
+        with pytest.raises(errors.Failed, match="no database 'mariabd'.*are: mariadb"):
+            backup.without(databases, [name], warnings.append)
+    else:
+        assert backup.without(databases, [name], warnings.append) == databases
+        assert name in warnings[0]
+
+
 def test_stop_is_refused_if_a_disk_starts_after_the_server(on_bob):
     result = on_bob(status(), "--stop", "--", "true", members=group(CYRUS, disk("lib")))
     assert result.code == 125 and "would also unmount a disk" in result.err

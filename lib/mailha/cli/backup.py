@@ -19,7 +19,7 @@ from mailha.operations import backup, roles, task
 from mailha.operations.backup import BackupPlan
 from mailha.operations.backup_result import BackupRecorder
 from mailha.site import backup_programs
-from mailha.site.backup import node_with_disks, resources
+from mailha.site.backup import node_with_disks, resources, without
 from mailha.site.backup_target import TargetCheck
 from mailha.site.node import local
 from mailha.status.gather import View
@@ -133,8 +133,7 @@ def _plan(machine: Machine, terminal: Terminal, options: argparse.Namespace, vie
         raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
                             remedy="install it on both nodes, or specify its full path")
     plan = backup.plan(machine, view, backup_resources, stop=options.stop)
-    return plan._replace(databases=[database for database in plan.databases
-                                    if database.name not in options.no_dump])
+    return plan._replace(databases=without(plan.databases, options.no_dump, terminal.warn))
 
 
 def _show_plan(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:

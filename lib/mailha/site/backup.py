@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import time
 from fnmatch import fnmatch
-from typing import Collection, Iterator, NamedTuple, Sequence
+from typing import Callable, Collection, Iterator, NamedTuple, Sequence
 
 from mailha.cluster import constraints
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -190,6 +190,31 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
         result += [DatabaseDump(name, f"{DIRECTORY}/{name}.{dump.suffix}", dump.script)
                    for name in names]
     return result
+
+
+def without(dumps: Sequence[DatabaseDump], names: Collection[str], warn: Callable[[str], None]
+            ) -> list[DatabaseDump]:
+    """Leave out the dumps that --no-dump names. Raises errors.Failed for a misspelt name.
+
+    A database that has been removed only causes a warning, so that the nightly backup goes on.
+    """
+    present = [dump.name for dump in dumps]
+    listing = f"the databases are: {', '.join(present) or 'none'}"
+    for name in names:
+        if name in present:
+            continue
+        problem = f"--no-dump: there is no database '{errors.printable(name)}'"
+        if not _can_name_a_database(name):
+            raise errors.Failed(problem, remedy=listing)
+        warn(f"{problem}; {listing}")
+    return [dump for dump in dumps if dump.name not in names]
+
+
+def _can_name_a_database(name: str) -> bool:
+    for dump in DUMPS:
+        if any(fnmatch(f"{name}.service", pattern) for pattern in dump.units):
+            return True
+    return False
 
 
 def ban(services: Collection[str], until: float) -> str:
