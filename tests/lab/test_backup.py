@@ -229,6 +229,8 @@ def test_full_restore_keeps_newer_mail(lab, node):
     sh(lab, node, documented("restic restore"))
     runbooks.run(lab, node, "restore.stop.crm", "mailha-dovecot")
     sh(lab, node, f"printf 'Subject: meanwhile\\n\\nx\\n' | sendmail {ANNA}")
+    sh(lab, node, "systemd-run --uid=postgres psql -c 'SELECT pg_sleep(3600)' calendar")
+    wait_for("a session", lambda: succeeds(lab, node, "pgrep -f '^postgres: .* calendar '"))
     for block in ("restore.files", "restore.database", "restore.postgresql", "restore.start.crm"):
         runbooks.run(lab, node, block, "mailha-dovecot")
     wait_for("the queued message", lambda: subjects(lab, ANNA) == ["meanwhile", "saved"])
