@@ -146,15 +146,10 @@ class RequireTestMessage(ClusterStep):
 
     def apply(self) -> None:
         """Probe for two minutes, because the filters may still be starting. Raises FlowStopped."""
-        clock = self._machine.clock
-        deadline = clock.monotonic() + sum(remote.PROBE_RETRY_DELAYS)
-        for pause in (0.0, *remote.PROBE_RETRY_DELAYS):
-            clock.sleep(min(pause, max(0.0, deadline - clock.monotonic())))
+        for _ in remote.probe_attempts(self._machine):
             fault = self._probe()
             if not fault:
                 return
-            if clock.monotonic() >= deadline:
-                break
         raise FlowStopped(f"on {self._target}, {fault}")
 
     def _probe(self) -> str:

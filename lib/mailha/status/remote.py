@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from typing import Iterator
+
 from mailha.common import errors
 from mailha.flow.result import CRITICAL
 from mailha.node.machine import Machine
@@ -54,14 +56,25 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
     return result
 
 
+def probe_attempts(machine: Machine) -> Iterator[None]:
+    """Yield whenever a task should probe, for two minutes. Slow probes shorten the pauses."""
+    deadline = machine.clock.monotonic() + sum(PROBE_RETRY_DELAYS)
+    yield
+    for pause in PROBE_RETRY_DELAYS:
+        time_left = deadline - machine.clock.monotonic()
+        if time_left <= 0:
+            return
+        machine.clock.sleep(min(pause, time_left))
+        yield
+
+
 def wait_for_mail_flow(machine: Machine) -> StatusReport:
     """Return the report with a new probe; if mail is refused, try again for two minutes."""
-    for pause in PROBE_RETRY_DELAYS:
+    for _ in probe_attempts(machine):
         result = fetch(machine, probe=True)
         if not any(test.state == CRITICAL for test in result.flow.tests):
-            return result
-        machine.clock.sleep(pause)
-    return fetch(machine, probe=True)
+            break
+    return result
 
 
 def _query_node(machine: Machine, node: str, *, probe: bool) -> StatusReport | None:

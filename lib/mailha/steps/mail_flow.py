@@ -45,8 +45,7 @@ class RequireMail(ClusterStep):
     def apply(self) -> str:
         """Probe for up to two minutes. Raises FlowStopped or errors.Failed."""
         placement = MailPlacement(self.node)
-        for pause in (0.0, *remote.PROBE_RETRY_DELAYS):
-            self._machine.clock.sleep(pause)
+        for _ in remote.probe_attempts(self._machine):
             node = placement.serving(placement.status()) or placement.serving(placement.wait())
             if not node:
                 raise errors.Failed("the mail services have stopped")
