@@ -15,7 +15,7 @@ from typing import Callable, Iterator
 from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
-from mailha.check.outages import HARD_EXIT_CODES
+from mailha.check.outages import is_barring
 from mailha.check.safety import QUERY_TIMEOUT
 from mailha.cluster import pacemaker
 from mailha.common import errors
@@ -88,8 +88,7 @@ def _faults_that_move_mail(view: View) -> Iterator[tuple[float, str]]:
         if (view.service.server, node) not in status.stopped:
             yield moment, node
     for failure in view.service.failures(status):
-        if (failure.resource, failure.node) in status.at_threshold \
-                or failure.code in HARD_EXIT_CODES:
+        if is_barring(status, failure):
             yield failure.time, failure.node
 
 
