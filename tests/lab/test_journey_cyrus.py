@@ -26,6 +26,9 @@ RESOURCE = "cyrus_imapd"
 WELCOME = r"""welcome() { printf '\033[1mGr\374\337e' | tee /dev/stderr; }
 welcome; trap welcome EXIT"""
 
+NEW_CERTIFICATE = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=mail.town.example " \
+    "-keyout /etc/ssl/imap.key -out /etc/ssl/imap.crt"
+
 # Without a relay, Pacemaker sends the alerts.
 ALERTS = [["email address for alerts", "admin@elsewhere.example"], ["relays the alerts", "none"]]
 
@@ -185,6 +188,37 @@ def test_status_names_what_the_standby_lacks_and_the_remedies_work(lab):
     for name in ("account-missing", "address-interface"):
         sh(lab, findings[name]["node"], findings[name]["remedy"])
     sh(lab, node, "crm_resource --wait")
+
+
+def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
+    node = active(lab)
+    standby = other(lab, node)
+    sh(lab, standby, "useradd --uid 702 --gid nogroup monitor; systemctl mask cyrus-imapd")
+    sh(lab, node, """useradd --uid 702 --gid nogroup keeper
+        postconf -M 'keep/unix=keep unix - n n - - pipe user=keeper:archive argv=/bin/true'
+        mailha sync push""")
+    findings = findings_in_status(lab, node)
+    for name in ("account-missing", "program-missing"):
+        sh(lab, standby, findings[name]["remedy"])
+    sh(lab, node, "usermod --append --groups archive keeper; mailha sync push")
+    sh(lab, standby, "usermod --groups '' keeper")
+    sh(lab, standby, findings_in_status(lab, node)["groups-differ"]["remedy"])
+
+
+def test_remedy_makes_cyrus_present_a_renewed_certificate(lab):
+    def remedies():
+        report = json.loads(task(lab, node, "status", "--probe", "--json").stdout)
+        return [finding["remedy"].partition(";")[0] for finding in report["findings"]
+                if "that clients get" in finding["found"]]
+
+    node = active(lab)
+    sh(lab, node, f"""{NEW_CERTIFICATE} -days 1; chown cyrus /etc/ssl/imap.*
+        sed -i '/^tls_server_/d' /etc/imapd.conf
+        printf 'tls_server_%s: /etc/ssl/imap.%s\\n' cert crt key key >>/etc/imapd.conf
+        pkill -HUP -x cyrmaster""")
+    [remedy] = wait_for("the old certificate", remedies)
+    sh(lab, node, f"{NEW_CERTIFICATE} -days 900; {remedy}")
+    wait_for("the new certificate", lambda: not remedies())
 
 
 def test_switchover_moves_cyrus_and_its_storage(lab, traffic):
