@@ -14,6 +14,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Dict, List, Optional, Sequence, Set, Tuple, Type
 
+from twonode.bare import BareSandbox
 from twonode.network import run_ip
 from twonode.sandbox import Sandbox
 
@@ -47,7 +48,7 @@ END
 class Peer:
     """One of the two machines. name: its host name. address: on the cable."""
 
-    def __init__(self, sandbox: Sandbox, address: str) -> None:
+    def __init__(self, sandbox: BareSandbox, address: str) -> None:
         self.sandbox = sandbox
         self.name = sandbox.name
         self.address = address
@@ -99,20 +100,22 @@ class Pair:
     """Both machines, as a context manager. Both know each other's name and address."""
 
     def __init__(self, image: Path, names: Tuple[str, str] = ("alice", "bob"), *,
-                 layers: Sequence[Path] = (), scratch_at: str = "") -> None:
+                 layers: Sequence[Path] = (), scratch_at: str = "",
+                 kind: Type[BareSandbox] = Sandbox) -> None:
         """Describe the pair; entering the context starts it.
 
         image, layers, scratch_at: as for a Sandbox.
+        kind: BareSandbox for machines without the mailha package.
         """
         self._closing = contextlib.ExitStack()
         self._image, self._names, self._layers = image, names, layers
-        self._scratch_at = scratch_at
+        self._scratch_at, self._kind = scratch_at, kind
         self.peers: List[Peer] = []
 
     def __enter__(self) -> Pair:
         with contextlib.ExitStack() as closing:
             for number, name in enumerate(self._names, 1):
-                sandbox = closing.enter_context(Sandbox(
+                sandbox = closing.enter_context(self._kind(
                     self._image, layers=self._layers, name=name, scratch_at=self._scratch_at))
                 self.peers.append(Peer(sandbox, f"{NETWORK}.{number}"))
             self._connect()
