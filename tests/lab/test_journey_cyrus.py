@@ -198,7 +198,7 @@ def test_remedies_for_a_user_its_group_and_a_masked_unit_work(lab):
         postconf -M 'keep/unix=keep unix - n n - - pipe user=keeper:archive argv=/bin/true'
         mailha sync push""")
     findings = findings_in_status(lab, node)
-    for name in ("account-missing", "program-missing"):
+    for name in ("account-missing", "masked"):
         sh(lab, standby, findings[name]["remedy"])
     sh(lab, node, "usermod --append --groups archive keeper; mailha sync push")
     sh(lab, standby, "usermod --groups '' keeper")
