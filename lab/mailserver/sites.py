@@ -188,7 +188,8 @@ chmod 755 /opt/notices/run
 printf '[Service]\\nExecStart=/opt/notices/run\\n[Install]\\nWantedBy=multi-user.target\\n' \\
     >/etc/systemd/system/notices.service
 echo '* * * * * root hostname >/var/lib/notices/job' >/etc/cron.d/notices
-systemctl enable --quiet --now notices postfix@postfix-out
+[ {POSTFIX_UNIT} = postfix ] && instance=out || instance=postfix-out
+systemctl enable --quiet --now notices postfix@$instance
 systemctl restart opendkim postsrsd dovecot {POSTFIX_UNIT}
 """
 """Postfix and Dovecot with virtual users, and parts that their settings do not reveal."""

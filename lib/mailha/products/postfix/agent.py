@@ -73,7 +73,9 @@ class Postfix(MailServer):
                 remedy="mount the mail disk first, with a Filesystem resource and an order "
                 "constraint")
         timeout = self.call.time_left() / 4
-        self.machine.children.run(["systemctl", "stop", STANDBY, group.services[0].unit],
+        # From Debian 13 on, the other instances are PartOf this unit. They are running already.
+        self.machine.children.run(["systemctl", "stop", STANDBY, group.services[0].unit,
+                                   "--job-mode=ignore-dependencies"],
                                   timeout=timeout, accept=(0, 5))
         queue.mount(self.machine, shared_queue, local_queue, timeout)
 
