@@ -210,6 +210,139 @@ def test_only_files_used_by_jobs_are_copied_from_root_home(server):
     assert server.inventory().files == ["/root/.my.cnf", "/root/bin/"]
 
 
+SCRIPT = "/opt/jobs/dump"
+
+
+def script(server, path, text):
+    server.put(path, f"#!/bin/sh\n{text}\n")
+    (server.root / path[1:]).chmod(0o755)
+
+
+@pytest.mark.parametrize("path, text", [
+    ("/etc/cron.d/dump", f"0 2 * * * root {SCRIPT}"),
+    ("/etc/cron.d/dump", "PATH=/opt/jobs:/bin\n0 2 * * * root dump"),
+    ("/etc/cron.d/dump", "0 2 * * * root run-parts /opt/jobs"),
+    ("/var/spool/cron/crontabs/root", "@daily cd /opt && jobs/dump"),
+    ("/etc/systemd/system/dump.service", f"[Service]\nExecStartPre=-{SCRIPT}"),
+    ("/etc/aliases", f'tickets: "|{SCRIPT} -q"'),
+    ("/etc/postfix/master.cf", f"x unix - n n - - pipe\n  user=x argv={SCRIPT} ${{sender}}"),
+    ("/etc/dovecot/conf.d/90-sieve.conf", "sieve_pipe_bin_dir = /opt/jobs"),
+    ("/etc/letsencrypt/renewal/mail.conf", f"renew_hook = {SCRIPT}"),
+    ("/usr/local/sbin/by-hand", f"#!/bin/sh\nexec {SCRIPT}")])
+def test_dump_finds_its_files_after_a_failover_however_it_is_started(server, path, text):
+    for name in ("/root/.secret", "/root/notes", "/var/backups/sql/1", "/var/backups/old/1"):
+        server.put(name)
+    script(server, SCRIPT, "pg_dump -p ~/.secret -f /var/backups/sql/$name-$(date +%F).dump")
+    assert server.inventory().files == []
+    server.put(path, text)
+    result = server.inventory()
+    assert (result.files, result.used) == (["/root/.secret"], ["/var/backups/sql"])
+    assert "/var/backups/sql" in result.directories
+    assert result.behind == ["/root/notes", "/var/backups/old", "/home/admin"]
+
+
+@pytest.mark.parametrize("text, path", [
+    ('cat "$HOME"/key', "key"), ("cat ${HOME}/key", "key"), ("cat ~root/key", "key"),
+    ('D="/root"; N=key\ncat "$D/$N"', "key"), ("cat ${KEY:-/root/key}", "key"),
+    ("cd; cat ./key", "key"), ("tool -f/root/key", "key"), ("x=$(cat /root/key)", "key"),
+    ('. "$(dirname "$0")/settings"\ncat $TOP/key', "key"), ("cat /root/key-$db", "key-mail"),
+    ('cat "/root/my key"', "my key"), (r"cat /root/my\ key", "my key"),
+    ("cat /opt/jobs/link", "key"), ('open(Path.home() / ".key")', ".key"),
+    ("rclone sync a b", ".config/rclone"), ("", ".my.cnf-vmail"), ("${0%/*}/second", "key")])
+def test_job_finds_its_file_however_it_names_it(server, text, path):
+    for name in (path, "notes", ".config/htop"):
+        server.put(f"/root/{name}")
+    server.put("/etc/cron.d/dump", f"0 2 * * * root {SCRIPT}")
+    server.put("/opt/jobs/settings", "TOP=/root")
+    script(server, "/usr/local/bin/rclone", "")
+    script(server, "/opt/jobs/second", f"cat /root/key; {SCRIPT}")
+    script(server, SCRIPT, f"# see /root/notes\necho notes /root/$x\n{text}")
+    (server.root / "opt/jobs/link").symlink_to("/root/key")
+    assert server.inventory().files == [f"/root/{path}"]
+
+
+def test_job_of_a_user_moves_its_home_but_cannot_claim_files_of_root(server):
+    server.put("/etc/passwd", "root:x:0:0::/root:/bin/sh\nadmin:x:4711:1::/home/admin:/bin/sh")
+    server.put("/root/key")
+    (server.root / "root").chmod(0o700)
+    script(server, "/home/admin/bin/report", "cat /root/key loop/x")
+    (server.root / "home/admin/loop").symlink_to("loop")
+    server.put("/var/spool/cron/crontabs/admin", "@daily bin/report")
+    result = server.inventory()
+    assert (result.used, result.files) == (["/home"], [])
+
+
+def test_dumps_that_are_too_large_for_config_sync_move_to_the_mail_disk(server):
+    server.put("/root/dumps/1")
+    os.truncate(server.root / "root/dumps/1", 1 << 30)
+    server.put("/etc/cron.d/dump", "0 2 * * * root mysqldump >dumps/new")
+    assert server.inventory().used == ["/root/dumps"]
+
+
+def test_backup_disk_and_ssh_key_stay_and_are_reported(server):
+    server.mount("/var/backups", "ext4")
+    server.put("/var/backups/sql/")
+    server.put("/root/.ssh/vault")
+    server.put("/etc/cron.d/dump", "0 2 * * * root scp -i ~/.ssh/vault /var/backups/sql/* vault:")
+    result = server.inventory()
+    assert (result.used, sorted(result.missing)) == ([], ["/root/.ssh/vault", "/var/backups/sql"])
+
+
+def test_mail_next_to_a_program_of_the_machine_is_not_left_behind(server):
+    for path in ("/data/bin/agent", "/data/mail/anna/cur/1"):
+        server.put(path)
+    server.put("/etc/dovecot/dovecot.conf", "mail_location = maildir:/data/mail/%n")
+    server.run("agent", programs=["/data/bin/agent"])
+    assert server.inventory(stays=["agent"]).directories == ["/data/mail", "/var/lib/redis"]
+
+
+def test_unpackaged_service_of_the_machine_keeps_its_data_unless_the_site_uses_them(server):
+    for path in ("/etc/wall/rules", "/var/lib/wall/state", "/etc/cron.d/wall-update"):
+        server.put(path, "/var/lib/wall")
+    server.run("wall", of_system=True)
+    result = server.inventory()
+    assert result.directories == ["/var/lib/redis"]
+    assert {"/etc/wall", "/etc/cron.d/wall-update"} <= set(result.excluded)
+    server.put("/etc/dovecot/dovecot.conf", "mail_home = /var/lib/wall/%n")
+    assert "/var/lib/wall" in server.inventory().directories
+
+
+@pytest.mark.parametrize("path, text", [("/etc/nsswitch.conf", "passwd: files idm"),
+                                        ("/etc/pam.d/common-auth", "auth required pam_idm.so")])
+def test_standby_keeps_its_logins_with_the_settings_of_the_site(server, path, text):
+    server.install("idm", "/usr/lib/libnss_idm.so.2", "/usr/lib/security/pam_idm.so", "/etc/idm/",
+                   "/var/lib/idm/", unit="idmd")
+    assert "idmd" in names(server.inventory().units)
+    server.put(path, text)
+    result = server.inventory()
+    assert result.both == ["idmd.service"] and "idmd.service" not in result.related
+    assert "idm" in result.packages and "/etc/idm" not in result.excluded
+    assert result.directories == ["/var/lib/redis"]
+
+
+def test_standby_keeps_its_tunnel_firewall_and_ups(server):
+    server.run("mesh")
+    server.put("/proc/70/cgroup", "0::/system.slice/mesh.service\n")
+    server.put("/proc/70/fd/")
+    (server.root / "proc/70/fd/3").symlink_to("/dev/net/tun")
+    script(server, "/usr/local/bin/rules", "/sbin/iptables -P INPUT DROP")
+    server.run("rules", daemon=False, programs=["/usr/local/bin/rules"])
+    server.run("unlock", is_prerequisite=True)
+    server.run("imap", is_prerequisite=True, listens=["0.0.0.0:993"])
+    server.install("nut-client", unit="nut-monitor")
+    result = server.inventory()
+    assert names(result.units) == ["redis", "cron", "imap"]
+    assert "/usr/local/bin/rules" in result.excluded
+
+
+def test_login_records_stay_and_empty_directories_of_libraries_are_minor(server):
+    server.install("rubygems", "/var/lib/gems/3.3/")
+    for path in ("wtmpdb/wtmp.db", "lastlog/lastlog2.db", "python/python3.13_installed"):
+        server.put(f"/var/lib/{path}")
+    result = server.inventory()
+    assert [path for path in result.directories if path not in result.minor] == ["/var/lib/redis"]
+
+
 def test_selinux_and_running_containers_are_found(server):
     assert (server.inventory().selinux, server.inventory().containers) == (False, [])
     server.put("/sys/fs/selinux/enforce", "1")
@@ -248,6 +381,17 @@ def test_check_ignores_ordinary_changes(active):
     active.install("zabbix-agent", "/var/lib/zabbix/", unit="zabbix-agent")
     active.units[1].listens = [f"{LISTED.address}:6379", "0.0.0.0:6380", "/run/redis.sock"]
     assert findings(active) == []
+
+
+def test_directory_of_a_job_is_only_a_note(active):
+    active.put("/var/backups/sql/")
+    active.put("/etc/cron.d/dump", "0 2 * * * root dump /var/backups/sql")
+    assert [name for name, _ in findings(active)] == ["site-file"]
+
+
+def test_service_with_data_on_the_mail_disk_is_not_given_back_to_the_machine(active):
+    active.units[1].of_system = active.units[1].is_prerequisite = True
+    assert "redis" in names(active.inventory().units)
 
 
 def test_the_web_console_and_the_exporter_stay_on_each_node(active):

@@ -77,8 +77,11 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
     absent = listed_units.intersection(site.guarded) - {unit.name for unit in inventory.units}
     facts.gone = [name for name, unit in machine.systemd.units(sorted(absent)).items()
                   if unit.load != "loaded"]
-    facts.directories = inventory.directories
-    facts.files = [path for path in inventory.files if path not in site.files]
+    facts.units += [name for name in inventory.both
+                    if not {name, name.removesuffix(".service")}.intersection(site.both)]
+    # A job's directory may be local on purpose, so it is only worth a note.
+    facts.directories = [path for path in inventory.directories if path not in inventory.used]
+    facts.files = [path for path in (*inventory.files, *inventory.used) if path not in site.files]
     local_addresses = node_identity.read_identity(machine, site.floating).addresses
     facts.bound = [f"{unit.name} listens on {socket}" for unit in inventory.units
                    for socket in unit.listens
@@ -114,8 +117,8 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
         if report.files:
             yield Finding(catalog.SITE_FILE, NOTE, f"{join_names(report.files)} on {node} "
                           f"{'is' if len(report.files) == 1 else 'are'} not copied to the standby",
-                          "A plugin or a patched program is missing after a failover.", BY_SETUP,
-                          node)
+                          "A plugin, a patched program or a job's file is missing after a "
+                          "failover.", BY_SETUP, node)
         if report.bound:
             yield Finding(catalog.SITE_ADDRESS, WARNING,
                           f"{report.bound[0]}, an address that only {node} has",

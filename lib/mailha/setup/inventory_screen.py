@@ -12,11 +12,13 @@ from mailha.common import errors
 from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.products import programs
-from mailha.services.contents import JOBS, MAILSERVER, SERVICES_AGENT, Contents, SiteUnit
+from mailha.services.contents import JOBS, MAILSERVER, SERVICES, SERVICES_AGENT, Contents, SiteUnit
+from mailha.site import survey
 from mailha.site.inventory import Inventory
 from mailha.site.model import Site
 from mailha.site.node import SiteNode
 from mailha.site.places import may_move
+from mailha.site.survey import SiteSurvey
 from mailha.site.units import ports_of
 
 MACHINE = "machine"
@@ -32,6 +34,8 @@ SERVICE_PREFIX = "service."
 """The prefix of the answers for individual services, such as "service.rspamd.service: both"."""
 MAIL, BOTH, STAYS = "mail", "both", "stays"
 """Where a service runs: with the mail, on both nodes, or only on the machine that has it now."""
+
+MAX_SHOWN = 12
 
 NO_AGENT_NOTE = """\
 mailha has no agent for {}, so it gets the generic protection: fencing, its data on the mail disk, \
@@ -60,26 +64,51 @@ def show(terminal: Terminal, node: SiteNode, inventory: Inventory, contents: Con
     units = [unit for unit in contents.units if unit.name not in old_units
              and (unit.part or unit.name in contents.guarded)]
     files = [path for path in contents.files if path not in before.files]
+    both = [name for name in inventory.both if name not in before.both]
     rows = [("Services", _format_units(unit for unit in units if unit.part != JOBS)),
             ("Jobs", _format_units(unit for unit in units if unit.part == JOBS)),
-            ("Data", _format_directories(inventory.directories)),
+            ("Data", _format_directories([path for path in inventory.directories
+                                          if before.units or path not in inventory.minor])),
             ("Other disks", " ".join(inventory.volumes)),
             ("Files", " ".join([*([] if before.units else ["/etc /usr/local"]),
-                                *_summarize_files(files)]))]
-    if not units and not files and not inventory.directories:
+                                *_summarize_files(files)])),
+            ("On both nodes", " ".join(name.removesuffix(".service") for name in both))]
+    if not units and not files and not both and not inventory.directories:
         return False
     terminal.say(f"The following on {node.name} is not part of the operating system, so it moves "
                  "with the mail. Services and jobs run on the active node only, data move to the "
                  "mail disk, and files are copied to the standby:")
     terminal.items([(f"  {heading}", text) for heading, text in rows if text])
-    staying = [unit.name.removesuffix(".service") for unit in inventory.staying if unit.daemon
+    staying = [unit.name.removesuffix(".service") for unit in inventory.staying
+               if (unit.daemon or not unit.of_system) and unit.name not in inventory.both
                and not re.match(r"systemd-|dbus|mailha-|user@|.*getty", unit.name)]
     terminal.say(f"Each machine keeps: {' '.join([*staying, *inventory.network])} and the "
                  "configuration of its network, firewall, disks and sudo.")
+    if inventory.behind:
+        terminal.say(f"These stay on {node.name}, and are missing after a failover: "
+                     f"{_format_behind(inventory.behind)}")
+    users: dict[str, list[str]] = {}
+    for path, file in inventory.missing.items():
+        users.setdefault(file, []).append(path)
+    for file, paths in users.items():
+        terminal.warn(f"{file} uses {errors.join_names(paths)}, which the other node will not get; "
+                      "create there what the job needs")
     if inventory.strays:
         terminal.warn(f"no systemd unit starts the program that listens on "
                       f"{errors.join_names(inventory.strays)}, so it will not run after a failover")
     return True
+
+
+def show_stopped(terminal: Terminal, standby: SiteNode, site: SiteSurvey, present: Inventory
+                 ) -> None:
+    """Name the site's services that the standby runs now, and may need for itself."""
+    running = {unit.name for unit in present.units if unit.daemon}
+    names = [unit.name.removesuffix(".service")
+             for unit in survey.contents(site, Contents(), {}).of_part(SERVICES)
+             if unit.name in running]
+    if names:
+        terminal.say(f"{standby.name} also runs {' '.join(names)}. Setup stops these services "
+                     "there, unless you assign them to the machine.")
 
 
 def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
@@ -147,7 +176,10 @@ def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inv
             "labels on the mail disk"),
         "containers": inventory.containers and (
             f"containers are running on {node.name} ({errors.join_names(inventory.containers)}). "
-            "They and their data do not move with the mail")}
+            "They and their data do not move with the mail"),
+        "snaps": inventory.snap_data and (
+            f"snaps have data in {errors.join_names(inventory.snap_data)} on {node.name}. Their "
+            "services move with the mail, but these data do not")}
     for name, limitation in limitations.items():
         if limitation:
             terminal.warn(str(limitation))
@@ -179,12 +211,29 @@ def _format_units(units: Iterable[SiteUnit]) -> str:
 
 
 def _summarize_files(paths: Sequence[str]) -> list[str]:
-    """Return the paths. Three or more in a program's directory become "DIRECTORY (N files)"."""
-    by_directory: dict[str, list[str]] = {}
+    """Return the paths. Those in a program's directory in /usr are named by the program."""
+    shown, changed = [], set()
     for path in paths:
-        by_directory.setdefault("/".join(path.split("/")[:4]), []).append(path)
-    return [" ".join(members) if len(members) < 3 else f"{directory} ({len(members)} files)"
-            for directory, members in by_directory.items()]
+        if match := re.match(r"/usr/(?:share|lib\w*)/(?:[^/]*-linux-[^/]*/)?([^/]+)/.", path):
+            changed.add(match[1])
+        else:
+            shown.append(path)
+    if changed:
+        shown.append(f"and the additions to {', '.join(sorted(changed))}")
+    return shown
+
+
+def _format_behind(paths: Sequence[str]) -> str:
+    """Format the first few paths of each directory."""
+    parents: dict[str, list[str]] = {}
+    for path in paths:
+        parents.setdefault(os.path.dirname(path), []).append(path)
+    shown = []
+    for parent, members in parents.items():
+        shown += members[:MAX_SHOWN]
+        if len(members) > MAX_SHOWN:
+            shown.append(os.path.join(parent, f"and {len(members) - MAX_SHOWN} more"))
+    return _format_directories(shown)
 
 
 def _format_directories(paths: Sequence[str]) -> str:

@@ -7,6 +7,9 @@ the units and directories that move.
 
 packages            which packages belong to the operating system
 units, places       the services and the files of the site, found on the running machine
+machine_services    the services that the machine's logins, disks and network need
+references          the paths that a job, a script or a configuration file names
+used_paths          which of those paths move, although their location belongs to the machine
 inventory           the packages, units and places combined
 survey              which resource runs which unit; the result is mailha.services.contents
 mounts_agent        ocf:mailha:site-mounts

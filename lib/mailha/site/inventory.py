@@ -2,7 +2,7 @@
 """Find everything on this machine that is not the operating system.
 
 No mail program's configuration is parsed, because countless settings can name a path. Instead, the
-few places where data can be are searched.
+few places where data can be are searched. Elsewhere a path moves if a file of the site names it.
 """
 
 from __future__ import annotations
@@ -11,29 +11,25 @@ import glob
 import os
 import sys
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import product
 from typing import Any, Iterable, Sequence
 
 from mailha.agent import loading
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.site import units
+from mailha.services import contents, guards
+from mailha.site import machine_services, units, used_paths
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
-                                topmost)
+                                matches, read_text, topmost)
 from mailha.site.units import InventoryUnit
 from mailha.sync import accounts
 
 _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
             "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha")
 """These directories do not move, even if a service writes to a file in them."""
-
-_JOB_FILES = ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/root", "/var/spool/cron/*/root",
-              "/etc/systemd/system/*.service", "/etc/aliases")
-_IN_ROOT = re.compile(r"""(?<![\w/.-])/root"?/([\w.@+-]+)""")
-_IMPLICIT_ROOT_FILES = (".my.cnf", ".pgpass")
-"""Files in /root that jobs use without naming them."""
 
 _CONTAINER = re.compile(r"(?:docker|libpod|crio|cri-containerd)[-/]([0-9a-f]{12})[0-9a-f]{52}|"
                         r"lxc\.payload[./]([^/]+)")
@@ -55,6 +51,12 @@ class Inventory:
     strays: listeners that no unit has started, so that they would be missing after a failover.
     containers: the running containers.
     selinux: True if SELinux is enforcing.
+    both: the services that logins need. They run on both nodes, with the site's settings.
+    used: the directories that move only because a file of the site names them.
+    missing: the paths that cannot move, each with a file of the site that names it.
+    behind: the administrator's other files and directories that stay.
+    minor: the directories of packages that have neither a service nor any data.
+    snap_data: the data of the site's snaps, which cannot move.
     """
 
     units: list[InventoryUnit] = field(default_factory=list)
@@ -72,6 +74,12 @@ class Inventory:
     strays: list[str] = field(default_factory=list)
     containers: list[str] = field(default_factory=list)
     selinux: bool = False
+    both: list[str] = field(default_factory=list)
+    used: list[str] = field(default_factory=list)
+    missing: dict[str, str] = field(default_factory=dict)
+    behind: list[str] = field(default_factory=list)
+    minor: list[str] = field(default_factory=list)
+    snap_data: list[str] = field(default_factory=list)
 
     @classmethod
     def of(cls, members: dict[str, Any]) -> Inventory:
@@ -94,7 +102,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
 
     Raises errors.Failed.
     """
-    result = Inventory(selinux=_read_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
+    result = Inventory(selinux=read_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
     _classify_units(machine, database, all_units, result, stays, both)
     table = mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
@@ -115,12 +123,15 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
                and path not in PARENTS | ALWAYS_MOVING and database.kinds(path) <= {SITE}]
     result.directories = sorted(topmost([*places.directories, *written, *(
         path for path in moves if not is_within(path, taken))]))
+    result.files = places.files
+    _follow_references(machine, database, result, programs, places.pinned,
+                       [*taken, *moves, *written])
     # The machine's own programs below a moving directory must stay visible and keep running.
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
                     for directory in ALWAYS_MOVING.intersection(result.directories)
                     for path in programs
                     if path.startswith(f"{directory}/")}
-    result.files = [path for path in [*places.files, *_job_files_in_root(machine)]
+    result.files = [path for path in result.files
                     if not is_within(path.rstrip("/"), [*result.directories, *result.kept])]
     nested_mounts = [mount for mount in table if is_within(mount.mount_point, result.directories)
                      and not is_within(mount.mount_point, result.kept)]
@@ -128,18 +139,80 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.kept += topmost(mount.mount_point for mount in nested_mounts if not is_volume(mount))
     _classify_configuration(database, result)
     _find_containers_and_strays(machine, result)
+    result.behind += [*places.pinned, *used_paths.left_behind(
+        machine, [*result.directories, *result.files, *taken, *result.missing])]
+    result.minor = _minor_directories(machine, database, result)
+    snaps = {f"/var/snap/{unit.family}" for unit in result.units if unit.name.startswith("snap.")}
+    result.snap_data = [path for path in sorted(snaps) if _has_data(machine, path)
+                        and not is_within(path, [*result.directories, *taken])]
     return result
+
+
+def _follow_references(machine: Machine, database: PackageDatabase, result: Inventory,
+                       programs: Sequence[str], pinned: Sequence[str], moving: Sequence[str]
+                       ) -> None:
+    """Keep each program together with its files, on the machine or in the site.
+
+    programs, pinned: see SitePaths.
+    moving: the directories that move in any case.
+    """
+    families = {unit.family for unit in result.units}
+    own = machine_services.files_of(machine, database, [
+        unit for unit in result.staying if unit.family not in families
+        and (unit.of_system or unit.family in result.reassigned)])
+    used = used_paths.search(machine, database, result.units, files=result.files,
+                             excluded=[*result.excluded, *_machine_configuration(database)],
+                             ignored=[*own, *result.kept])
+    # What both use moves, because the mail may depend on it.
+    shared = [path for path, file in used.items() if not is_within(file, own)]
+    own = [path for path in own if not any(is_within(name, [path]) for name in (*shared, *moving))]
+    result.excluded += [glob.escape(path) for path in own if path.startswith(("/etc/", "/usr/"))]
+    result.behind = [path for path in result.directories if path in own]
+    directories = [path for path in result.directories if path not in own]
+    added = used_paths.UsedPaths(
+        machine, database, used, pinned=pinned, needed=programs,
+        decided=["/etc", "/usr/local", *directories, *result.files, *result.kept, *moving, *own])
+    result.directories = sorted(topmost([*directories, *added.directories]))
+    result.files = [path for path in (*result.files, *added.files) if path.rstrip("/") not in own]
+    result.used, result.missing = added.directories, added.missing
+
+
+def _minor_directories(machine: Machine, database: PackageDatabase, result: Inventory) -> list[str]:
+    """Return directories such as /var/lib/gems, about which there is nothing to decide."""
+    families = {unit.family for unit in result.units}
+    minor = []
+    for path in result.directories:
+        package = database.owner(path)
+        is_library = package.source not in families if package else path == "/var/lib/python"
+        if path.startswith("/var/lib/") and is_library and not _has_data(machine, path):
+            minor.append(path)
+    return minor
+
+
+def _has_data(machine: Machine, directory: str) -> bool:
+    """Return True if a directory has a file that is not empty, at any depth."""
+    for parent, _, names in os.walk(machine.root + directory):
+        if any(used_paths.size_of(f"{parent}/{name}") for name in names):
+            return True
+    return False
 
 
 def _classify_units(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit],
                     result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
     """Assign each unit and its package to the site or to the machine."""
-    resolvers = {f"{address}:53" for address in re.findall(
-        r"^nameserver\s+(127\.\S+)", _read_text(machine, "/etc/resolv.conf"), re.MULTILINE)}
-    resolvers |= {"0.0.0.0:53"} if resolvers else set()
-    staying = {unit.family for unit in all_units if is_named(unit, stays)
-               or resolvers.intersection(unit.listens)}
-    shared = {unit.family for unit in all_units if is_named(unit, both)}
+    # A running pair keeps its decisions: the data of these units are on the mail disk.
+    listed = {unit.name for unit in contents.read(machine).units
+              if guards.owner(machine, unit.name)} if machine.files.exists(contents.FILE) else set()
+    all_units = [replace(unit, of_system=False) if unit.name in listed else unit
+                 for unit in all_units]
+    decided = {unit.family for unit in all_units if unit.name in listed}
+    database.reassign(decided, SITE)
+    staying = {unit.family for unit in all_units if is_named(unit, stays)}
+    logins = machine_services.for_logins(machine, database, all_units) - decided - staying
+    shared = {unit.family for unit in all_units if is_named(unit, both)} | logins
+    staying |= machine_services.for_machine(machine, all_units) - decided - shared
+    result.both = [unit.name for unit in all_units if unit.family in logins and unit.active
+                   and unit.name.endswith(".service") and (unit.enabled or not unit.triggered)]
     moving = {unit.family for unit in all_units if not unit.of_system} - staying - shared
     # A program that runs only early-boot units, such as a VPN, belongs to the machine.
     staying |= {unit.family for unit in all_units if unit.of_system and unit.package
@@ -157,6 +230,10 @@ def _classify_units(machine: Machine, database: PackageDatabase, all_units: Sequ
                        if unit.file.startswith("/etc/") and unit.family not in shared
                        for pattern in (glob.escape(unit.file),
                                        glob.escape(f"/etc/systemd/system/{unit.name}.d"))]
+    # snapd writes these units on each node, for the revision that it has installed.
+    result.excluded += sorted({f"/etc/systemd/system/snap.{unit.family}.*{suffix}"
+                               for unit, suffix in product(all_units, units.UNIT_SUFFIXES)
+                               if unit.name.startswith("snap.")})
     result.packages = [unit.package for unit in all_units
                        if unit.package and unit.family in moving | shared]
 
@@ -167,21 +244,24 @@ def is_named(unit: InventoryUnit, names: Sequence[str]) -> bool:
                for name in names)
 
 
+def _machine_configuration(database: PackageDatabase) -> list[str]:
+    """Return the patterns for the paths in /etc that only the machine's packages own."""
+    return [glob.escape(path) for path in database.owners if path.startswith("/etc/")
+            and database.kinds(path) == {MACHINE} != database.kinds(os.path.dirname(path))]
+
+
 def _classify_configuration(database: PackageDatabase, result: Inventory) -> None:
     """Assign the paths in /etc to the machine or the site. List the packages that must match."""
-    excluded, owned, packages = [], [], set(result.packages)
+    owned, packages = [], set(result.packages)
     copied = {*result.directories, *result.files}
     for path, names in database.owners.items():
         if path.startswith("/etc/"):
-            kinds = database.kinds(path)
-            if kinds == {MACHINE} and database.kinds(os.path.dirname(path)) != {MACHINE}:
-                excluded.append(glob.escape(path))
-            elif kinds == {SITE}:
+            if database.kinds(path) == {SITE}:
                 packages.update(names)
                 owned += [path] if path.count("/") == 2 else []
         elif path in copied and database.kinds(path) == {SITE}:
             packages.update(names)
-    result.excluded = sorted({*result.excluded, *excluded,
+    result.excluded = sorted({*result.excluded, *_machine_configuration(database),
                               *(glob.escape(path) for path in result.kept)})
     result.owned, result.packages = sorted(owned), sorted(packages)
 
@@ -206,29 +286,7 @@ def _written_directories(machine: Machine, site: Iterable[InventoryUnit]) -> set
 
 def _repositories(machine: Machine) -> list[str]:
     """Return the local directories from which this machine installs its packages."""
-    lists = [path for pattern in ("/etc/apt/sources.list", "/etc/apt/sources.list.d/*",
-                                  "/etc/yum.repos.d/*", "/etc/zypp/repos.d/*")
-             for path in _glob(machine, pattern)]
+    lists = matches(machine, "/etc/apt/sources.list", "/etc/apt/sources.list.d/*",
+                    "/etc/yum.repos.d/*", "/etc/zypp/repos.d/*")
     return [os.path.normpath(f"/{path}") for listing in lists for path in re.findall(
-        r"^[^#\n]*\bfile:/+(\S+)", _read_text(machine, listing), re.MULTILINE)]
-
-
-def _job_files_in_root(machine: Machine) -> list[str]:
-    """Return the paths in /root that jobs use. The rest of /root belongs to the machine."""
-    names = {name for pattern in _JOB_FILES for path in _glob(machine, pattern)
-             for name in _IN_ROOT.findall(_read_text(machine, path))}
-    return [f"/root/{name}/" if os.path.isdir(f"{machine.root}/root/{name}") else f"/root/{name}"
-            for name in sorted({*names, *_IMPLICIT_ROOT_FILES} - {".ssh", ".", ".."})
-            if machine.files.exists(f"/root/{name}")]
-
-
-def _glob(machine: Machine, pattern: str) -> list[str]:
-    return [path[len(machine.root):] for path in glob.glob(machine.root + pattern)]
-
-
-def _read_text(machine: Machine, path: str) -> str:
-    """Return the content of a file, "" if it cannot be read."""
-    try:
-        return os.fsdecode(machine.files.read(path))
-    except (OSError, errors.Failed):
-        return ""
+        r"^[^#\n]*\bfile:/+(\S+)", read_text(machine, listing), re.MULTILINE)]

@@ -36,7 +36,9 @@ _MACHINE = """
     lm-sensors smartmontools sysstat watchdog mcelog rasdaemon edac-utils powermgmt-base discover*
     ifupdown* isc-dhcp* dhcpcd* dhcp-client network-manager* networkmanager* netplan* wicked*
     networkd-dispatcher systemd-resolved resolvconf openresolv wpa wpa_supplicant avahi* lldpd
-    nftables iptables* netfilter-persistent ufw firewalld shorewall* ferm
+    nftables iptables* netfilter-persistent ufw firewalld shorewall* ferm csf lfd firehol
+    arno-iptables-firewall ipset-persistent knockd fwknop* nut nut-* apcupsd powerpanel
+    tinc nebula netbird libreswan wtmpdb sshd sshd-* canonical-livepatch clevis* mandos-client
     wireguard* openvpn strongswan* tailscale* zerotier* frr bird* keepalived
     chrony ntp* openntpd systemd-timesyncd openssh* dropbear* sudo* cockpit* webmin
     lvm2 mdadm cryptsetup* multipath-tools device-mapper* open-iscsi iscsi-* nvme-cli nfs-utils

@@ -8,10 +8,12 @@ a directory that moves, so the search time does not depend on the amount of mail
 
 from __future__ import annotations
 
+import glob
 import os
 import stat
 from typing import Collection, Iterable
 
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, is_at_or_below
@@ -31,7 +33,7 @@ _is_ignored = matcher("""
     /var/tmp /var/log /var/backups /var/run /var/lock /var/crash /var/snap /var/adm /var/db
     /var/lib/shells.state /var/lib/dhcp /var/lib/cloud /var/lib/nfs /var/lib/iscsi /var/lib/cni
     /var/lib/containers /var/lib/machines /var/lib/portables /var/lib/PackageKit /var/lib/tpm
-    /var/lib/swcatalog /var/lib/app-info
+    /var/lib/swcatalog /var/lib/app-info /var/lib/lastlog
     /usr/src /usr/include /usr/lib/ocf /usr/lib/modules /usr/lib/firmware /usr/lib/locale
     /usr/lib/udev /usr/lib/sysimage /usr/lib/.build-id /usr/lib/jvm /usr/share/doc /usr/share/man
     /usr/share/info /usr/share/locale /usr/share/mime /usr/share/icons /usr/share/fonts
@@ -44,6 +46,8 @@ _is_ignored = matcher("""
 _STANDARD_LOCAL_DIRECTORIES = frozenset(
     "bin etc games include lib lib64 libexec man sbin share src".split())
 """The standard directories in /usr/local."""
+
+MAX_TEXT_SIZE = 512 << 10
 
 MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
 """The usual names of a mailbox in a home directory."""
@@ -62,6 +66,7 @@ class SitePaths:
     directories: the directories that move to the mail disk.
     files: the paths that config-sync copies in addition to /etc and /usr/local. Directory names
         end with "/".
+    pinned: the directories that stay only because they contain one of the programs.
     """
 
     def __init__(self, machine: Machine, database: PackageDatabase, *, taken: Collection[str],
@@ -78,6 +83,7 @@ class SitePaths:
                                             and SITE in database.kinds(path))
         self.directories: list[str] = []
         self.files: list[str] = []
+        self.pinned: list[str] = []
         self._search("/")
 
     def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
@@ -106,9 +112,10 @@ class SitePaths:
                                      if self._is_service_directory(child, child_status)]
             elif path in PARENTS or _contains(path, self._taken):
                 self._search(path)
-            elif path in ALWAYS_MOVING \
-                    or self._belongs_to_site(path) and not _contains(path, self._programs):
+            elif path in ALWAYS_MOVING:
                 self.directories.append(path)
+            elif self._belongs_to_site(path):
+                (self.pinned if _contains(path, self._programs) else self.directories).append(path)
 
     def _search_software(self, directory: str) -> None:
         """Find plugins, patched programs and data among the files of the site's packages."""
@@ -184,6 +191,23 @@ def topmost(paths: Iterable[str]) -> list[str]:
 def is_within(path: str, directories: Iterable[str]) -> bool:
     """Return True if a path is at or below one of the directories."""
     return any(is_at_or_below(path, directory.rstrip("/")) for directory in directories)
+
+
+def matches(machine: Machine, *patterns: str) -> list[str]:
+    """Return the paths that match these glob(7) patterns."""
+    paths = []
+    for pattern in patterns:
+        paths += sorted(glob.glob(glob.escape(machine.root) + pattern))
+    return [path[len(machine.root):] for path in paths]
+
+
+def read_text(machine: Machine, path: str) -> str:
+    """Return the content of a small text file, or "" for anything else."""
+    try:
+        data = machine.files.read(path, MAX_TEXT_SIZE)
+    except (OSError, errors.Failed):
+        return ""
+    return "" if b"\0" in data else os.fsdecode(data)
 
 
 def _contains(directory: str, paths: Iterable[str]) -> bool:

@@ -244,7 +244,8 @@ def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
         units=listed, guarded={name: resource for name, resource in guarded.items() if resource},
         mounts={**before.mounts, **mounts}, files=sorted({*before.files, *site.files}),
         excluded=site.excluded, owned=site.owned, packages=site.packages,
-        machine=sorted({*before.machine, *site.kept}))
+        machine=sorted({*before.machine, *site.kept}),
+        both=list(dict.fromkeys([*before.both, *site.both])))
 
 
 def _units(survey: SiteSurvey, parts: Collection[str]) -> Iterator[SiteUnit]:

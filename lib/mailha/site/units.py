@@ -23,8 +23,11 @@ FIRST_EPHEMERAL_PORT = 32768
 """The kernel chooses the ports from this number upwards, so they differ after each start."""
 
 _PROPERTIES = ("Id,LoadState,ActiveState,SubState,FragmentPath,SourcePath,Transient,Before,"
-               "DefaultDependencies,Triggers,TriggeredBy,ControlGroup,ExecStart,Listen,Type")
+               "DefaultDependencies,Triggers,TriggeredBy,ControlGroup,ExecStart,Listen,Type,"
+               "RequiredBy")
 _EARLY = re.compile(r"(^| )network(-pre)?\.target")
+_MACHINE_UNIT = re.compile(r"(^| )(sshd?\.service|corosync\.service|\S+\.(mount|swap)|"
+                           r"(network-online|remote-fs-pre|remote-cryptsetup)\.target)( |$)")
 _UNIT_FILE = re.compile(r"(/usr)?/lib/systemd/system/[^/]+\.(service|socket|timer|path)")
 
 
@@ -42,6 +45,7 @@ class InventoryUnit:
     triggers: the units that it starts.
     triggered: True if a socket, timer or path unit starts it.
     programs: the files that it executes.
+    is_prerequisite: True if SSH, Corosync, the network or a mount waits for it.
     """
 
     name: str
@@ -57,6 +61,7 @@ class InventoryUnit:
     triggered: bool = False
     oneshot: bool = False
     programs: list[str] = field(default_factory=list)
+    is_prerequisite: bool = False
 
     @property
     def ports(self) -> set[int]:
@@ -66,7 +71,12 @@ class InventoryUnit:
     @property
     def family(self) -> str:
         """The name that it shares with the other units of the same program."""
-        return self.source or re.split(r"[@.]", self.name)[0]
+        return self.source or _stem(self.name)
+
+
+def _stem(name: str) -> str:
+    """Return the program's name in the name of a unit, as in snap.certbot.renew.timer."""
+    return re.split(r"[@.]", name.removeprefix("snap."))[0]
 
 
 def ports_of(listens: Iterable[str]) -> set[int]:
@@ -93,12 +103,15 @@ def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
             continue
         file = properties["SourcePath"] or properties["FragmentPath"]
         package = database.owner(file) or database.owner(os.path.realpath(file))
-        stem = re.split(r"[@.]", name)[0]
+        stem = _stem(name)
+        # systemd generates such a unit from nothing but the machine's own state.
+        is_generated = file.startswith("/run/systemd/generator")
         is_early = properties["DefaultDependencies"] == "no" \
             or bool(_EARLY.search(properties["Before"]))
         units[name] = InventoryUnit(
             name, file, package.name if package else "", package.source if package else "",
-            of_system=is_early or (package.kind if package else kind_of(stem, stem)) != SITE,
+            of_system=is_early or is_generated
+            or (package.kind if package else kind_of(stem, stem)) != SITE,
             enabled=name in enabled,
             active=properties["ActiveState"] in ("active", "reloading"),
             daemon=properties["ActiveState"] in ("active", "reloading")
@@ -109,7 +122,9 @@ def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
             triggers=properties.get("Triggers", "").split(),
             triggered=bool(properties.get("TriggeredBy")),
             oneshot=properties.get("Type") == "oneshot",
-            programs=_programs(machine, properties.get("ExecStart", "")))
+            programs=_programs(machine, properties.get("ExecStart", "")),
+            is_prerequisite=bool(_MACHINE_UNIT.search(
+                f"{properties['Before']} {properties.get('RequiredBy', '')}")))
     return list(units.values())
 
 
