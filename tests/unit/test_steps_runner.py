@@ -3,14 +3,17 @@
 
 from __future__ import annotations
 
+import queue
 import signal
+import threading
 from types import SimpleNamespace
 
 import pytest
+from scripted_node import ScriptedNode
 
 from mailha.common import errors
 from mailha.site.node import CommandFailed, NodeUnreachable
-from mailha.steps import runner
+from mailha.steps import progress, runner
 from mailha.steps.step import Step
 
 
@@ -53,6 +56,46 @@ def test_next_run_resumes_at_the_failed_step():
     runner.run(steps, printed.append)
     assert marks == ["copy", "stop", "load"]
     assert printed == ["alice: stop", "  stop is fine", "alice: load", "  load is fine"]
+
+
+@pytest.mark.parametrize("describe, text", [
+    (lambda: "3 of 4 files", "3 of 4 files"), (raising(NodeUnreachable("down")), "in progress")])
+def test_long_step_is_not_silent(monkeypatch, describe, text):
+    monkeypatch.setattr(progress, "SHORTEST_PAUSE", 0.001)
+    step, lines, seen = Mark("copy", []), queue.Queue(), []
+    step.progress = describe
+    step.work = lambda: seen.extend(lines.get(timeout=60) for _ in range(3))
+    runner.run([step], lines.put)
+    assert [line.rpartition("] ")[2] for line in seen] == ["alice: copy", text, text]
+
+
+def test_slow_progress_query_neither_delays_the_next_step_nor_prints_late(monkeypatch):
+    monkeypatch.setattr(progress, "SHORTEST_PAUSE", 0.001)
+    threads, may_answer, printed = queue.Queue(), threading.Event(), []
+
+    def describe():
+        threads.put(threading.current_thread())
+        may_answer.wait()
+        return "late"
+
+    with progress.reported(printed.append, describe):
+        thread = threads.get(timeout=60)
+    may_answer.set()
+    thread.join()
+    assert not printed
+
+
+SUMMARY = "1 upgraded, 2 newly installed, 0 to remove and 7 not upgraded.\n"
+
+
+@pytest.mark.parametrize("output, text", [
+    ("Get:1 http://deb.example stable InRelease\n", ""),
+    (f"{SUMMARY}Get:1 http://deb.example stable/main a 1.0\n", "downloading package 1 of 3"),
+    (f"{SUMMARY}Unpacking a (1.0) ...\nSetting up a (1.0) ...\nUnpacking b (1.0) ...\n",
+     "2 of 3 packages unpacked, 1 configured")])
+def test_installation_says_how_far_it_is(output, text):
+    log = f"$ apt-get\n{SUMMARY}Unpacking earlier (1.0) ...\n\n$ apt-get\n{output}"
+    assert progress.of_apt(ScriptedNode("bob", {"cat": log}), "log") == text
 
 
 def test_a_dry_run_shows_the_steps_and_changes_nothing():

@@ -241,6 +241,10 @@ class WaitForMirror(Uncommitted):
 
     title = "wait until DRBD has copied the whole disk; the site keeps running"
 
+    def progress(self) -> str:
+        """Return how much DRBD has copied."""
+        return why_behind(self.node)
+
     def apply(self) -> None:
         """Wait."""
         def is_synchronised() -> bool:

@@ -18,7 +18,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode, remote
 from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, matcher
-from mailha.steps import apt, rpm
+from mailha.steps import apt, progress, rpm
 from mailha.steps.step import Step
 
 MTA = "mail-transport-agent"
@@ -284,6 +284,10 @@ class InstallPackages(Step):
     def done(self) -> bool:
         """Return True if nothing is missing and no installation is unfinished."""
         return not self.node.exists(apt.UNFINISHED) and not self._compare().requests
+
+    def progress(self) -> str:
+        """Return how many packages apt has installed."""
+        return progress.of_apt(self.node, apt.LOG) if self.node.exists(apt.UNFINISHED) else ""
 
     def apply(self) -> str | None:
         """Repair an interrupted installation, simulate, and install."""

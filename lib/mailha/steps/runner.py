@@ -7,6 +7,7 @@ import contextlib
 from typing import Callable, Iterable, Sequence
 
 from mailha.site.node import CommandFailed
+from mailha.steps import progress
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.step import Step
 
@@ -21,6 +22,7 @@ def run(steps: Iterable[Step], report: Reporter) -> None:
             with contextlib.ExitStack() as stack:
                 if not step.interruptible:
                     stack.enter_context(Uninterrupted())
+                stack.enter_context(progress.reported(report, step.progress))
                 remark = step.apply()
             for line in (remark or "").splitlines():
                 report(f"  {line}")

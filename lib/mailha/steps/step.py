@@ -12,7 +12,7 @@ class Step:
     node: where it takes effect.
     title: what it does, as an imperative without the node's name.
 
-    Both methods can raise errors.Failed. They raise mailha.site.node.NodeUnreachable if a node
+    The methods can raise errors.Failed. They raise mailha.site.node.NodeUnreachable if a node
     does not respond.
     """
 
@@ -34,3 +34,7 @@ class Step:
         Returns a remark for the administrator, if there is one.
         """
         raise NotImplementedError
+
+    def progress(self) -> str:
+        """Return how far apply() is, "" if that is unknown. Another thread calls this meanwhile."""
+        return ""

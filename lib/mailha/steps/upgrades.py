@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.products.postfix.agent import STANDBY
 from mailha.services.updating import ANNOUNCEMENT
 from mailha.site.node import BACKUP_SUFFIX, SiteNode
-from mailha.steps import apt
+from mailha.steps import apt, progress
 from mailha.steps.step import Step
 
 UNIT = "mailha-update.service"
@@ -244,6 +244,10 @@ class Install(Step):
         packages = installed(self.node)
         return [name for name, version in self._versions.items() if name in packages
                 and not (packages[name].is_complete and packages[name].version == version)]
+
+    def progress(self) -> str:
+        """Return how many packages apt has installed."""
+        return progress.of_apt(self.node, LOG)
 
     def script(self) -> str:
         """Return the script that the unit runs."""
