@@ -167,7 +167,7 @@ def test_mistake_in_the_answers_file_is_refused_before_any_change(
     options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
                               put_back=False, join="", undo=False, debug=False, dry_run=False,
                               in_unit=False, change=False, yes=False, join_task=False,
-                              succeed=False)
+                              succeed=False, guest=False)
     with pytest.raises(errors.Failed if error else SetupStarted, match=error or None):
         setup.run(machine, terminal.standard(), options)
 
@@ -183,7 +183,7 @@ def test_questions_are_wrapped_between_words(monkeypatch, capsys):
 
 
 def test_help_and_manual_list_every_answer():
-    names = re.findall(r'(?:_ask|questions)\.(?!ask_once)\w+\(\s*f?"([a-z-]+)', "".join(
+    names = re.findall(r'(?:_ask|questions)\.(?!ask_)\w+\(\s*f?"([a-z-]+)', "".join(
         path.read_text() for path in LIBRARY.glob("setup/*.py")))
     page = (LIBRARY.parents[1] / "man/sections/setup.in").read_text().replace("\\-", "-")
     assert len(names) > 10

@@ -97,9 +97,7 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
         raise errors.Failed("this pair does not use DRBD", remedy="omit --disk")
     planned, is_resumed = _resume_or_begin_replacement(machine, view, node)
     new = _new_machine(machine, planned)
-    joining.log_in(machine, terminal, planned.address,
-                   lambda: not options.yes
-                   and questions.ask_yes_no("is it done", NO_TERMINAL_REMEDY))
+    joining.log_in(machine, terminal, planned.address, may_wait=not options.yes)
     replace.require_fresh(view, site, [here, new], is_resumed=is_resumed)
     new_pair = replace.pair_with(site, here, new)
     pair = new_pair.pair

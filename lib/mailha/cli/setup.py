@@ -11,7 +11,7 @@ from mailha.cli import arguments
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import move, task, unit
-from mailha.setup import answers_file, session, undo_pair
+from mailha.setup import answers_file, lock, session, undo_pair
 from mailha.site import access
 from mailha.site.node import LOG, authorize_key
 from mailha.sync import peers
@@ -27,7 +27,8 @@ changes the addresses, BMCs, watchdog or node timeout of a running pair."""
 EPILOG = f"""{answers_file.HELP}
 
 Root on this machine must be able to log in to the other machine over SSH.
-Otherwise the first run prints a command to run on that machine, and exits.
+Otherwise setup prints a command to run on that machine. At a terminal it then
+waits; with --answers it exits. Only one setup runs at a time.
 
 The exit code is {task.HANDED_OVER} if a watchdog test resets this node, and the other node
 continues the change."""
@@ -52,7 +53,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="show every command that runs on either machine")
     # Internal options, for setup's systemd units and for its calls to the other node. run() shows
     # what each one does.
-    for name in ("--join-task", "--move", "--put-back", unit.SUCCESSOR_OPTION):
+    for name in ("--join-task", "--move", "--put-back", lock.GUEST_OPTION, unit.SUCCESSOR_OPTION):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -68,6 +69,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         LOG.setLevel(logging.DEBUG)
     if options.join_task:
         access.accept(machine, sys.stdin.read(peers.LARGEST))
+    elif options.guest:
+        lock.run_guest(machine)
     elif options.move:
         return 0 if move.run(machine, terminal.line) else 1
     elif options.put_back:

@@ -14,6 +14,7 @@ from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import joining
+from mailha.setup import lock
 from mailha.site import access, model
 from mailha.site.model import Pair
 from mailha.site.node import SiteNode, local, public_key
@@ -69,10 +70,11 @@ class OtherNodeLogin:
     def _log_in(self, address: str) -> SiteNode:
         """Wait until root can log in at an address, and return that machine."""
         node = joining.log_in(self._machine, self._terminal, address,
-                              lambda: self._questions.agree("", "is it done", "no"))
+                              may_wait=not self._questions.is_unattended)
         if node.name == self._here.name:
             raise errors.Failed(f"both machines are named {node.name}",
                                 remedy="give them different names: hostnamectl set-hostname")
+        lock.require_none_on(node)
         return node
 
     def _validate(self, host: str) -> str:

@@ -23,7 +23,8 @@ from mailha.node.machine import Machine
 from mailha.operations import change, dissolve, extend, move, preflight, task, unit
 from mailha.operations.undo import undo
 from mailha.products.catalog import mail_servers
-from mailha.setup import alert_questions, answers_file, change_questions, running_pair, undo_pair
+from mailha.setup import (alert_questions, answers_file, change_questions, lock, running_pair,
+                          undo_pair)
 from mailha.setup.new_pair import NewPairSetup
 from mailha.setup.other_node import OtherNodeLogin, peer_address, read_pair
 from mailha.site import model
@@ -59,18 +60,19 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     setup = Setup(machine, terminal, questions, dry_run=options.dry_run, debug=options.debug)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     signal.signal(signal.SIGHUP, _hang_up)
-    try:
-        with setup.login.logins:
-            if options.undo:
-                setup.undo(options)
-            else:
-                setup.run(ask_changes=options.change)
-    except KeyboardInterrupt as error:
-        # A second Ctrl-C must not interrupt the rollback.
-        for number in SIGNALS:
-            signal.signal(number, lambda *_: None)
-        raise KeyboardInterrupt(*error.args, setup.handle_interruption(
-            cancel=not isinstance(error, HungUp))) from None
+    with lock.held(machine):
+        try:
+            with setup.login.logins:
+                if options.undo:
+                    setup.undo(options)
+                else:
+                    setup.run(ask_changes=options.change)
+        except KeyboardInterrupt as error:
+            # A second Ctrl-C must not interrupt the rollback.
+            for number in SIGNALS:
+                signal.signal(number, lambda *_: None)
+            raise KeyboardInterrupt(*error.args, setup.handle_interruption(
+                cancel=not isinstance(error, HungUp))) from None
 
 
 def unit_steps(machine: Machine, *, undo: bool) -> list[Step]:
@@ -138,7 +140,8 @@ class Setup:
         elif is_running:
             self._update(nodes, has_work=has_work, is_only_change=is_only_change)
         else:
-            self._new_pair.run(nodes, dry_run=self._dry_run, debug=self._debug)
+            with lock.guest_on(self._machine, nodes[1]):
+                self._new_pair.run(nodes, dry_run=self._dry_run, debug=self._debug)
 
     def handle_interruption(self, *, cancel: bool) -> str:
         """Handle Ctrl-C or a hangup, and return a message that describes the resulting state.
