@@ -23,6 +23,9 @@ ADDRESS = "198.51.100.100"
 CHEAP_LOGINS = "KexAlgorithms -sntrup*\n"
 """For sshd. Debian 12 prefers this key exchange, which takes much of the CPU time of a login."""
 
+STEPWISE = ["carry out this plan", "step"]
+"""The answer with which setup asks before each restart, and before the migration."""
+
 INTERRUPT = "\x03"
 """The character that Ctrl-C sends."""
 
@@ -148,8 +151,15 @@ def set_up_unattended(lab, *lines, disk="/dev/san-mail"):
 
 def answer_until_restart(lab, *first):
     """Answer until the BMC test restarts alice, and wait until alice is up again."""
-    answer(lab, *first)
+    result = answer(lab, *first)
     wait_for("alice after the reset", lambda: booted(lab, "alice"))
+    return result
+
+
+def prompts(result):
+    """Return every prompt that answer() has seen."""
+    return [" ".join(prompt.split())
+            for prompt in re.findall(r"^\? (.*?): ", result.stdout, re.M | re.S)]
 
 
 def drill(lab, user, password, *options, node="bob"):

@@ -10,7 +10,7 @@ import shlex
 import pytest
 
 import runbooks
-from bare_machines import answer, answer_until_restart, drill, log_in
+from bare_machines import ADDRESS, answer, answer_until_restart, drill, log_in, prompts
 from cyrus_disk import INDEX, TEAR
 from cyrus_site import PASSWORD, USER, has_old_mail, message_arrives, single_server
 from foreign_server import ForeignServer
@@ -30,7 +30,18 @@ NEW_CERTIFICATE = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=mail.town
     "-keyout /etc/ssl/imap.key -out /etc/ssl/imap.crt"
 
 # Without a relay, Pacemaker sends the alerts.
-ALERTS = [["email address for alerts", "admin@elsewhere.example"], ["relays the alerts", "none"]]
+ALERTS = [["email address for alerts", "admin@elsewhere.example"]]
+
+ADDRESS6 = "2001:db8::100"
+
+IPV6 = """cat >/etc/systemd/network/50-ipv6.network <<END
+[Match]
+Name=eth0
+[Network]
+KeepConfiguration=yes
+Address=2001:db8::1{}/64
+END
+systemctl enable --now systemd-networkd; systemctl disable systemd-networkd-wait-online"""
 
 
 @pytest.fixture(scope="module")
@@ -53,9 +64,17 @@ def traffic(lab):
         yield sent
 
 
-def test_setup_creates_a_working_pair(lab, remote_server):
-    answer_until_restart(lab, *ALERTS)
-    result = answer(lab, *ALERTS)
+@pytest.fixture(scope="module")
+def runs(lab, remote_server):
+    """The results of setup before and after it has reset alice."""
+    for number, node in enumerate(lab.plan.nodes, 1):
+        sh(lab, node, IPV6.format(number))
+    typed = [*ALERTS, ["floating address", ADDRESS], ["floating IPv6 address", ADDRESS6]]
+    return answer_until_restart(lab, *typed), answer(lab, *typed)
+
+
+def test_setup_creates_a_working_pair(lab, runs):
+    result = runs[1]
     output = " ".join(result.stdout.split())
     assert result.returncode == 0 and "Cyrus is running in the cluster, on alice" in output
     assert output.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2
@@ -66,6 +85,20 @@ def test_setup_creates_a_working_pair(lab, remote_server):
     assert client.search(None, "SUBJECT", "mailha-rehearsal")[1] == [b""]
     check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
+
+
+def test_setup_asks_at_most_twelve_questions_and_none_after_the_restart(runs):
+    asked = ["the other machine, in let_in()", *prompts(runs[0])]
+    assert len(set(asked)) == len(asked) <= 12, asked
+    assert "/dev/san-mail" in asked[-1] and not prompts(runs[1])
+
+
+def test_typed_ipv6_address_floats(lab):
+    assert sh(lab, "alice", f"ip address show to {ADDRESS6}")
+
+
+def test_standby_knows_that_setup_has_fenced_both_nodes(lab):
+    assert "not been fenced" not in " ".join(check(lab, "bob").stdout.split())
 
 
 def test_cyrus_disk_uses_data_journaling(lab):

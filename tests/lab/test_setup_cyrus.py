@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from bare_machines import INTERRUPT, answer, answer_until_restart, let_in
+from bare_machines import INTERRUPT, STEPWISE, answer, answer_until_restart, let_in
 from cyrus_site import has_old_mail, message_arrives, single_server
 from mailha.steps.state import BEGUN, PLAN, STOPPED
 from waiting import wait_for
@@ -48,14 +48,15 @@ def test_disk_with_data_is_not_formatted(lab):
 
 @pytest.mark.matrix
 def test_wrong_password_is_reported_and_asked_again(lab):
-    result = answer(lab, ["password", "wrong"], ["restart bob", INTERRUPT])
+    result = answer(lab, ["password", "wrong"], STEPWISE, ["restart bob", INTERRUPT])
     assert "has another password for user 'operator'" in result.stdout
     assert "Each machine can reach the fencing device of the other machine" in result.stdout
 
 
 @pytest.mark.matrix
 def test_undo_before_migration_removes_the_cluster(lab):
-    answer(lab, ["restart alice", "n"], ["restart bob", "n"], ["move the mail", INTERRUPT])
+    answer(lab, STEPWISE, ["restart alice", "n"], ["restart bob", "n"],
+           ["move the mail", INTERRUPT])
     assert lab.online("alice") == {"alice", "bob"}
     result = lab.execute("alice", ["mailha", "setup", "--undo"], input="\n", timeout=300)
     assert "alice and bob are as they were before the setup" in result.stdout
@@ -70,18 +71,18 @@ def test_undo_before_migration_removes_the_cluster(lab):
 
 @pytest.mark.matrix
 def test_swapped_bmc_addresses_are_detected(lab):
-    answer_until_restart(lab, ["BMC of alice", lab.plan.bmc_address("bob")],
-                         ["BMC of bob", lab.plan.bmc_address("alice")])
-    result = answer(lab, ["restart bob", INTERRUPT])
-    assert f"{lab.plan.bmc_address('alice')} belongs to alice, not to bob" in result.stdout
-    assert f"BMC of bob [{lab.plan.bmc_address('bob')}]" in result.stdout
+    alice, bob = map(lab.plan.bmc_address, lab.plan.nodes)
+    answer_until_restart(lab, ["addresses of the BMCs", f"{bob} {alice}"])
+    output = " ".join(answer(lab, ["carry out this plan", INTERRUPT]).stdout.split())
+    assert f"{alice} belongs to alice, not to bob" in output
+    assert f"in this order [{alice} {bob}]" in output
 
 
 @pytest.fixture(scope="module")
 def ready(lab):
     """The same machines after all steps of setup except the migration."""
     # alice may already have restarted, in the test with the swapped BMC addresses.
-    answer_until_restart(lab, ["move the mail", INTERRUPT])
+    answer_until_restart(lab, STEPWISE, ["move the mail", INTERRUPT])
     lab.execute("alice", ["sh", "-euc", f"cat >/usr/local/sbin/rsync <<'END'\n{SLOW}END\n"
                           "chmod 755 /usr/local/sbin/rsync"], timeout=60)
     return lab

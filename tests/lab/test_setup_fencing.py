@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bare_machines import answer, booted, let_in
+from bare_machines import STEPWISE, answer, booted, let_in
 from mailha.steps.cluster import DRAFT
 from test_setup_cyrus import lab  # noqa: F401
 from twonode import bmc, proxmox, redfish
@@ -55,7 +55,7 @@ def hypervisor(lab):  # noqa: F811
 
 
 def test_virtual_machines_are_fenced_by_proxmox(lab, hypervisor):  # noqa: F811
-    answers = [["fencing method", "proxmox"], ["address of the host", HERE],
+    answers = [STEPWISE, ["fencing method", "proxmox"], ["address of the host", HERE],
                ["host on which .* alice", "one"], ["^host on which", "two"],
                ["Login name", "fencing@pve"],
                ["machine alice .VMID", "101"], ["machine bob .VMID", "102"]]
@@ -81,7 +81,7 @@ def test_bmc_without_ipmi_is_used_by_redfish(lab, hypervisor):  # noqa: F811
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
     assert service.stdout.readline() == b"ready\n"
     let_in(lab)
-    answer(lab)
+    answer(lab, STEPWISE)
     wait_for("alice after the restart", lambda: booted(lab, "alice"))
     answer(lab, ["move the mail", "n"])
     service.kill()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import difflib
 import getpass
 import sys
-from typing import Callable, Iterable, Sequence, TypeVar
+from typing import Callable, Iterable, NamedTuple, Sequence, TypeVar
 
 from mailha.common import errors, text_files
 from mailha.console.terminal import WIDTH, wrap
@@ -44,12 +44,23 @@ class EndOfInput(FatalError):
         super().__init__("cannot read an answer: end of file on standard input", remedy=remedy)
 
 
+class Question(NamedTuple):
+    """A question whose answer is one word. The fields are the arguments of Questions.ask()."""
+
+    name: str
+    text: str
+    default: str = ""
+    check: Check = lambda answer: ""
+
+
 class Questions:
     """Asks questions, and keeps their answers by name.
 
     given: the contents of the answers file, or None. With a file, no questions are asked, and a
         missing answer takes its default.
     agreed: the names of the questions that a command-line option has answered with yes.
+    is_resumed: True while this run continues the dialogue of one that a restart has ended. No
+        question is then repeated, unless its answer is no longer valid.
     """
 
     def __init__(self, machine: Machine, given: dict[str, str] | None, agreed: Sequence[str] = ()
@@ -63,6 +74,7 @@ class Questions:
         self._remembered = {_new_name(name): answer
                             for name, answer in parse(_read_remembered(machine)).items()}
         self._has_failed = False
+        self.is_resumed = False
 
     @property
     def is_unattended(self) -> bool:
@@ -80,8 +92,7 @@ class Questions:
         Raises errors.Failed if the answers file contains no valid answer.
         """
         default = self._remembered.get(name, default)
-        if reuse and name in self._remembered and self._file_answers is None \
-                and not self._has_failed:
+        if self._is_answered(name, check, reuse):
             return default
         if self._file_answers is not None:
             answer = self._file_answers.get(name.lower()) or default
@@ -91,6 +102,37 @@ class Questions:
                                     remedy=f"write '{name}: ...' ({text}) in the answers file")
             return self.remember(name, answer)
         return self.remember(name, self.ask_once(text, default, check, listed))
+
+    def _is_answered(self, name: str, check: Check, reuse: bool) -> bool:
+        """Return True if the remembered answer is used without a question."""
+        if name not in self._remembered or self.is_unattended or self._has_failed:
+            return False
+        return reuse or self.is_resumed and not _validate(check, self._remembered[name])
+
+    def ask_together(self, text: str, parts: Sequence[Question], reuse: bool = False) -> list[str]:
+        """Ask several questions with one prompt, and return the answers.
+
+        A part whose word is missing or wrong is then asked separately.
+        """
+        if len(parts) < 2 or self.is_unattended:
+            return [self.ask(*part, reuse=reuse) for part in parts]
+        defaults = [self._remembered.get(part.name, part.default) for part in parts]
+        if all(self._is_answered(part.name, part.check, reuse) for part in parts):
+            return defaults
+        words = _words(self.ask_once(
+            text, " ".join(defaults) if all(defaults) else "",
+            lambda line: "" if len(_words(line)) <= len(parts)
+            else f"answer with {len(parts)} words"))
+        answers = []
+        for number, part in enumerate(parts):
+            word = words[number] if number < len(words) else ""
+            problem = word and _validate(part.check, word)
+            if problem:
+                print(f"  {word}: {problem}", flush=True)
+            if problem or not word:
+                word = self.ask_once(part.text, defaults[number], part.check)
+            answers.append(self.remember(part.name, word))
+        return answers
 
     def ask_once(self, text: str, default: str, check: Check = lambda answer: "",
                  listed: Sequence[str] = ()) -> str:
@@ -260,6 +302,10 @@ def load(path: str) -> dict[str, str]:
 def parse(text: str) -> dict[str, str]:
     """Parse lines of the form "name: answer". Raises errors.Failed."""
     return {name: answer for _, name, answer in text_files.parse_pairs(text, "the answers")}
+
+
+def _words(line: str) -> list[str]:
+    return line.replace(",", " ").split()
 
 
 def _new_name(name: str) -> str:

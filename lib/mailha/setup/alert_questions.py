@@ -60,13 +60,17 @@ class WatchQuestions:
         self.answers: dict[str, str] = {}
         self.recipient = ""
 
-    def ask(self) -> None:
-        """Ask for the missing settings, or read the answers file. Raises errors.Failed."""
+    def ask(self, *, is_brief: bool = False) -> None:
+        """Ask for the missing settings, or read the answers file. Raises errors.Failed.
+
+        is_brief: ask only where alerts go. advice() offers the relay and the test mailbox later.
+        """
         if self._questions.is_unattended:
             self._read_answers_file()
-        else:
-            self._ask_alerts()
-            self._ask_mailbox()
+        elif not self._questions.is_resumed:
+            self._ask_alerts(is_brief)
+            if not is_brief:
+                self._ask_mailbox()
         # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
         for node in self._pair.nodes if self.answers else ():
             watch_timer.read([node], strict=True)
@@ -92,13 +96,13 @@ class WatchQuestions:
         if problem:
             raise errors.Failed(problem, remedy="correct the answers file")
 
-    def _ask_alerts(self) -> None:
+    def _ask_alerts(self, is_brief: bool) -> None:
         if self._current.has_alerts:
             self._terminal.say(f"Alerts are sent {delivery.describe(self._current)}, as set in "
                                f"{FILE}.")
             return
         while True:
-            settings = self._ask_alert_settings()
+            settings = self._ask_alert_settings(is_brief)
             problem = self._validate_alerts(settings) if settings.has_alerts \
                 else self._email and self._validate_email()
             if not problem:
@@ -107,7 +111,7 @@ class WatchQuestions:
                 return
             self._terminal.line(f"  {problem}")
 
-    def _ask_alert_settings(self) -> WatchSettings:
+    def _ask_alert_settings(self, is_brief: bool) -> WatchSettings:
         """Ask once for each alert setting."""
         answer = self._questions.ask_once(
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
@@ -118,6 +122,9 @@ class WatchQuestions:
         self._questions.remember(RECIPIENT, self._email or NONE)
         if not self._email:
             return WatchSettings(alert_webhook=answer if _is_url(answer) else "")
+        # If the site's MTA cannot send the alerts, they need a relay at once.
+        if is_brief and not self._validate_email():
+            return WatchSettings()
         settings = WatchSettings(alert_to=self._email)
         relayhost = alerts.relayhost(self._pair.active)
 
@@ -304,6 +311,22 @@ def settings_with_answers(questions: Questions, node: SiteNode, recipient: str) 
     return replace(current, **_settings_in_file(questions, current, recipient))
 
 
+def _missing(settings: WatchSettings) -> list[str]:
+    """Return what setup can add to these settings."""
+    offers = []
+    if not settings.has_alerts:
+        offers.append("send alerts through a relay or a webhook")
+    if not settings.test_mailbox:
+        offers.append("use a test mailbox")
+    return offers
+
+
+def advice(pair: Pair) -> list[tuple[str, str]]:
+    """Return the offer of the settings that a new pair still lacks, with a heading."""
+    offers = ", and to ".join(_missing(watch_timer.read(pair.nodes)))
+    return [("Alerts:", f"run 'mailha setup' again to {offers}.")] if offers else []
+
+
 def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
                  can_log_in: Callable[[], bool]) -> bool:
     """Return True if update() has work to do in a running pair.
@@ -324,11 +347,10 @@ def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
         if replace(current, **answers) != current or is_due and site.active and can_log_in():
             return True
     else:
-        offers = [text for text, is_due in (
-            ("start the timer that checks mail flow every minute", not has_timer),
-            ("send alerts through a relay or a webhook", not current.has_alerts),
-            ("replace Pacemaker's alerts", has_both_alerts),
-            ("use a test mailbox", not current.test_mailbox)) if is_due]
+        offers = [] if has_timer else ["start the timer that checks mail flow every minute"]
+        if has_both_alerts:
+            offers.append("replace Pacemaker's alerts")
+        offers += _missing(current)
         try:
             if offers and questions.ask_once(
                     f"setup can {', and '.join(offers)}. Do that now (yes or no)", NO[0],

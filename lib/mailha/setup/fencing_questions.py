@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import functools
 import shlex
 from typing import Sequence
 
 from mailha.cluster.fence_agents import (BMC, KEY, MANAGER, POWER, SETUP_OFFERS, SetupOffer,
                                          method_of, setup_offer)
 from mailha.common import errors
-from mailha.console.questions import FatalError, Questions
+from mailha.console.questions import FatalError, Question, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.site import devices
@@ -107,7 +108,8 @@ class FencingQuestions:
     def _ask_kind(self) -> str:
         """Ask for the kind of device. Raises FatalError if the pair would have no fencing."""
         is_new = not self._questions.is_given("fencing")
-        default = _DEFAULT_KINDS.get(self._hosts[0].query("systemd-detect-virt --vm"), BMC)
+        hypervisor = self._hosts[0].query("systemd-detect-virt --vm")
+        default = _DEFAULT_KINDS.get(hypervisor, BMC)
         if self._questions.is_given("bmc-user"):
             default = BMC       # answers from a release that supported only BMCs
         elif is_new:
@@ -120,6 +122,10 @@ class FencingQuestions:
                                   (f"  {WATCHDOG}", "a lost node resets itself; this needs a third "
                                    f"machine or a second shared disk. '{BMC} {WATCHDOG}' uses it "
                                    "as the last resort, for a machine that loses its power")])
+            if default != BMC:
+                self._terminal.say(f"The default is '{default}' only because {self._hosts[0].name} "
+                                   f"is a virtual machine ({hypervisor}). Setup cannot see what "
+                                   "manages it.")
         answer = self._questions.ask(
             "fencing", f"fencing method for these machines; or '{NONE}'", default,
             lambda text: "" if _device_in(text) == NONE or setup_offer(_device_in(text))
@@ -148,19 +154,21 @@ class FencingQuestions:
         """Ask for the BMCs.
 
         are_tested: True if both devices have passed the fencing test. The remembered answers are
-        then
-            used without asking.
+            then used without asking.
         """
         user = self._questions.ask("bmc-user",
                                    "user of the BMCs, with permission to control the power",
                                    reuse=are_tested)
         self._ask_password("bmc-password", BMC_PASSWORD)
         bmcs: dict[str, FencingDevice] = {}
-        for host, peer in (self._hosts, self._hosts[::-1]):
-            address = self._questions.ask(
-                f"bmc.{host.name}", f"address of the BMC of {host.name}",
-                self._guess_bmc_address(host), reuse=are_tested,
-                check=lambda text: _validate_addresses(peer, text, limit=1))
+        peers = self._hosts[::-1]
+        addresses = self._questions.ask_together(
+            f"addresses of the BMCs of {' and '.join(self._by_name)}, in this order",
+            [Question(f"bmc.{host.name}", f"address of the BMC of {host.name}",
+                      self._guess_bmc_address(host),
+                      functools.partial(_validate_addresses, peer, limit=1))
+             for host, peer in zip(self._hosts, peers)], reuse=are_tested)
+        for host, peer, address in zip(self._hosts, peers, addresses):
             device = self._connect_bmc(peer, host.name, address, user, are_tested)
             if device.place in [earlier.place for earlier in bmcs.values()]:
                 raise errors.Failed(

@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import ipaddress
-import shlex
 from typing import Sequence
 
 from mailha.common import errors
@@ -16,8 +14,9 @@ from mailha.operations.watchdog import WatchdogConfig, with_watchdog
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
+from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
-from mailha.setup import alert_questions, inventory_screen, timeout_question
+from mailha.setup import address_questions, alert_questions, inventory_screen, timeout_question
 from mailha.setup.disk_questions import DiskQuestions
 from mailha.setup.fencing_questions import FencingQuestions
 from mailha.setup.watchdog_questions import WatchdogQuestions
@@ -27,8 +26,8 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import SiteSurvey
-from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, postfix, rehearsal,
-                          units)
+from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, postfix, progress,
+                          rehearsal, units)
 from mailha.steps.corosync import CommonNetwork
 
 DEFAULT_GROUP = "mail"
@@ -78,13 +77,7 @@ class SiteQuestions:
 
     def ask(self) -> Pair:
         """Return the planned pair. Raises errors.Failed if setup refuses the site."""
-        # A fencing test may just have restarted a machine. Wait until its services are up, so that
-        # the survey finds them.
-        for node in self._nodes:
-            node.query(f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
-                       timeout=BOOT_TIMEOUT + 30)
-            units.resume(node)
-        surveys = {node.name: survey.survey_node(node) for node in self._nodes}
+        surveys = {node.name: self._survey(node) for node in self._nodes}
         active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
         site_survey, contents = self._ask_contents(active, surveys[active.name])
@@ -93,7 +86,8 @@ class SiteQuestions:
         volumes = self._questions.retry(
             lambda: self.disks.choose(active, contents.group, _sort_for_disks(site_survey),
                                       contents.machine, reuse=self._reuse), *self.disk_answers)
-        address = self._ask_address(contents.group, site_survey)
+        address = address_questions.ask(self._terminal, self._questions, self._nodes,
+                                        self._links[0], contents.group, site_survey)
         contents = survey.contents(
             site_survey, contents._replace(address=address.parameters["ip"]),
             {directory: volume.place + directory for volume in volumes
@@ -111,7 +105,7 @@ class SiteQuestions:
             peer_address = self._links[0].cards[1 - number].interface.ip
             rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
         watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
-        watch.ask()
+        watch.ask(is_brief=True)
         alert_questions.warn_of_undeliverable_alerts(self._terminal, self._questions, active,
                                                      watch.settings)
         pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
@@ -120,12 +114,22 @@ class SiteQuestions:
         if fencing.wants_watchdog:
             self.watchdog = self._ask_watchdog(pair.site)
             pair = pair._replace(site=with_watchdog(pair.site, self.watchdog))
-        self.node_timeout = timeout_question.choose(
-            self._terminal, self._questions, node_timeout.default(self._nodes), reuse=self._reuse)
+        self.node_timeout = timeout_question.choose(self._questions,
+                                                    node_timeout.default(self._nodes))
         cluster.require_agents(self._nodes,
                                render.new_pair(pair.site,
                                                old=cluster.is_old_pacemaker(active)).agents())
         return pair
+
+    def _survey(self, node: SiteNode) -> SiteSurvey:
+        # A fencing test may just have restarted the machine. Wait until its services are up, so
+        # that the survey finds them.
+        with progress.reported(self._terminal.line, lambda: f"{node.name} is booting"):
+            node.query(f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
+                       timeout=BOOT_TIMEOUT + 30)
+            units.resume(node)
+        with progress.reported(self._terminal.line, lambda: f"taking the inventory of {node.name}"):
+            return survey.survey_node(node)
 
     def _ask_watchdog(self, site: Site) -> WatchdogConfig:
         try:
@@ -142,6 +146,9 @@ class SiteQuestions:
             raise FatalError("neither machine runs a mail server: nothing is listening for IMAP or "
                              "POP3, except perhaps in a container",
                              remedy="start the mail server, and run 'mailha setup' again")
+        if len(candidates) > 1:
+            candidates = {name: node for name, node in candidates.items()
+                          if not _is_prepared(node, surveys[name])} or candidates
         default = next(iter(candidates))
         if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):
             counts = {name: node.call(survey.count_files, timeout=survey.INVENTORY_TIMEOUT,
@@ -153,10 +160,11 @@ class SiteQuestions:
                 counts[name][0], any(unit.ports for unit in surveys[name].inventory.units),
                 counts[name][1]))
             if not self._questions.is_unattended:
-                self._terminal.say("Both machines have a mail server. The data on one machine move "
-                                   "to the mail disk. The data on the other are no longer used:")
-                self._terminal.items([(f"  {name}", f"{surveys[name].title}, at least {messages} "
-                                       f"messages among {files} files")
+                self._terminal.say("Both machines have a mail server. The cluster will serve the "
+                                   "mail of one of them. Mail on the other machine is neither "
+                                   "merged nor deleted.")
+                self._terminal.items([(f"  {name}", f"{surveys[name].title}; a quick count found "
+                                       f"{messages or 'no'} messages among {files} files")
                                       for name, (messages, files) in counts.items()])
         elif len(candidates) == 1 and not self._questions.is_unattended:
             return candidates[default]
@@ -182,7 +190,8 @@ class SiteQuestions:
         answers = inventory_screen.ask(self._questions, active, first_survey.inventory, reuse=reuse)
         self._stays = answers.stays
         try:
-            site_survey = survey.survey_node(active, strict=True, **answers._asdict())
+            with progress.reported(self._terminal.line, lambda: "checking the site"):
+                site_survey = survey.survey_node(active, strict=True, **answers._asdict())
         except CommandFailed as error:
             raise FatalError(str(error)) from None
         product = survey.product(server)
@@ -228,27 +237,14 @@ class SiteQuestions:
             backing=self.disks.named if self.disks.mirrored else {},
             gateway=corosync.gateway(active), contents=contents)
 
-    def _ask_address(self, group: str, site_survey: SiteSurvey) -> Primitive:
-        """Return the resource for the floating address."""
-        link, ip = self._links[0], site_survey.address
-        if ip and (problem := _validate_address(link, ip)):
-            raise errors.Failed(f"{site_survey.title} is configured for {ip}, but {problem}",
-                                remedy="configure it for an address that can move between the "
-                                       "machines")
-        if ip:
-            self._terminal.say(f"{site_survey.title} is configured for {ip}, so that becomes the "
-                               "floating address for the mail clients.")
-        ip = ip or self._questions.ask(
-            "address", f"floating address for the mail clients, an unused one in {link.network}",
-            check=lambda text: _validate_address(link, text) or self._check_unused(text))
-        names = {card.name for card in link.cards}
-        return render.address(group, ip, link.network.prefixlen,
-                              names.pop() if len(names) == 1 else "")
 
-    def _check_unused(self, address: str) -> str:
-        """Return a problem if the address responds to ping, else ""."""
-        return "that address is in use: it responds to ping" \
-            if self._nodes[0].test(f"ping -c 1 -W 1 {shlex.quote(address)}") else ""
+def _is_prepared(node: SiteNode, node_survey: SiteSurvey) -> bool:
+    """Return True if setup has made a machine the standby, where guards keep the server stopped."""
+    server = survey.product(node_survey.products[0])
+    server_units = [unit for unit in node_survey.inventory.units
+                    if server and server.runs_unit(unit.name)]
+    return not any(unit.ports for unit in server_units) \
+        and any(node.exists(guards.path_of(unit.name)) for unit in server_units)
 
 
 def _sort_for_disks(site_survey: SiteSurvey) -> list[str]:
@@ -260,19 +256,3 @@ def _sort_for_disks(site_survey: SiteSurvey) -> list[str]:
     first = [*site_survey.databases, *(server.directories if server else ())]
     return sorted(site_survey.inventory.directories, key=lambda directory: next(
         (rank for rank, path in enumerate(first) if is_within(path, [directory])), len(first)))
-
-
-def _validate_address(link: CommonNetwork, text: str) -> str:
-    """Return the problem with a floating address, "" if there is none."""
-    try:
-        address = ipaddress.IPv4Address(text)
-    except ValueError:
-        return "that is not an IPv4 address"
-    if address not in link.network:
-        return f"that is not in {link.network}"
-    if address in (link.network.network_address, link.network.broadcast_address):
-        return f"that is not a host address in {link.network}"
-    if address in [card.interface.ip for card in link.cards]:
-        return "that is the fixed address of one of the machines; to use it as the floating " \
-            "address, give the machine a different address first"
-    return ""

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that asks for the node timeout."""
+"""The part of ``mailha setup`` that chooses the node timeout."""
 
 from __future__ import annotations
 
 from mailha.console.questions import Questions
-from mailha.console.terminal import Terminal
-from mailha.steps.node_timeout import MAXIMUM, PHYSICAL_DEFAULT, VIRTUAL_DEFAULT, timeout_error
+from mailha.steps.node_timeout import MAXIMUM, PHYSICAL_DEFAULT, VIRTUAL_DEFAULT
 
 ANSWER = "node-timeout"
 
@@ -18,14 +17,6 @@ EXPLANATION = "A node that does not respond within the node timeout is fenced. A
     "busy host can pause them for several seconds."
 
 
-def choose(terminal: Terminal, questions: Questions, default: int, *, reuse: bool) -> int:
-    """Ask for the node timeout of a new pair.
-
-    reuse: True if an earlier run has already created the cluster.
-    """
-    if not (reuse and questions.known(ANSWER)):
-        terminal.say(EXPLANATION)
-    seconds = int(questions.ask(ANSWER, QUESTION, str(default), timeout_error, reuse=reuse))
-    if questions.is_unattended:
-        terminal.say(f"The node timeout is {seconds} s; the answer '{ANSWER}' changes it.")
-    return seconds
+def choose(questions: Questions, default: int) -> int:
+    """Return the node timeout of a new pair. Only `setup --change` asks for it."""
+    return int(questions.remember(ANSWER, questions.proposed(ANSWER) or str(default)))

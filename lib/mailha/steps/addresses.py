@@ -40,13 +40,22 @@ class AddressNetwork(NamedTuple):
     card: str
 
 
+def global_addresses(node: SiteNode, version: int
+                     ) -> list[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
+    """Return a node's addresses of global scope, each after the name of its interface."""
+    interfaces = []
+    for card in json.loads(node.run(f"ip -json -{version} address show scope global") or "[]"):
+        for info in card.get("addr_info", []):
+            if info.get("local"):
+                interfaces.append((card["ifname"],
+                                   ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}")))
+    return interfaces
+
+
 def find_network(nodes: Sequence[SiteNode], address_text: str) -> AddressNetwork:
     """Return the nodes' common network that contains an address, or raise errors.Failed."""
     address = ipaddress.ip_address(address_text)
-    by_node = [[(card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
-                for card in json.loads(node.run(f"ip -json -{address.version} address show "
-                                                "scope global") or "[]")
-                for info in card.get("addr_info", []) if info.get("local")] for node in nodes]
+    by_node = [global_addresses(node, address.version) for node in nodes]
     matching = [[(name, interface.network) for name, interface in cards
                  if address in interface.network and interface.ip != address] for cards in by_node]
     for node, cards in zip(nodes, matching):

@@ -128,7 +128,8 @@ def query_guid(machine: Machine, address: str, user: str, privilege: str,
 
 def local_bmc_address(node: SiteNode) -> str:
     """Return the address of a node's BMC as read on that node, or "" if it cannot be read."""
-    return node.query("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
+    address = node.query("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
+    return "" if address == "0.0.0.0" else address      # a BMC that has no address yet
 
 
 def matches_uuid(guid: str, machine_uuid: str) -> bool:
