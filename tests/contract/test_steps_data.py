@@ -1,23 +1,179 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The steps that copy the site to the mail disk, with real disks and mounts."""
 
-import pytest
+import contextlib
+import shlex
 
-from mailha.steps import configuration, data, units, volumes
+import pytest
+from two_machines import AGENTS
+
+from mailha.check import site as check_site
+from mailha.common import errors
+from mailha.services import contents
+from mailha.setup.disk_questions import MOUNT_POINT
+from mailha.site import originals, source_mounts
+from mailha.steps import data, holders, homes, single, volumes
 
 pytestmark = pytest.mark.extended
 
+MESSAGE = "/var/vmail/anna/new/1"
+SITE_MOUNTS = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mounts {AGENTS}/site-mounts"
 
-def test_site_reaches_the_standby(machines):
-    alice, bob = machines.hosts
-    alice.write("/var/vmail/anna/new/1", "mail")
-    alice.write("/etc/filter.conf", "rules")
-    alice.add_unit("filter.service")
-    pair = machines.plan(machines.add_disk())
+
+def formatted(machines, directories=("/var/vmail",), **answers):
+    machines.alice.write(MESSAGE, "mail")
+    pair = machines.plan(machines.add_disk(), directories, **answers)
     volumes.FormatDisk(pair, pair.site.volumes[0], "id", journal_data=False).apply()
+    return pair
+
+
+def first_copy(pair):
     data.FirstCopy(pair, data.CopyState()).apply()
-    configuration.CopyConfiguration(pair.standby, pair).apply()
-    units.StopSingleServer(pair.active, pair).apply()
-    assert not alice.is_active("filter.service")
-    assert bob.read("/etc/filter.conf") == "rules"
-    assert bob.sh("mount /dev/san /mnt; cat /mnt/var/vmail/anna/new/1") == "mail"
+
+
+def test_setup_after_undo_does_not_delete_the_only_copy(machines):
+    alice, pair = machines.alice, formatted(machines, stays=["/var/vmail/anna"])
+    machines.add_disk("/dev/old")
+    alice.sh(f"mkfs.ext4 -q -L mailha /dev/old; mkdir {MOUNT_POINT}; mount /dev/old {MOUNT_POINT}")
+    alice.write(MOUNT_POINT + MESSAGE, "only copy")
+    alice.write(contents.SINGLE_FILE, single.UNIT_TEXT)
+    with pytest.raises(errors.Failed, match="earlier pair, which mail-site.service mounts"):
+        first_copy(pair)
+    alice.path(contents.SINGLE_FILE).unlink()
+    with pytest.raises(errors.Failed, match=f"/dev/old is mounted at {MOUNT_POINT}"):
+        first_copy(pair)
+    data.unmount(pair.site, alice.node)
+    pair.site.volumes[0].device = "/dev/old"
+    with pytest.raises(errors.Failed, match="/dev/old holds files that this setup may not delete"):
+        first_copy(pair)
+    alice.sh(f"mount --bind {MOUNT_POINT}/var/vmail /var/vmail")
+    with pytest.raises(errors.Failed, match="/var/vmail is on /dev/old already"):
+        data.DiscardRehearsal(pair, data.CopyState()).apply()
+    assert alice.read(MOUNT_POINT + MESSAGE) == "only copy"
+
+
+def test_only_the_uncommitted_copy_is_cleaned(machines):
+    alice, pair = machines.alice, formatted(machines)
+    alice.write("/var/vmail/stale")
+    alice.write("/var/vmail/queue/input/1")
+    alice.write("/srv/queue/input/1", "queued")
+    alice.path("/var/vmail/link").symlink_to("/srv/queue")
+    first_copy(pair)
+    alice.path("/var/vmail/stale").unlink()
+    data.LastCopy(pair, data.CopyState(), ["/var/vmail/*/input"]).apply()
+    assert alice.read("/srv/queue/input/1") == "queued"
+    assert alice.sh(f"mount /dev/san {MOUNT_POINT}; find {MOUNT_POINT} -type f") \
+        == MOUNT_POINT + MESSAGE
+    alice.write(f"{MOUNT_POINT}/{data.MOVED}", "rehearsal\n")
+    with pytest.raises(errors.Failed, match="may not delete"):
+        first_copy(pair)
+
+
+def test_new_directory_does_not_replace_files_on_the_running_mail_disk(machines):
+    alice = machines.alice
+    alice.write("/srv/new")
+    alice.write("/mnt/used/mail")
+    with pytest.raises(errors.Failed, match="/mnt/used exists on alice, and has files"):
+        data.reserve(alice.node, {"/srv": "/mnt/used"}, [])
+    data.reserve(alice.node, {"/srv": "/mnt/srv"}, [])
+    alice.write("/mnt/srv/from-an-interrupted-copy")
+    data.reserve(alice.node, {"/srv": "/mnt/srv"}, [])
+
+
+def in_namespace(script):
+    return "exec unshare --mount sh -ec " + shlex.quote(f"{script}; echo ready; read -r end")
+
+
+def test_writers_of_the_old_directory_prevent_the_commit(machines, monkeypatch):
+    monkeypatch.setattr(holders, "GRACE", 0)
+    alice = machines.alice
+    pair = machines.plan(directories=["/var/vmail", "/home"], stays=["/var/vmail/local"])
+    alice.sh("useradd -m -G sudo admin; mkdir -p /var/vmail/local /var/vmail/job /var/vmail/box")
+    alice.write(MESSAGE)
+    with contextlib.ExitStack() as stack:
+        for harmless in ("cd /home/admin; exec 3>setup.log", "cd /var/vmail/local",
+                         f"exec 3<{MESSAGE}", in_namespace("mount --bind /home /home"),
+                         in_namespace("mount --bind -o ro /var/vmail /mnt"),
+                         "cd /var/vmail; echo 'echo ready' >/tmp/rc; BASH_ENV=/tmp/rc exec bash"):
+            stack.enter_context(alice.running(harmless))
+        assert "log in again" in holders.require_none(alice.node, ["/var/vmail", "/home"],
+                                                      ["/var/vmail/local"])
+        for writer in ("cd /var/vmail/job", "exec 3>/home/admin/mbox",
+                       in_namespace("mount --bind /var/vmail/box /mnt")):
+            stack.enter_context(alice.running(writer))
+        for step in (data.LastCopy(pair, data.CopyState(), []), data.Commit(pair, "id")):
+            with pytest.raises(errors.Failed) as refusal:
+                step.apply()
+            for words in ("works in /var/vmail/job", "has opened /home/admin/mbox",
+                          "has mounted /var/vmail/box"):
+                assert words in str(refusal.value)
+
+
+def test_bind_mount_does_not_become_two_copies(machines):
+    alice = machines.alice
+    alice.write("/srv/vmail/anna/new/1")
+    alice.sh("mkdir /var/vmail; mount --bind /srv/vmail /var/vmail")
+    with pytest.raises(errors.Failed, match="/var/vmail and /srv/vmail are one directory"):
+        machines.plan()
+    with pytest.raises(errors.Failed, match="are one directory"):
+        first_copy(machines.plan(directories=["/srv"], stays=["/var/vmail"]))
+    assert not alice.node.call(source_mounts.aliases, directories=["/srv", "/var/vmail"],
+                               kept=["/srv/vmail"])
+
+
+def test_directory_keeps_its_mount_options_and_its_old_files_are_reported(machines):
+    alice, bob = machines.hosts
+    machines.add_disk("/dev/local", [alice])
+    alice.sh("mkfs.ext4 -q /dev/local; mkdir /var/vmail\n"
+             "mount -o nosuid,nodev,noexec /dev/local /var/vmail")
+    pair = formatted(machines, None, stays=["/srv/anna/local"])
+    alice.path("/srv/anna").symlink_to("/etc")
+    first_copy(pair)
+    data.Commit(pair, "id").apply()
+    assert "/var/vmail has a mount" in data.SetAside(pair).apply()
+    bob.write("/srv/anna/local")
+    bob.write(contents.FILE, pair.site.contents.to_json())
+    bob.sh(f"mkdir {MOUNT_POINT}; mount -o noatime /dev/san {MOUNT_POINT}; {SITE_MOUNTS} start")
+    assert bob.read(MESSAGE) == "mail"
+    assert bob.sh("findmnt -no VFS-OPTIONS /var/vmail") == "rw,nosuid,nodev,noexec,noatime"
+    assert bob.sh("findmnt -no VFS-OPTIONS /srv") == "rw,noatime"
+    assert not bob.path("/etc/local").exists(), "a user's link was followed"
+    bob.sh(f"{SITE_MOUNTS} monitor; {SITE_MOUNTS} stop; umount {MOUNT_POINT}")
+
+
+def test_rename_keeps_earlier_originals_and_check_reports_later_writes(machines):
+    alice = machines.alice
+    for path in (MESSAGE, "/var/vmail/a/local/1", "/var/vmail.before-mailha/1",
+                 "/var/vmail.new.before-mailha/2"):
+        alice.write(path, "mail")
+    for renamed in (["/var/vmail"], []):
+        assert alice.node.call(originals.set_aside, directories=["/var/vmail"],
+                               kept=["/var/vmail/a/local"]) == renamed
+    assert alice.sh("cd /var; find vmail* -type f | sort").split() == [
+        "vmail.1.before-mailha/1", "vmail.2.before-mailha/2", "vmail.before-mailha/anna/new/1",
+        "vmail/a/local/1"]
+    alice.write(contents.FILE, machines.plan(directories=["/var/vmail"]).site.contents.to_json())
+
+    def findings():
+        facts = check_site.collect(alice.machine, None, "alice")
+        return [(finding.check, finding.level)
+                for finding in check_site.find_problems({"alice": facts})]
+
+    assert findings() == []
+    alice.write("/var/vmail.before-mailha/.bash_history")
+    assert findings() == [("site-old-copy", "note")]
+    alice.write("/var/vmail.before-mailha/anna/new/2")
+    assert findings() == [("site-old-copy", "warning")]
+
+
+def test_keys_of_the_standby_are_copied_without_following_links(machines):
+    alice, bob = machines.hosts
+    odd = "a b\n$(id)"
+    for name in (odd, "anna"):
+        bob.write(f"/home/{name}/.ssh/authorized_keys", "key of bob")
+    bob.sh("mkdir -p /home/eve/.ssh; ln -s /etc/shadow /home/eve/.ssh/authorized_keys")
+    alice.write(f"{MOUNT_POINT}/home/anna/.ssh/authorized_keys", "key of alice")
+    homes.add_standby_homes(machines.plan(directories=["/home"]))
+    assert {home.name: (home / ".ssh/authorized_keys").read_text()
+            for home in alice.path(f"{MOUNT_POINT}/home").iterdir()} \
+        == {odd: "key of bob", "anna": "key of alice"}

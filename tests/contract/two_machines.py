@@ -179,7 +179,7 @@ def start(layers):
         machines = TwoMachines(sandboxes.peers)
         for host in machines.hosts:
             host.add_package("mailha", installed)
-            host.sh(f"mkdir -p {DIRECTORY} /run/systemd/system; hostname >/etc/hostname\n"
+            host.sh(f"mkdir -p {DIRECTORY} /run/lock /run/systemd/system; hostname >/etc/hostname\n"
                     "mountpoint -q /sys/fs/cgroup || mount -t cgroup2 -o ro none /sys/fs/cgroup")
         key = machines.alice.sh(f"ssh-keygen -q -t ed25519 -N '' -C test -f {KEY}; cat {KEY}.pub")
         # sshd reads this file too, so a test can do what it likes with authorized_keys.

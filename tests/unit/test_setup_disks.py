@@ -9,10 +9,13 @@ import subprocess
 
 import pytest
 from fake_machine import FakeMachine
+from scripted_node import ScriptedNode
 
 from mailha.common import errors
 from mailha.console import questions, terminal
+from mailha.node import mounts
 from mailha.setup import disk_questions
+from mailha.site import source_mounts
 from mailha.steps import blocks, disk
 
 
@@ -87,7 +90,9 @@ class WithSan(Bare):
         return script == "[ -b /dev/san ]"
 
     def call(self, function, **arguments):
-        return blocks.BlockScan(64 << 20, 0, True)
+        return blocks.BlockScan(64 << 20, 0, True) if function is blocks.read else []
+
+    run = query
 
 
 @pytest.mark.parametrize("answers, typed, error", [
@@ -175,3 +180,44 @@ def test_multipath_device_is_proposed_instead_of_its_paths():
                       for name in ("/dev/sdb", "/dev/sdc")],
                      "/dev/disk/by-id/wwn-0x5 /dev/dm-0")
     assert disk.shared_disks([host, host]) == {"/dev/mapper/mail": "2T"}
+
+
+@pytest.mark.parametrize("wwn", [None, "0x0000000000000000", "nvme.1b36-6d61696c-51454d55-01"])
+def test_local_disks_with_one_serial_number_are_not_proposed_as_shared(wwn):
+    host = WithDisks([{**disk_of("/dev/sdb", wwn), "serial": "drive-scsi1"}],
+                     "/dev/disk/by-id/scsi-1 /dev/sdb")
+    assert disk.shared_disks([host, host]) == {}
+    assert disk.lookalike_disks([host, host]) == {"/dev/disk/by-id/scsi-1": "2T"}
+
+
+def choose_unattended(outputs, **answers):
+    hosts = [ScriptedNode(name, {**outputs, "blockdev": str(1 << 30), "readlink": "",
+                                 "read": (0, 0, False)}) for name in ("alice", "bob")]
+    return disk_questions.DiskQuestions(
+        terminal.standard(), questions.Questions(FakeMachine(), answers), hosts, [None], ""
+    ).choose(hosts[0], "dovecot", ["/home"], [], reuse=False)
+
+
+def test_disk_with_only_a_serial_number_is_never_the_default(monkeypatch):
+    monkeypatch.setattr(disk, "lookalike_disks", lambda hosts: {"/dev/san": "2T"})
+    with pytest.raises(errors.Failed, match="disk: the answer is missing"):
+        choose_unattended({})
+
+
+def test_encryption_is_not_dropped_without_a_yes():
+    luks = {"describe": [("/home", "/dev/mapper/home", False, [])],
+            "TYPE /dev/mapper/": "lvm\ncrypt\npart\ndisk"}
+    with pytest.raises(errors.Failed, match="/home is on an encrypted disk.*'unencrypted: yes'"):
+        choose_unattended(luks, disk="/dev/san")
+    assert choose_unattended(luks, disk="/dev/san", unencrypted="yes")
+    assert choose_unattended(luks, disk="/dev/mapper/mail")
+
+
+def test_lost_quotas_and_mount_options_are_reported(capsys):
+    machine = FakeMachine()
+    machine.files.put(mounts.TABLE, b"1 1 8:1 / / rw - ext4 /dev/sda1 rw\n"
+                      b"2 1 8:2 / /home/a rw,nosuid - ext4 /dev/sda2 rw,usrjquota=aquota.user\n")
+    choose_unattended({"describe": source_mounts.describe(machine, ["/home"], [])}, disk="/dev/san")
+    output = " ".join("".join(capsys.readouterr()).split())
+    assert "/home/a loses the mount option nosuid" in output
+    assert "quotas of /home/a do not move" in output

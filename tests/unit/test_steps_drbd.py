@@ -62,6 +62,14 @@ def test_disks_are_read_back_from_the_resource_file(major):
                                               major=major)) == disks
 
 
+def test_replaced_node_with_a_full_host_name_gets_its_new_name_and_disks():
+    text = drbd.render_resource([*map(Machine, DISKS)], LINK, DISKS, "x",
+                                names=["alice.example.org", "bob.example.org"])
+    changed = drbd.with_disks(text, "bob", ["/dev/new"], "bob.example.net")
+    assert "on bob.example.net {" in changed
+    assert backing_disks(changed) == {**DISKS, "bob": ["/dev/new"]}
+
+
 # The output of 'drbdadm status', version 9.
 STATUS = """mail role:Primary
   volume:0 disk:UpToDate

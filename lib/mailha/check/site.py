@@ -24,8 +24,11 @@ from mailha.node.machine import Machine
 from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES
-from mailha.site import survey, unit_guards
+from mailha.site import messages, originals, survey, unit_guards
+from mailha.site.node import BACKUP_SUFFIX
 from mailha.sync import node_identity
+
+MAX_LATE_FILES = 3
 
 
 @dataclass
@@ -38,6 +41,7 @@ class SiteFacts:
         system.
     gone: units that are in contents.FILE, but have been removed or masked.
     bound: services that listen on one of this node's fixed addresses.
+    late_files: files that were written to *.before-mailha after the move, messages first.
     """
 
     digest: str = ""
@@ -47,6 +51,7 @@ class SiteFacts:
     files: list[str] = field(default_factory=list)
     gone: list[str] = field(default_factory=list)
     bound: list[str] = field(default_factory=list)
+    late_files: list[str] = field(default_factory=list)
 
 
 def has_site(cib: Cib) -> bool:
@@ -61,6 +66,8 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
     site = contents.read(machine)
     facts = SiteFacts(hashlib.sha256(site.to_json().encode()).hexdigest()[:16],
                       sorted(unit_guards.missing(machine, site)))
+    facts.late_files = sorted(originals.written_later(machine, site.mounts), key=_is_message,
+                              reverse=True)[:MAX_LATE_FILES]
     if not records.is_active(machine, site.resource(SERVICES)):
         return facts
     inventory = survey.collect(machine, **survey.existing_decisions(site, cib, node)).inventory
@@ -87,6 +94,11 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                    for socket in unit.listens
                    if socket.rpartition(":")[0].strip("[]") in local_addresses]
     return facts
+
+
+def _is_message(path: str) -> bool:
+    directory, _, name = path.replace(BACKUP_SUFFIX, "", 1).rpartition("/")
+    return bool(messages.message_files(directory, [name]))
 
 
 def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
@@ -119,6 +131,14 @@ def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                           f"{'is' if len(report.files) == 1 else 'are'} not copied to the standby",
                           "A plugin, a patched program or a job's file is missing after a "
                           "failover.", BY_SETUP, node)
+        if report.late_files:
+            yield Finding(catalog.SITE_OLD_COPY,
+                          WARNING if _is_message(report.late_files[0]) else NOTE,
+                          f"a program on {node} wrote to {join_names(report.late_files)} after "
+                          "the move",
+                          f"The mail disk lacks this data. Deleting *{BACKUP_SUFFIX} loses it.",
+                          "restart that program, and move its new files to the current directory",
+                          node)
         if report.bound:
             yield Finding(catalog.SITE_ADDRESS, WARNING,
                           f"{report.bound[0]}, an address that only {node} has",

@@ -133,6 +133,7 @@ SITE_DIFFERS = Kind("site-differs", OWN, effects.PARTIAL_SITE)
 SITE_SERVICE = Kind("site-service", OWN, effects.PARTIAL_SITE)
 SITE_DATA = Kind("site-data", OWN, effects.PARTIAL_SITE)
 SITE_FILE = Kind("site-file", OWN, effects.NO_EFFECT)
+SITE_OLD_COPY = Kind("site-old-copy", OWN, effects.NO_EFFECT)
 SITE_ADDRESS = Kind("site-address", OWN, effects.PARTIAL_SITE)
 SITE_UNGUARDED = Kind("site-unguarded", OWN, effects.PARTIAL_SITE)
 

@@ -29,7 +29,7 @@ parameter, so adding a directory does not restart anything.
 
 start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
 the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
-removed.
+removed. A directory gets the options, such as nosuid, that the list has for it.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 

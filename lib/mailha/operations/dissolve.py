@@ -25,6 +25,7 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
 from mailha.site import disks, model
 from mailha.site.model import ADDRESS, PING, Pair
+from mailha.site.mounts_agent import REMOUNT
 from mailha.site.node import DIRECTORY, SiteNode, remote, remove_keys
 from mailha.steps import addresses, cluster, single, units, watchdog
 from mailha.steps.single import SingleMachine
@@ -134,7 +135,8 @@ def _script(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[
     for start_command, stop_command in (*_mount_commands(pair, enabled_resources, backing),
                                         *_address_commands(pair, enabled_resources)):
         start.append(f"    {shlex.join(start_command)}\n")
-        stop.insert(0, f"    {shlex.join(stop_command)} || :\n")
+        if stop_command:
+            stop.insert(0, f"    {shlex.join(stop_command)} || :\n")
     return f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n" \
         f"stop)\n{''.join(stop)}    ;;\nesac\n"
 
@@ -161,6 +163,8 @@ def _mount_commands(pair: Pair, enabled_resources: Sequence[Resource], backing: 
                      *(path[len(place) + 1:] for path in pair.site.contents.machine
                        if path.startswith(f"{place}/"))}
         yield [shell_function, source, place, *sorted(submounts)], ["umount", "--recursive", place]
+        if options := pair.site.contents.mount_options.get(place, ""):
+            yield [*REMOUNT, options, place], []
 
 
 def _address_commands(pair: Pair, enabled_resources: Sequence[Resource]

@@ -233,6 +233,7 @@ def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -
                 confirm(f"{device} on {new.name} holds {content}, and all of it would be lost. If "
                         f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
                         device)
+                disk.allow_erasing(new, device)
     return chosen
 
 
@@ -335,9 +336,10 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
                replacement.PutInService(machine, name, in_service=True)]
     if watch_timer.StartTimer(here).done():
         result.append(watch_timer.StartTimer(new))
-    return [*result, FinishReplacement(pair),
-            *[replacement.WaitForCopy(machine, name)] * bool(site.mirror),
-            WaitForSync(machine, site.sync)]
+    result.append(FinishReplacement(pair))
+    if site.mirror:
+        result.append(replacement.WaitForCopy(machine, name))
+    return [*result, WaitForSync(machine, site.sync)]
 
 
 class FinishReplacement(Step):

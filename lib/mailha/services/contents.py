@@ -63,6 +63,7 @@ class Contents(NamedTuple):
         timers trigger. Each maps to the resource that must be active for the unit to start; a
         systemd drop-in enforces that (mailha.services.guards).
     mounts: for each directory, its source on the mail disk.
+    mount_options: for some directories, options such as "nosuid,nodev".
 
     files: the paths that config-sync copies in addition to /etc and /usr/local. A directory ends
         with "/".
@@ -92,6 +93,7 @@ class Contents(NamedTuple):
     both: Sequence[str] = ()
     local: Mapping[str, Sequence[str]] = {}
     address6: str = ""
+    mount_options: Mapping[str, str] = {}
 
     @property
     def floating(self) -> list[str]:
@@ -109,10 +111,11 @@ class Contents(NamedTuple):
     def to_json(self) -> str:
         """Return the text of FILE."""
         members = {**self._asdict(), "units": [unit._asdict() for unit in self.units]}
-        if not self.address6:
+        for key in ("address6", "mount_options"):
             # `mailha check` compares this text between the nodes, and a node with an earlier
             # release does not write the key.
-            del members["address6"]
+            if not members[key]:
+                del members[key]
         return json.dumps({"format": FORMAT, **members}, indent=1) + "\n"
 
 

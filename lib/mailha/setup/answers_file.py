@@ -51,6 +51,7 @@ Each line of the answers file is "name: answer". Defaults are in parentheses.
 These answers are rarely needed:
   mail             the machine that holds the mail now (the one with messages)
   erase            disks to erase although they hold data (none)
+  unencrypted      whether encrypted data may move to an unencrypted disk (no)
   cluster, load    whether to create the cluster, and to migrate the mail (yes)
   reset.NODE       whether to restart a machine to test its fencing (yes)
   machine          services, packages and paths that belong to the machine,

@@ -6,11 +6,12 @@ from __future__ import annotations
 from typing import Mapping, Sequence
 
 from mailha.common import errors
-from mailha.console.questions import FatalError, Questions
+from mailha.console.questions import YES, FatalError, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
 from mailha.products.product import Volume
+from mailha.site import source_mounts
 from mailha.site.node import SiteNode
-from mailha.steps import data, disk, drbd
+from mailha.steps import data, disk, drbd, proofs
 from mailha.steps.corosync import CommonNetwork
 
 MIRRORED = "drbd"
@@ -19,8 +20,30 @@ MIRRORED = "drbd"
 NONE = "none"
 """The answer for machines without any free disk."""
 
+UNENCRYPTED = "unencrypted"
+
 MOUNT_POINT = "/var/lib/mailha-disk"
 """The mount point of the first mail disk. It is not below /srv, because /srv moves as a whole."""
+
+
+def confirm_erasing(terminal: Terminal, questions: Questions, host: SiteNode, name: str,
+                    content: str, sharing: Sequence[SiteNode] = ()) -> None:
+    """Have the administrator give up the contents of a disk by its name. Raises errors.Failed.
+
+    The question is not repeated while the disk is unchanged.
+
+    content: the result of disk.describe_contents().
+    sharing: the machines that may erase it, if they see the same contents.
+    """
+    content = "a copy of the mail" if content == disk.LABEL else content
+    terminal.warn(f"{name} on {host.name} holds {content}; all of it would be lost")
+    subject = proofs.disk_contents(host, name)
+    is_confirmed = not questions.is_unattended and proofs.has(host, subject)
+    if not is_confirmed and not questions.confirm_word(
+            "erase", f"to erase {name} on {host.name}, type its name again", name):
+        raise errors.Failed(f"{name} holds {content}", remedy="specify an empty disk")
+    for node in sharing or [host]:
+        proofs.record(node, subject)
 
 
 class DiskQuestions:
@@ -64,12 +87,15 @@ class DiskQuestions:
         choices = {name: f"{size}, shared by both machines" for name, size in shared.items()}
         if all(free.values()):
             choices[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
-        if not reuse and not self._questions.is_unattended:
-            self._show_choices(choices, free, directories)
         # An unattended run never defaults to DRBD, because no one sees which local disks it would
         # use.
         default = next(iter(shared), "") if self._questions.is_unattended \
             else next(iter(choices), NONE)
+        for name, size in disk.lookalike_disks(self._hosts).items():
+            choices[name] = f"{size}, the same serial number on both machines; choose it only " \
+                "if you know that it is one disk"
+        if not reuse and not self._questions.is_unattended:
+            self._show_choices(choices, free, directories)
         names = self._questions.ask(
             "disk", "disk for the mail; it is formatted only after you confirm the last question",
             default, lambda text: self._validate(self._hosts, text, len(directories)),
@@ -83,6 +109,7 @@ class DiskQuestions:
         if self.mirrored:
             drbd.require_drbd(self._hosts)
             for host in self._hosts:
+                drbd.require_no_foreign_resource(host)
                 self.named[host.name] = self._ask_local_disks(
                     host, free[host.name], len(directories), reuse)
             if len({len(disks) for disks in self.named.values()}) > 1:
@@ -98,6 +125,8 @@ class DiskQuestions:
                           f"{group}{f'_{number + 1}' if number else ''}_disk")
                    for number, name in enumerate(names)]
         data.require_space(self._original, volumes, self._sizes(), staying_paths)
+        for number, volume in enumerate(volumes):
+            self._compare_storage(number, volume, staying_paths)
         self.confirm(0)
         return volumes
 
@@ -110,6 +139,10 @@ class DiskQuestions:
         if self.mirrored \
                 and all(drbd.has_metadata(host, list(map(disk.device, self.named[host.name])))
                         for host in self._hosts):
+            # The mirror may hold a message that arrived during a rehearsal.
+            for name in drbd.devices(len(self.named[self._original.name])):
+                if disk.signature(self._original, name):
+                    self._confirm_disk(self._original, name, 0, is_reusable=True)
             return
         if scan_seconds and self._questions.is_unattended:
             # Nobody is waiting at a terminal, so there is time for a longer scan.
@@ -121,21 +154,44 @@ class DiskQuestions:
                 disk.require_free([host] if self.mirrored else self._hosts, name)
                 if scan_seconds:
                     self._terminal.say(f"Looking for data on {name} of {host.name}.")
-                content = disk.describe_contents(host, name, self._setup_id, scan_seconds)
-                if content == disk.LABEL:
-                    # An earlier run of this setup has formatted it. A shared disk is reused as it
-                    # is. A local disk needs confirmation, because DRBD is set up on it from
-                    # scratch.
-                    content = "the mail" if self.mirrored else ""
-                if content:
-                    self._terminal.warn(f"{name} on {host.name} holds {content}; all of it would "
-                                        "be lost")
-                    if not self._questions.confirm_word(
-                            "erase", f"to erase {name} on {host.name}, type its name again", name):
-                        raise errors.Failed(f"{name} holds {content}",
-                                            remedy="specify an empty disk")
+                self._confirm_disk(host, name, scan_seconds, is_reusable=not self.mirrored)
 
     # The questions
+
+    def _confirm_disk(self, host: SiteNode, name: str, scan_seconds: float, *, is_reusable: bool
+                      ) -> None:
+        """Confirm one disk. is_reusable: True if a file system of this setup is used as it is."""
+        content = disk.describe_contents(host, name, self._setup_id, scan_seconds)
+        if content and not (is_reusable and content == disk.LABEL):
+            confirm_erasing(self._terminal, self._questions, host, name, content)
+
+    def _compare_storage(self, number: int, volume: Volume, staying_paths: Sequence[str]) -> None:
+        """Report what the data would lose on a mail disk. Losing encryption needs a yes."""
+        trees = self._original.call(source_mounts.describe, directories=volume.directories,
+                                    kept=staying_paths)
+        for path, _, _, lost in trees:
+            if lost:
+                self._terminal.warn(f"{path} loses the mount option {','.join(lost)}, because it "
+                                    "shares one mount with files that do not have it")
+        if limited := [path for path, _, has_quota, _ in trees if has_quota]:
+            self._terminal.warn(f"the file system quotas of {errors.join_names(limited)} do not "
+                                "move to the mail disk; the mail server's own quotas do")
+        by_device = {device: path for path, device, *_ in trees if device.startswith("/dev/")}
+        encrypted = [path for device, path in by_device.items()
+                     if disk.is_encrypted(self._original, device)]
+        for host in self._hosts if encrypted else ():
+            name = self.named[host.name][number]
+            if not disk.is_encrypted(host, name):
+                self._confirm_unencrypted(f"{encrypted[0]} is on an encrypted disk, but {name} on "
+                                          f"{host.name} is not encrypted")
+
+    def _confirm_unencrypted(self, problem: str) -> None:
+        self._terminal.warn(problem)
+        if self._questions.ask(UNENCRYPTED, "store the mail without encryption, yes or no", "no",
+                               validate_yes_no, reuse=True).lower() not in YES:
+            self._questions.forget(UNENCRYPTED)
+            raise errors.Failed(problem, remedy="specify a LUKS device that each machine opens at "
+                                                f"boot, or answer '{UNENCRYPTED}: yes'")
 
     def _show_choices(self, choices: Mapping[str, str], free_disks: Mapping[str, Mapping[str, str]],
                       directories: Sequence[str]) -> None:

@@ -22,7 +22,7 @@ from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import BACKUP_SUFFIX, SiteNode, authorize_peer, public_key, remove_keys
-from mailha.steps import corosync, node_timeout, progress, runner, watch_timer
+from mailha.steps import corosync, data, node_timeout, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
 from mailha.steps.state import COMMITTED
@@ -111,6 +111,7 @@ class NewPairSetup:
 
     def _check_machines(self, nodes: Sequence[SiteNode]) -> Sequence[CommonNetwork]:
         """Check that the machines can form a new cluster, and return their common networks."""
+        data.require_no_undone_pair(nodes)
         links = corosync.common_networks(nodes)
         if not links:
             raise errors.Failed(f"{nodes[0].name} and {nodes[1].name} have no common network",

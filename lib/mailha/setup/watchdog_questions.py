@@ -16,6 +16,7 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import watchdog
 from mailha.operations.watchdog import KINDS, NONE, WatchdogConfig
+from mailha.setup.disk_questions import confirm_erasing
 from mailha.site import access
 from mailha.site.model import DISK, SBD, WITNESS, Site
 from mailha.site.node import SiteNode, public_key
@@ -160,13 +161,8 @@ class WatchdogQuestions:
             else watchdog.validate_disk(self._site, self._nodes, text))
         for node in self._nodes if device != disk_in_use else ():
             if content := disk.describe_contents(node, device, "", disk.SCAN_SECONDS):
-                content = "a mailha mail disk" if content == disk.LABEL else content
-                self._terminal.warn(f"{device} on {node.name} holds {content}; all of it would be "
-                                    "lost")
-                if not self._questions.confirm_word(
-                        "erase", f"to erase {device}, type its name again", device):
-                    raise errors.Failed(f"{device} holds {content}", remedy="specify an empty disk")
-                break
+                confirm_erasing(self._terminal, self._questions, node, device, content,
+                                self._nodes)
         return device
 
     def _validate_witness(self, text: str) -> str:

@@ -12,6 +12,8 @@ references          the paths that a job, a script or a configuration file names
 used_paths          which of those paths move, although their location belongs to the machine
 inventory           the packages, units and places combined
 survey              which resource runs which unit; the result is mailha.services.contents
+source_mounts       the bind mounts and mount options of the site's directories before the move
+originals           those directories after the move, as *.before-mailha
 mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
 unit_guards         the systemd drop-ins that keep the site's units from starting on the standby

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import asdict, dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, Collection, NamedTuple
 
 from mailha.cluster import cib, mirrors
 from mailha.cluster.cib import Cib, Resource, all_resources
@@ -160,7 +160,7 @@ def read(node: SiteNode) -> Site:
     site = site_from_configuration(running, contents.parse(listed) if listed else Contents())
     site.active = locate(node, site.server[-1].name)
     if site.mirror:
-        site.backing = backing_disks(node.query(f"cat /etc/drbd.d/{site.mirror}.res"))
+        site.backing = backing_disks(node.query(f"cat /etc/drbd.d/{site.mirror}.res"), site.nodes)
     return site
 
 
@@ -223,11 +223,17 @@ def is_mta(resource: Resource) -> bool:
         or resource.agent == SERVICES_AGENT and resource.value("part") == MTA
 
 
-def backing_disks(resource_file: str) -> dict[str, list[str]]:
-    """Return the disks of each node in the text of a DRBD resource."""
+def backing_disks(resource_file: str, nodes: Collection[str] = ()) -> dict[str, list[str]]:
+    """Return the disks of each node in the text of a DRBD resource.
+
+    nodes: the names in the cluster. DRBD's name for a node loses its domain unless it is listed.
+    """
     names_and_bodies = re.split(r"^\s*on\s+(\S+)\s*\{", resource_file, flags=re.MULTILINE)[1:]
-    return {name: re.findall(r'(?<![\w-])disk\s+"?(/[^";]+)', body)
-            for name, body in zip(names_and_bodies[::2], names_and_bodies[1::2])}
+    disks = {}
+    for name, body in zip(names_and_bodies[::2], names_and_bodies[1::2]):
+        node = name if name in nodes else name.partition(".")[0]
+        disks[node] = re.findall(r'(?<![\w-])disk\s+"?(/[^";]+)', body)
+    return disks
 
 
 def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:

@@ -30,6 +30,9 @@ MBOX_DIRECTORIES = ("/var/mail", "/var/spool/mail")
 After a power cut, such a lock would block a mailbox for minutes.
 """
 
+REMOUNT = ("mount", "--options-source=mtab", "-o", "remount,bind", "-o")
+"""Adds options to a bind mount. /etc/fstab is ignored: it describes the mount underneath."""
+
 RETRY_INTERVAL = 0.2
 
 
@@ -49,6 +52,8 @@ def start(call: Call, machine: Machine) -> None:
     for directory, source in site.mounts.items():
         if not _is_mounted(table, directory, source):
             _mount(call, machine, directory, source, site.machine)
+        if options := site.mount_options.get(directory):
+            machine.children.run([*REMOUNT, options, directory], timeout=call.time_left())
 
 
 def _mount(call: Call, machine: Machine, directory: str, source: str,
@@ -65,7 +70,14 @@ def _mount(call: Call, machine: Machine, directory: str, source: str,
     for path in node_local_paths:
         if path.startswith(f"{directory}/") and machine.files.exists(path):
             place = source + path[len(directory):]
-            if not mounts.is_mountpoint(machine, place):
+            if mounts.is_mountpoint(machine, place):
+                continue
+            if any(os.path.realpath(machine.root + top + path[len(directory):])
+                   != os.path.realpath(machine.root + top) + path[len(directory):]
+                   for top in (source, directory)):
+                # The owner of the link could choose what root creates, covers or reveals.
+                call.log.warning(f"{path} is not mounted, because it leads through a symbolic link")
+            else:
                 run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
                 # With --make-rslave, later mounts appear here too, and unmounting here does not
                 # unmount the original.
@@ -199,7 +211,7 @@ parameter, so adding a directory does not restart anything.
 
 start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
 the machine stay visible below a directory that moves. Stale mbox lock files in /var/mail are
-removed.
+removed. A directory gets the options, such as nosuid, that the list has for it.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 

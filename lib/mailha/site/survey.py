@@ -19,7 +19,7 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Product, Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import inventory, messages, units
+from mailha.site import inventory, messages, source_mounts, units
 from mailha.site.inventory import Inventory
 from mailha.site.node import SiteNode, remote
 from mailha.site.packages import PackageDatabase
@@ -52,6 +52,7 @@ class SiteSurvey:
     needs_database: True if the mail server depends on MariaDB.
     address: see Product.address.
     databases: see Product.databases.
+    mount_options, aliases: see options() and aliases() in source_mounts.
     """
 
     inventory: Inventory
@@ -61,6 +62,8 @@ class SiteSurvey:
     needs_database: bool = False
     address: str = ""
     databases: list[str] = field(default_factory=list)
+    mount_options: dict[str, str] = field(default_factory=dict)
+    aliases: dict[str, str] = field(default_factory=dict)
 
 
 def product(agent: str) -> Product | None:
@@ -135,7 +138,10 @@ def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str]
         {name: used.resource for name in sorted(names) for used in chosen
          if used.runs_unit(name) and name.endswith((".service", ".socket"))},
         needs_database=MARIADB in chosen and _needs_database(machine, server, strict),
-        address=server.address(machine) if server else "", databases=databases)
+        address=server.address(machine) if server else "", databases=databases,
+        mount_options=source_mounts.options(machine, site.directories, site.kept),
+        # The tasks of a running pair must work with any mounts. Adding a directory checks them.
+        aliases={} if taken else source_mounts.aliases(machine, site.directories, site.kept))
 
 
 def _mail_server(machine: Machine,
@@ -232,7 +238,11 @@ def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
         answers.
     mounts: the path on the mail disk of each new directory.
     parts: the parts that have a resource, in addition to services and jobs.
+
+    Raises errors.Failed if the directories cannot be mounted from the mail disk.
     """
+    if mounts:
+        source_mounts.require_no_alias(survey.aliases)
     site = survey.inventory
     listed = list(_units(survey, parts))
     guarded = {name: before.resource(SERVICES) for name in site.related}
@@ -243,6 +253,7 @@ def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
     return before._replace(
         units=listed, guarded={name: resource for name, resource in guarded.items() if resource},
         mounts={**before.mounts, **mounts}, files=sorted({*before.files, *site.files}),
+        mount_options={**before.mount_options, **survey.mount_options},
         excluded=site.excluded, owned=site.owned, packages=site.packages,
         machine=sorted({*before.machine, *site.kept}),
         both=list(dict.fromkeys([*before.both, *site.both])))

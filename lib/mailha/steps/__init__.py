@@ -20,7 +20,8 @@ fencing_changes     change the address or login of the fencing devices
 watchdog, witness   set up sbd and test the watchdog; add a third vote
 volumes             create the mirror and the file system, with disk, blocks and drbd
 growing             enlarge the mail disk while it is mounted
-data                copy the directories to the mail disk
+data                copy the directories to the mail disk; homes adds the standby's SSH keys
+proofs, holders     what may be destroyed; which processes still write to a directory
 configuration       adjust the settings for a pair; copy /etc and /usr/local to the standby
 units               write the units' guards; stop and start the single server
 rehearsal           run the site from the copy, with clients locked out

@@ -17,12 +17,13 @@ from mailha.node.machine import Machine
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import messages, model, render
+from mailha.site import messages, model, originals, render
 from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.node import BACKUP_SUFFIX, SiteNode, remote
 from mailha.site.places import is_within
-from mailha.steps import cluster, configuration, data, rehearsal, transitions, units
+from mailha.steps import (cluster, configuration, data, holders, proofs, rehearsal, transitions,
+                          units)
 from mailha.steps.step import Step
 
 HOLD_DROP_IN = "zz-mailha-hold.conf"
@@ -154,6 +155,7 @@ class CopyDirectories(Step):
             raise errors.Failed(f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "
                                 f"and {place} has {free} MiB free", remedy="free space on the mail "
                                 "disk, or answer that the directory belongs to the machine")
+        data.reserve(self.node, adoption.sources, site.contents.machine)
         adoption.start_time = data.clock(self.node)
         data.copy(self.node, adoption.sources, site.contents.machine)
 
@@ -187,9 +189,11 @@ class MountDirectories(Step):
         adoption, site, node = self._adoption, self._site, self.node
         with self._mail_stopped() as require_stopped, self._units_stopped():
             _require_disk(adoption.pair)
+            holders.require_none(node, list(adoption.sources), site.contents.machine)
             final_copy_time = data.clock(node)
             data.copy(node, adoption.sources, site.contents.machine, since=adoption.start_time)
             require_stopped()
+            proofs.forget_all(node)
             renamed = self._switch_to_copies()
             for directory in renamed:
                 # A program that keeps no file open was not stopped, and may have written to the
@@ -200,7 +204,7 @@ class MountDirectories(Step):
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
                          f"{shlex.quote(directory)}/", timeout=data.COPY_TIMEOUT)
         adoption.pair.standby.call(
-            data.set_aside, kept=site.contents.machine, timeout=data.COPY_TIMEOUT,
+            originals.set_aside, kept=site.contents.machine, timeout=data.COPY_TIMEOUT,
             directories=[directory for directory in adoption.sources if directory != "/home"])
 
     def _switch_to_copies(self) -> list[str]:
@@ -213,7 +217,7 @@ class MountDirectories(Step):
                 self._mount()
             raise
         try:
-            return self.node.call(data.set_aside, directories=list(adoption.sources),
+            return self.node.call(originals.set_aside, directories=list(adoption.sources),
                                   kept=listed.machine, timeout=data.COPY_TIMEOUT)
         finally:
             self._mount()
@@ -240,7 +244,8 @@ class MountDirectories(Step):
         return listed._replace(
             units=[*(unit for unit in listed.units if unit.name not in names), *added],
             guarded={**listed.guarded, **{name: complete_list.guarded[name] for name in names}},
-            mounts={**listed.mounts, **self._adoption.sources}, machine=complete_list.machine)
+            mounts={**listed.mounts, **self._adoption.sources}, machine=complete_list.machine,
+            mount_options=complete_list.mount_options)
 
     @contextlib.contextmanager
     def _units_stopped(self) -> Iterator[None]:

@@ -7,6 +7,7 @@ has been read.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import time
 from typing import NamedTuple
@@ -57,8 +58,7 @@ def scan(path: str, seconds: float) -> BlockScan:
             os.posix_fadvise(file, offset, length, os.POSIX_FADV_DONTNEED)
             return data == zeros[:len(data)]
 
-        for position in {0, max(0, size - SAMPLE_SIZE),
-                         *range(0, size, max(SAMPLE_SIZE, size // SAMPLES))}:
+        for position in _sample_positions(size):
             if not is_empty(position, SAMPLE_SIZE):
                 return BlockScan(size, 0, True)
         deadline = time.monotonic() + seconds
@@ -70,3 +70,20 @@ def scan(path: str, seconds: float) -> BlockScan:
         return BlockScan(size, min(offset, size), False)
     finally:
         os.close(file)
+
+
+@remote
+def fingerprint(machine: Machine, path: str) -> str:
+    """Return a hash of a disk's size, its start with the superblocks, and samples of the rest."""
+    with open(path, "rb", buffering=0) as file:
+        size = file.seek(0, os.SEEK_END)
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        digest = hashlib.sha256(b"%d " % size + os.pread(file.fileno(), CHUNK_SIZE, 0))
+        for position in _sample_positions(size):
+            digest.update(os.pread(file.fileno(), SAMPLE_SIZE, position))
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    return digest.hexdigest()
+
+
+def _sample_positions(size: int) -> list[int]:
+    return [*range(0, size, max(SAMPLE_SIZE, size // SAMPLES)), max(0, size - SAMPLE_SIZE)]

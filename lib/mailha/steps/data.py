@@ -10,19 +10,17 @@ import contextlib
 import os
 import re
 import shlex
-import shutil
-import stat
 from typing import Iterator, Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.products.product import Volume
+from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
+from mailha.site import originals, source_mounts
 from mailha.site.model import Pair, Site
 from mailha.site.node import BACKUP_SUFFIX, SiteNode, remote
-from mailha.site.packages import PackageDatabase
-from mailha.site.places import is_within, topmost
-from mailha.steps import drbd
+from mailha.steps import drbd, holders, homes, proofs
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step
 
@@ -74,7 +72,9 @@ def clock(node: SiteNode) -> int:
 
 def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0
          ) -> None:
-    """Copy each directory to the mail disk.
+    """Copy each directory to the mail disk, and delete all other files in its copy.
+
+    The caller must have proof that it owns the copies: see mounted() and reserve().
 
     sources: for each directory, its path on the mail disk (later the source of its bind mount).
     kept: the paths that stay on the machine.
@@ -86,7 +86,7 @@ def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, sin
     for directory, source in sources.items():
         rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
         paths = shlex.join([f"{directory}/", f"{source}/"])
-        prune = "".join(f"-path {shlex.quote(path)} -prune -o " for path in kept
+        prune = "".join(f"-path {shlex.quote(_escape_pattern(path))} -prune -o " for path in kept
                         if path.startswith(f"{directory}/"))
         # Exit code 24 means that files have vanished, which is harmless. A file that is truncated
         # meanwhile makes rsync fail, so retry once. rsync's first error line gives the cause.
@@ -107,19 +107,89 @@ def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
 
 
 def _escape_pattern(path: str) -> str:
-    """Return an rsync pattern that matches only this path."""
+    """Return an rsync or find pattern that matches only this path."""
     return re.sub(r"([*?\[\\])", r"\\\1", path)
+
+
+def require_no_undone_pair(nodes: Sequence[SiteNode]) -> None:
+    """Raise errors.Failed if a machine runs its site from the disk of an earlier pair.
+
+    That is so even while the disk is not mounted: the site's directories are empty then.
+    """
+    for node in nodes:
+        if node.exists(SINGLE_FILE):
+            raise errors.Failed(
+                f"{node.name} has its mail on the disk of an earlier pair, which {SINGLE_UNIT} "
+                "mounts", remedy="move the mail off that disk first: see 'A new pair after --undo' "
+                                 "in /usr/share/doc/mailha/docs/disks.md")
 
 
 @contextlib.contextmanager
 def mounted(pair: Pair) -> Iterator[None]:
-    """Keep the mail disks mounted on the original node. On error, the rollback unmounts them."""
-    claim(pair, pair.active)
+    """Keep the mail disks mounted on the original node. On error, the rollback unmounts them.
+
+    Raises errors.Failed unless everything below their mount points may be deleted.
+    """
+    node = pair.active
+    claim(pair, node)
     for volume in pair.site.volumes:
-        pair.active.run(f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
-                        f"mount {shlex.quote(volume.device)} {volume.place}")
+        node.run(f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
+                 f"mount {shlex.quote(volume.device)} {volume.place}")
+        names = node.call(_list_disk, device=volume.device, place=volume.place,
+                          directories=list(pair.site.contents.mounts))
+        if MOVED in names or not proofs.owns_file_system(node, volume.device):
+            if names:
+                raise errors.Failed(
+                    f"{volume.device} holds files that this setup may not delete: "
+                    f"{errors.join_names(names)}",
+                    remedy="run 'mailha setup' again; it asks before it erases the disk")
+            proofs.record(node, proofs.file_system(node, volume.device))
     yield
-    unmount(pair.site, pair.active)
+    unmount(pair.site, node)
+
+
+@remote
+def _list_disk(machine: Machine, device: str, place: str, directories: Sequence[str]) -> list[str]:
+    """Return the top-level names on a mounted disk.
+
+    Raises errors.Failed if the mount point shows any other disk, or if the site uses this one.
+    """
+    table, number = mounts.mounts(machine), os.stat(device).st_rdev
+    own = table.find(os.path.realpath(place))
+    is_expected = os.stat(place).st_dev == number and own.root == "/"
+    for mount in table.below(own.mount_point) if is_expected else [own]:
+        raise errors.Failed(f"{mount.source} is mounted at {mount.mount_point}, where setup needs "
+                            f"{device}", remedy="unmount it, and run 'mailha setup' again")
+    resolved = [os.path.realpath(directory) for directory in directories]
+    for path in source_mounts.trees(table, resolved, ()):
+        if table.find(path).device == own.device:
+            raise errors.Failed(f"{path} is on {device} already, so it cannot be copied there",
+                                remedy="specify a different disk")
+    return [name for name in sorted(os.listdir(place))
+            if name != "lost+found" or os.listdir(f"{place}/{name}")]
+
+
+def reserve(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str]) -> None:
+    """Create the directories for copy() on a mail disk that is in use.
+
+    Raises errors.Failed if one exists, and has files that the copy would destroy.
+    """
+    _require_no_alias(node, list(sources), kept)
+    for directory, source in sources.items():
+        node.run(f"mkdir -p {shlex.quote(source)}")
+        subject = proofs.directory(node, source)
+        compare = shlex.join(["rsync", "-rl", "--dry-run", "--out-format=%n", f"{source}/",
+                              f"{directory}/"])
+        if not proofs.has(node, subject) \
+                and node.run(f"{compare} 2>&1 | head -n 1", timeout=COPY_TIMEOUT):
+            raise errors.Failed(f"{source} exists on {node.name}, and has files that {directory} "
+                                "lacks", remedy="move it away, and run 'mailha setup' again")
+        proofs.record(node, subject)
+
+
+def _require_no_alias(node: SiteNode, directories: Sequence[str], kept: Sequence[str]) -> None:
+    source_mounts.require_no_alias(
+        node.call(source_mounts.aliases, directories=directories, kept=kept))
 
 
 def claim(pair: Pair, node: SiteNode) -> None:
@@ -134,9 +204,11 @@ def claim(pair: Pair, node: SiteNode) -> None:
 
 
 def unmount(site: Site, node: SiteNode) -> None:
-    """Unmount the mail disks on a node, if they are mounted. Raises errors.Failed."""
+    """Unmount the mail disks on a node, but no other disk in their place. Raises errors.Failed."""
     for volume in site.volumes:
-        node.run(f"! mountpoint -q {volume.place} || umount {volume.place}", timeout=COPY_TIMEOUT)
+        node.run(f"""mountpoint -q {volume.place} || exit 0
+[ "$(mountpoint -d {volume.place})" != "$(mountpoint -x {shlex.quote(volume.device)})" ] ||
+    umount {volume.place}""", timeout=COPY_TIMEOUT)
 
 
 class CopyState:
@@ -166,6 +238,8 @@ class FirstCopy(CopyStep):
 
     def apply(self) -> None:
         """Copy all directories. The files from an earlier attempt are reused."""
+        require_no_undone_pair(self.pair.nodes)
+        _require_no_alias(self.node, list(self.site.contents.mounts), self.site.contents.machine)
         self.copy.start_time = clock(self.node)
         with mounted(self.pair):
             for volume in self.site.volumes:
@@ -188,15 +262,23 @@ class LastCopy(CopyStep):
 
     def apply(self) -> None:
         """Copy all directories again."""
+        _require_no_writer(self.pair)
         with mounted(self.pair):
             copy(self.node, self.site.contents.mounts, self.site.contents.machine,
                  since=self.copy.start_time)
             for volume in self.site.volumes:
                 _remove_extra_files(self.node, volume)
                 queues = " ".join(volume.place + pattern for pattern in self._queues)
-                self.node.run(f"for queue in {queues}; do\n"
-                              '[ ! -d "$queue" ] || find "$queue" -type f -delete; done',
-                              timeout=COPY_TIMEOUT)
+                # A symbolic link in the copy may lead to the original queue.
+                self.node.run(f"""disk=$(realpath {volume.place})
+for queue in {queues}; do
+    case $(realpath -eq "$queue") in "$disk"/*) find "$queue" -type f -delete ;; esac
+done""", timeout=COPY_TIMEOUT)
+
+
+def _require_no_writer(pair: Pair) -> str | None:
+    listed = pair.site.contents
+    return holders.require_none(pair.active, list(listed.mounts), listed.machine)
 
 
 class DiscardRehearsal(CopyStep):
@@ -253,89 +335,17 @@ class Commit(Uncommitted):
         super().__init__(pair.active, pair)
         self._mark = mark
 
-    def apply(self) -> None:
+    def apply(self) -> str | None:
         """Mark the disks as valid, release them for Pacemaker, and write the file COMMITTED."""
+        note = _require_no_writer(self.pair)
         with mounted(self.pair):
-            add_standby_homes(self.pair)
+            homes.add_standby_homes(self.pair)
             for volume in self.site.volumes:
                 self.node.write(f"{volume.place}/{MOVED}", f"{self._mark}\n")
         if self.site.mirror:
             drbd.stop(self.pair.nodes, self.node)
         self.node.write(COMMITTED, "")
-
-
-def add_standby_homes(pair: Pair) -> None:
-    """Copy the SSH keys of accounts that exist only on the standby to /home on the mail disk."""
-    source = pair.site.contents.mounts.get("/home")
-    for name in pair.standby.query("ls /home").splitlines() if source else ():
-        home = shlex.quote(f"{source}/{name}")
-        keys = pair.standby.query(f"cat {shlex.quote(f'/home/{name}/.ssh/authorized_keys')}")
-        owner = pair.standby.query(f"stat -c %u:%g {shlex.quote(f'/home/{name}')}")
-        if keys:
-            pair.active.run(f"[ ! -e {home} ] || exit 0; umask 077; mkdir -p {home}/.ssh\n"
-                            f"cat >{home}/.ssh/authorized_keys; chown -R {owner} {home}",
-                            stdin=f"{keys}\n")
-
-
-@remote
-def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] = ()) -> list[str]:
-    """Rename each directory with data to *.before-mailha, and return the renamed directories.
-
-    If old data stayed under a mount point, a service that is started by mistake would serve it.
-    A new directory takes the place of the old one. It holds only what package scripts and
-    administrators need on the standby: the files of the packages, the SSH keys in /home, and the
-    paths in "kept". A directory with a mount at or below it is not changed.
-    """
-    database, table, renamed = PackageDatabase(machine), mounts.mounts(machine), []
-    for directory in directories:
-        old, new = directory + BACKUP_SUFFIX, f"{directory}.new{BACKUP_SUFFIX}"
-        if not os.path.lexists(old):
-            if table.at(directory) or table.below(directory) or not _has_data(database, directory):
-                continue
-            shutil.rmtree(new, ignore_errors=True)
-            _copy_skeleton(database, directory, new, kept)
-            machine.children.run(["mv", "-T", directory, old], timeout=COPY_TIMEOUT)
-            renamed.append(directory)
-        if not os.path.lexists(directory):
-            for suffix in (path[len(directory):] for path in topmost(kept)
-                           if path.startswith(f"{directory}/")):
-                if os.path.lexists(old + suffix):
-                    os.makedirs(os.path.dirname(new + suffix), exist_ok=True)
-                    os.rename(old + suffix, new + suffix)
-            os.rename(new, directory)
-    os.sync()
-    return renamed
-
-
-def _has_data(database: PackageDatabase, directory: str) -> bool:
-    return any(f"{parent}/{name}" not in database.owners
-               for parent, _, names in os.walk(directory) for name in names)
-
-
-def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Sequence[str]
-                   ) -> None:
-    """Copy the parts of a directory that a node needs while it is the standby."""
-    paths = {directory, *(path for path in database.owners if path.startswith(f"{directory}/"))}
-    for name in os.listdir(directory) if directory == "/home" else ():
-        keys = f"/home/{name}/.ssh/authorized_keys"
-        if os.path.realpath(keys) == keys and os.path.isfile(keys):
-            paths |= {f"/home/{name}", os.path.dirname(keys), keys}
-    for path in sorted(path for path in paths if path == directory or not is_within(path, kept)):
-        target = new + path[len(directory):]
-        if os.path.realpath(os.path.dirname(target)) != os.path.dirname(target) \
-                or not os.path.lexists(path) or not os.path.isdir(os.path.dirname(target)):
-            continue
-        status = os.lstat(path)
-        if stat.S_ISDIR(status.st_mode):
-            os.mkdir(target)
-        else:
-            shutil.copy2(path, target, follow_symlinks=False)
-        # Leave a mail directory that the administrator created owned by root. A delivery to the
-        # bare mount point then fails, instead of storing mail on the local disk.
-        if path != directory or path in database.owners or path.startswith("/var/lib/"):
-            os.chown(target, status.st_uid, status.st_gid, follow_symlinks=False)
-        if not stat.S_ISLNK(status.st_mode):
-            os.chmod(target, stat.S_IMODE(status.st_mode))
+        return note
 
 
 class SetAside(Step):
@@ -353,7 +363,13 @@ class SetAside(Step):
         return self.node.test(f"grep -q 'id=\"{self._listed.resource('mounts')}\"' "
                               "/var/lib/pacemaker/cib/cib.xml")
 
-    def apply(self) -> None:
-        """Rename the directories."""
-        self.node.call(set_aside, directories=list(self._listed.mounts), kept=self._listed.machine,
+    def apply(self) -> str | None:
+        """Rename the directories, and report those that cannot be renamed."""
+        directories = list(self._listed.mounts)
+        proofs.forget_all(self.node)
+        self.node.call(originals.set_aside, directories=directories, kept=self._listed.machine,
                        timeout=COPY_TIMEOUT)
+        return "\n".join(
+            f"note: {directory} has a mount or a mounted subvolume, and keeps its name. Its old "
+            f"files stay under the mail disk, and are visible while {self.node.name} is the standby"
+            for directory in self.node.call(originals.with_mounts, directories=directories)) or None

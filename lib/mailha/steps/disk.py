@@ -8,16 +8,17 @@ disk either by its device path, or as "VOLUME_GROUP" or "VOLUME_GROUP:SIZE".
 from __future__ import annotations
 
 import json
+import re
 import shlex
-from typing import Any, Collection, Iterator, Sequence
+from typing import Any, Callable, Collection, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.site.node import TIMEOUT, SiteNode
-from mailha.steps import blocks
+from mailha.steps import blocks, proofs
 from mailha.steps.data import MOVED
 
 LABEL = "mailha"
-"""The label of a file system that setup has created. The next run of setup reuses it."""
+"""The label of a file system that setup has created. It proves nothing: see proofs."""
 
 VOLUME = "mailha"
 """The name of the logical volume that setup creates in a volume group."""
@@ -36,10 +37,29 @@ MIN_SIZE = 100 << 20
 
 
 def shared_disks(hosts: Sequence[SiteNode]) -> dict[str, str]:
-    """Return the unused disks that all machines see, each with its size.
+    """Return the unused disks that have the same WWN on all machines, each with its size."""
+    return _matching_disks(hosts, _wwn)
 
-    Disks are matched by serial number. The key is a name that is the same on all machines, because
-    /dev/sdb may be /dev/sdc on the other one.
+
+def lookalike_disks(hosts: Sequence[SiteNode]) -> dict[str, str]:
+    """Return the unused disks without a WWN that have the same serial number on all machines.
+
+    Such a disk may be shared. But a hypervisor also gives local disks numbers like "drive-scsi1".
+    """
+    return _matching_disks(hosts, lambda row: "" if _wwn(row) else row.get("serial") or "")
+
+
+def _wwn(row: dict[str, Any]) -> str:
+    """Return a disk's WWN, unless it is zero or the kernel has built it from the serial number."""
+    wwn = row.get("wwn") or ""
+    return "" if re.fullmatch(r"(nvme|t10)\..*|(0x|\w+\.)?[0-]*", wwn) else wwn
+
+
+def _matching_disks(hosts: Sequence[SiteNode], identify: Callable[[dict[str, Any]], str]
+                    ) -> dict[str, str]:
+    """Return the unused disks that have the same identifier on all machines, each with its size.
+
+    The key is a name that is the same on all machines: /dev/sdb may be /dev/sdc on the other one.
     """
     by_host = []
     for host in hosts:
@@ -48,7 +68,7 @@ def shared_disks(hosts: Sequence[SiteNode]) -> dict[str, str]:
         links = _persistent_names(host)
         free = {}
         for row in json.loads(output).get("blockdevices", []) if output else []:
-            serial = row.get("wwn") or row.get("serial")
+            serial = identify(row)
             if serial and not _in_use(row):
                 # A disk with several paths can be used only through its multipath device.
                 device = next((child for child in row.get("children", [])
@@ -163,14 +183,24 @@ def capacity(host: SiteNode, answer: str) -> int:
     return requested
 
 
+def is_encrypted(host: SiteNode, answer: str) -> bool:
+    """Return True if dm-crypt is below a device, or below all disks of a volume group."""
+    devices = [answer] if answer.startswith("/") else host.query(
+        f"vgs --noheadings --options pv_name {shlex.quote(answer.partition(':')[0])}").split()
+    return bool(devices) and all("crypt" in host.query(
+        f"lsblk --inverse --list --noheadings --output TYPE {shlex.quote(name)}").split()
+        for name in devices)
+
+
 def make_volume(host: SiteNode, answer: str, size: int) -> None:
     """Create the volume that an answer names, unless it exists.
 
     size: in bytes.
     """
     group = shlex.quote(answer.partition(":")[0])
-    host.run(f"[ -b {shlex.quote(device(answer))} ] || lvcreate --yes --wipesignatures y "
-             f"--size {size >> 20}m --name {VOLUME} {group}")
+    if not exists(host, device(answer)):
+        host.run(f"lvcreate --yes --wipesignatures y --size {size >> 20}m --name {VOLUME} {group}")
+        allow_erasing(host, device(answer))     # free extents hold the remains of deleted volumes
 
 
 def require_free(hosts: Sequence[SiteNode], disk: str) -> None:
@@ -189,6 +219,11 @@ def require_free(hosts: Sequence[SiteNode], disk: str) -> None:
                                 remedy="unmount it there")
 
 
+def signature(host: SiteNode, disk: str) -> str:
+    """Return the type of a disk's file system or partition table, or "" if it has none."""
+    return host.query(f"blkid -p -o export {shlex.quote(disk)} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
+
+
 def describe_contents(host: SiteNode, disk: str, setup_id: str, seconds: float = 0) -> str:
     """Describe the contents of a disk: "" if it is empty, LABEL for this setup's file system.
 
@@ -199,7 +234,7 @@ def describe_contents(host: SiteNode, disk: str, setup_id: str, seconds: float =
     """
     quoted = shlex.quote(disk)
     label = host.query(f"blkid -p -s LABEL -o value {quoted}")
-    kind = host.query(f"blkid -p -o export {quoted} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
+    kind = signature(host, disk)
     if not kind:
         scan = blocks.BlockScan(*host.call(blocks.read, path=disk, seconds=seconds,
                                            timeout=seconds + TIMEOUT))
@@ -214,26 +249,52 @@ def describe_contents(host: SiteNode, disk: str, setup_id: str, seconds: float =
                        f"mount -t ext4 -o ro,noload {quoted} {MOUNT_POINT}\n"
                        f"trap 'umount {MOUNT_POINT}; rmdir {MOUNT_POINT}' EXIT\n"
                        f"[ ! -e {MOUNT_POINT}/{MOVED} ] || cat {MOUNT_POINT}/{MOVED}\n"
-                       f"echo files: $(ls -A {MOUNT_POINT} | grep -vxF lost+found | head -n 5)")
-    mark, _, names = files.rpartition("files:")
-    if label == LABEL and files:
-        return LABEL if mark.strip() in ("", setup_id) else "mail from an earlier setup"
+                       f"echo files: $(find {MOUNT_POINT} -mindepth 1 -maxdepth 1 "
+                       "! \\( -name lost+found -empty \\) -printf '%f\\n' | head -n 5)")
+    mark, _, names = files.partition("files:")
+    if mark.strip() not in ("", setup_id):
+        return "mail from an earlier setup"
+    if label == LABEL and files and proofs.owns_file_system(host, disk):
+        return LABEL
     if files == "files:":
-        return ""
+        # A third machine may have it mounted, with its first files only in the journal.
+        return "a file system that is in use or was not unmounted" \
+            if "needs_recovery" in host.query(f"dumpe2fs -h {quoted}") else ""
     named = f" '{label}'" if label else ""
     return f"{kind.splitlines()[0]}{named}" + (f" with{names}" if files else "")
 
 
-def erase(host: SiteNode, disk: str) -> None:
-    """Erase all signatures and the first MiB of a disk. Raises errors.Failed."""
+def allow_erasing(host: SiteNode, disk: str) -> None:
+    """Record that a disk's present contents are setup's own, or were given up by name."""
+    proofs.record(host, proofs.disk_contents(host, disk))
+
+
+def may_erase(host: SiteNode, disk: str) -> bool:
+    """Return True if a disk has not changed since allow_erasing()."""
+    return proofs.has(host, proofs.disk_contents(host, disk))
+
+
+def erase(host: SiteNode, disk: str, setup_id: str = "") -> None:
+    """Erase all signatures and the first MiB of a disk.
+
+    Raises errors.Failed if the disk has data that may not be erased. The question is not enough:
+    after a restart, the name may stand for another disk.
+
+    setup_id: if it is given, the file system of this setup may be erased, too.
+    """
+    content = describe_contents(host, disk, setup_id)
+    if content and not (setup_id and content == LABEL) and not may_erase(host, disk):
+        raise errors.Failed(f"{disk} on {host.name} holds {content}, and was not erased",
+                            remedy="run the command again; it asks before it erases the disk")
     quoted = shlex.quote(disk)
     host.run(f"wipefs --all --quiet {quoted}\n"
              f"dd if=/dev/zero of={quoted} bs=1M count=1 oflag=direct conv=fsync,notrunc "
              "status=none")
+    allow_erasing(host, disk)       # for the next run, if this one is interrupted
 
 
 def is_same_disk(hosts: Sequence[SiteNode], disks: Sequence[str]) -> bool:
-    """Return True if a write test shows that the machines' empty disks are one shared disk."""
+    """Return True if a write test shows that the disks are one. The first must be erased."""
     first = shlex.quote(disks[0])
     written = hosts[0].run(f"""mark=$(mktemp); trap 'rm -f $mark' EXIT
 head -c 4096 /dev/urandom >$mark
@@ -247,7 +308,7 @@ sha256sum <$mark""")
 
 
 def make_file_system(host: SiteNode, disk: str, *, journal_data: bool) -> None:
-    """Create an ext4 file system with LABEL, destroying all data. Raises errors.Failed.
+    """Create an ext4 file system with LABEL on an erased disk. Raises errors.Failed.
 
     journal_data: True if a power cut must not leave partly written files. This is stored in the
         file system and not given as a mount option: ext4 cannot change the mode on a remount.
@@ -256,3 +317,4 @@ def make_file_system(host: SiteNode, disk: str, *, journal_data: bool) -> None:
     host.run(f"mkfs.ext4 -q -F -L {LABEL} {quoted}"
              + (f"\ntune2fs -o journal_data {quoted} >&2" if journal_data else ""),
              timeout=FORMAT_TIMEOUT)
+    proofs.record(host, proofs.file_system(host, disk))

@@ -22,6 +22,8 @@ from mailha.steps.state import Uncommitted
 NAME = "mail"
 FILE = f"/etc/drbd.d/{NAME}.res"
 
+MARKER = "# Made by 'mailha setup'"
+
 PORT = 7788
 
 CONNECT_TIMEOUT = 120.0
@@ -89,13 +91,15 @@ def devices(count: int) -> list[str]:
 
 def render_resource(hosts: Sequence[SiteNode], link: CommonNetwork,
                     disks: Mapping[str, Sequence[str]],
-                    secret: str, *, rate: int = MAX_RATE, major: int = 9) -> str:
+                    secret: str, *, rate: int = MAX_RATE, major: int = 9,
+                    names: Sequence[str] = ()) -> str:
     """Return the resource file, which is the same on all machines.
 
     link: the replication network.
     disks: the backing disks of each machine.
     rate: the resync rate during mail delivery, in MiB/s.
     major: the major release of DRBD.
+    names: the host_name() of each machine; by default its name in the cluster.
     """
     fencing = """\
         # If the peer is lost: suspend I/O until Pacemaker forbids the peer's promotion.
@@ -110,9 +114,9 @@ def render_resource(hosts: Sequence[SiteNode], link: CommonNetwork,
         backing = "".join(f"        volume {volume} {{ disk \"{disk}\"; }}\n"
                           for volume, disk in enumerate(disks[host.name]))
         identity = f"        node-id {number};\n" if major > 8 else ""
-        nodes += (f"    on {host.name} {{\n{identity}"
+        nodes += (f"    on {names[number] if names else host.name} {{\n{identity}"
                   f"        address {link.cards[number].interface.ip}:{PORT};\n{backing}    }}\n")
-    return f"""# Made by 'mailha setup'; the same on both nodes.
+    return f"""{MARKER}; the same on both nodes.
 resource {NAME} {{
     net {{
         # A write is done when it is on both disks.
@@ -145,13 +149,42 @@ def resource_text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping
     rate = re.search(r"c-min-rate (\d+)M", existing)
     return render_resource(hosts, link, disks, secret[1] if secret else secrets.token_hex(16),
                            rate=int(rate[1]) if rate else _measure_resync_rate(hosts, link, disks),
-                           major=release(hosts[0])[0])
+                           major=release(hosts[0])[0], names=list(map(host_name, hosts)))
 
 
-def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
-    """Return the text of a resource file with one node's disks replaced."""
-    head, opening, rest = re.split(rf"(^\s*on\s+{re.escape(node)}\s*\{{)", resource, maxsplit=1,
-                                   flags=re.MULTILINE)
+def host_name(host: SiteNode) -> str:
+    """Return the name under which DRBD 8.4 looks for a machine. It may include the domain."""
+    return host.query("uname -n") or host.name
+
+
+def require_no_foreign_resource(host: SiteNode) -> None:
+    """Raise errors.Failed if the administrator has a resource or a file of setup's name."""
+    text = host.query(f"cat {FILE}")
+    if not text.startswith(MARKER) \
+            and (text or NAME in host.query("drbdadm sh-resources 2>/dev/null").split()):
+        raise errors.Failed(f"{host.name} has a DRBD resource '{NAME}' that setup has not created",
+                            remedy=f"remove it, or configure the cluster by hand: see {MANUAL}")
+
+
+def require_disks(host: SiteNode, resource: str, disks: Sequence[str]) -> None:
+    """Raise errors.Failed unless drbdadm reads exactly these disks from a resource's text."""
+    parsed = host.run("file=$(mktemp); trap 'rm -f $file' EXIT; cat >$file\n"
+                      f"drbdadm -c $file sh-ll-dev {NAME}", stdin=resource).splitlines()
+    if parsed != list(disks):
+        raise errors.Failed(f"drbdadm on {host.name} would use {' '.join(parsed) or 'no disk'}, "
+                            f"not {' '.join(disks)}; no disk was erased",
+                            remedy="check that 'uname -n' shows a different name on each machine")
+
+
+def with_disks(resource: str, node: str, disks: Sequence[str], name: str = "") -> str:
+    """Return the text of a resource file with one node's disks replaced.
+
+    name: the host_name() of the node's new machine.
+    """
+    head, keyword, old_name, rest = re.split(
+        rf"(^\s*on\s+)({re.escape(node)}(?:\.[\w.-]+)?)(?=\s*\{{)", resource, maxsplit=1,
+        flags=re.MULTILINE)
+    opening = keyword + (name or old_name)
     names = iter(disks)
     return head + opening + re.sub(r'(?<![\w-])disk\s+"?/[^";]+"?',
                                    lambda _: f'disk "{next(names)}"', rest, count=len(disks))

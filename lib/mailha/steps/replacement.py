@@ -13,8 +13,9 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import access, devices
 from mailha.site.model import Pair
-from mailha.site.node import AUTHORIZED, COMMENT, TIMEOUT, SiteNode, rsync, wait_until
-from mailha.steps import configuration, corosync, data, disk, drbd, fencing_changes, units
+from mailha.site.node import (AUTHORIZED, BACKUP_SUFFIX, COMMENT, TIMEOUT, SiteNode, rsync,
+                              wait_until)
+from mailha.steps import configuration, corosync, disk, drbd, fencing_changes, homes, units
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
@@ -119,7 +120,7 @@ class CopySite(Step):
         """Copy the files and accounts, and return warnings."""
         listed = self._pair.site.contents
         warnings = configuration.copy(self._pair, listed)
-        data.add_standby_homes(self._pair)
+        homes.add_standby_homes(self._pair)
         if self._disabled:
             self.node.run(f"systemctl disable --quiet --now -- {shlex.join(self._disabled)}",
                           timeout=units.STOP_TIMEOUT)
@@ -148,6 +149,9 @@ class CreateEmptyCopy(Step):
     def apply(self) -> None:
         """Create the volumes, and write the resource with these disks on both nodes."""
         active = self._pair.active
+        resource = drbd.with_disks(active.run(f"cat {drbd.FILE}") + "\n", self._pair.site.standby,
+                                   self._devices, drbd.host_name(self.node))
+        drbd.require_disks(self.node, resource, self._devices)
         self.node.query(f"drbdadm down {drbd.NAME}")
         for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
             if not answer.startswith("/"):
@@ -155,10 +159,9 @@ class CreateEmptyCopy(Step):
             require_other_disk(self._pair, device)
             disk.require_free([self.node], device)
             disk.erase(self.node, device)
-        resource = drbd.with_disks(active.run(f"cat {drbd.FILE}") + "\n", self._pair.site.standby,
-                                   self._devices)
         active.write(drbd.FILE, resource, 0o600)
-        rsync(active, self.node, ["--archive"], "/etc/drbd.d/", "/etc/drbd.d/")
+        rsync(active, self.node, ["--archive", "--backup", f"--suffix={BACKUP_SUFFIX}"],
+              "/etc/drbd.d/", "/etc/drbd.d/")
         drbd.create_metadata(self.node, resource)
 
 

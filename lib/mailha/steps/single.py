@@ -72,6 +72,9 @@ directory() {    # SOURCE DIRECTORY [PATH BELOW IT THAT STAYS ON THIS MACHINE]..
     source=$1 target=$2; shift 2
     [ ! "$source" -ef "$target" ] || return 0
     for path; do
+        for top in "$source" "$target"; do    # follow no symbolic link that a user may own
+            [ "$(realpath -m "$top/$path")" = "$(realpath "$top")/$path" ] || continue 2
+        done
         [ ! -e "$target/$path" ] || [ ! -e "$source/$path" ] || mountpoint -q "$source/$path" ||
             mount --rbind --make-rslave "$target/$path" "$source/$path"
     done
@@ -201,9 +204,9 @@ for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
     systemctl disable --quiet $unit 2>/dev/null || :
 done
 mkdir -p -m 700 {BACKUP_DIRECTORY}
-[ ! -e {corosync.CIB}/cib.xml ] || cp {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
+[ ! -e {corosync.CIB}/cib.xml ] || cp --backup=numbered {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
 rm -f {corosync.CIB}/cib* {corosync.KEY} {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TESTED_DEVICES}
-mv {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.RELOAD_TIMEOUT)
+mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.RELOAD_TIMEOUT)
 
 
 class RemoveMirror(Step):
@@ -225,8 +228,8 @@ class RemoveMirror(Step):
         # Only warn if this fails: a broken disk on the standby must not keep the mail down.
         is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}",
                                   timeout=drbd.METADATA_TIMEOUT)
-        self.node.run(f"mv {shlex.quote(resource_file(self._resource))} {BACKUP_DIRECTORY}; sync",
-                      timeout=units.RELOAD_TIMEOUT)
+        self.node.run(f"mv --backup=numbered {shlex.quote(resource_file(self._resource))} "
+                      f"{BACKUP_DIRECTORY}; sync", timeout=units.RELOAD_TIMEOUT)
         return None if is_wiped else \
             "warning: cannot remove the metadata; never use this disk with DRBD again"
 
@@ -246,6 +249,8 @@ class WriteSiteUnit(Step):
 
     def apply(self) -> None:
         """Write the script, the unit, and the drop-in of each service."""
+        for path in (SCRIPT, contents.SINGLE_FILE):
+            self.node.back_up(path)
         self.node.write(SCRIPT, self._single.script, 0o755)
         self.node.write(contents.SINGLE_FILE, UNIT_TEXT)
         self.node.run(f"""umask 022; text=$(cat); cd {guards.DIRECTORY}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps that prepare the mail disks. The administrator has agreed to erase them."""
+"""The steps that prepare the mail disks. disk.erase() checks that they may be erased."""
 
 from __future__ import annotations
 
@@ -35,13 +35,16 @@ class CreateMirror(Step):
         backing, nodes = self._pair.site.backing, self._pair.nodes
         peer = next(node for node in nodes if node is not self.node)
         is_first = not drbd.has_metadata(peer, self._disks(peer))
+        drbd.require_no_foreign_resource(self.node)
         self.node.query(f"drbdadm down {drbd.NAME}")
         for number, answer in enumerate(backing[self.node.name]):
-            names = [self._disks(node)[number] for node in (self.node, peer)]
             if not answer.startswith("/"):
                 disk.make_volume(self.node, answer,
                                  min(disk.capacity(node, backing[node.name][number])
                                      for node in nodes))
+        resource = self._resource()
+        drbd.require_disks(self.node, resource, self._disks(self.node))
+        for names in zip(self._disks(self.node), self._disks(peer)):
             disk.require_free([self.node], names[0])
             # Erase an empty file system, too, or it would reappear on the mirrored disk.
             disk.erase(self.node, names[0])
@@ -49,7 +52,7 @@ class CreateMirror(Step):
                     and disk.is_same_disk([self.node, peer], names):
                 raise errors.Failed(f"{names[0]} is a shared disk that both machines see",
                                     remedy="it does not need DRBD: enter its name as the mail disk")
-        drbd.create_metadata(self.node, self._resource())
+        drbd.create_metadata(self.node, resource)
 
     def _disks(self, node: SiteNode) -> list[str]:
         return [disk.device(answer) for answer in self._pair.site.backing[node.name]]
@@ -83,20 +86,23 @@ class FormatDisk(Step):
     def __init__(self, pair: Pair, volume: Volume, mark: str, *, journal_data: bool) -> None:
         super().__init__(pair.active)
         self._nodes: Sequence[SiteNode] = [pair.active] if pair.site.mirror else pair.nodes
+        self._is_mirrored = bool(pair.site.mirror)
         self._device = volume.device
         self._mark = mark
         self._journal_data = journal_data
         self.title = f"format {volume.device}"
 
     def done(self) -> bool:
-        """Return True if the disk has the file system of this setup."""
+        """Return True if the disk has the file system of this setup, and no commit has begun."""
         return disk.exists(self.node, self._device) \
-            and disk.describe_contents(self.node, self._device, self._mark) == disk.LABEL
+            and disk.describe_contents(self.node, self._device, "") == disk.LABEL
 
     def apply(self) -> None:
         """Erase the disk, prove that both nodes see the same one, and format it."""
         disk.require_free(self._nodes, self._device)
-        disk.erase(self.node, self._device)
+        if self._is_mirrored and not disk.signature(self.node, self._device):
+            disk.allow_erasing(self.node, self._device)     # the rest of what CreateMirror erased
+        disk.erase(self.node, self._device, self._mark)
         if not disk.is_same_disk(self._nodes, [self._device] * len(self._nodes)):
             raise errors.Failed(f"{self._device} is not the same disk on both machines",
                                 remedy="specify a SAN disk, or answer 'drbd' to mirror a "

@@ -216,6 +216,7 @@ class CreateSbdDisk(Step):
                                        "/dev/disk/by-id")
         self.node.run(f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
                       f"-4 {watchdog.MESSAGE_WAIT} create >&2")
+        disk.allow_erasing(self.node, self._device)     # an interrupted run repeats this step
 
 
 class WriteSbdSettings(Step):
