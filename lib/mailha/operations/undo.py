@@ -7,12 +7,11 @@ from typing import Sequence
 
 from mailha.check.fencing import TESTED_DEVICES
 from mailha.cluster import boot
-from mailha.cluster.fence_agents import KEY
 from mailha.common import errors
 from mailha.operations import move
 from mailha.services.contents import FILE
 from mailha.site import watch_settings
-from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site.devices import remove_secrets
 from mailha.site.node import BACKUP_SUFFIX, WATCH_BEFORE, SiteNode
 from mailha.steps import corosync, drbd, watchdog
 from mailha.steps.configuration import OVERWRITTEN
@@ -59,12 +58,15 @@ if ours {corosync.FILE}; then
     systemctl stop pacemaker corosync
     systemctl disable --quiet {boot.UNIT} pacemaker corosync 2>/dev/null || :
     rm -f {corosync.FILE} {corosync.KEY} {corosync.CIB}/cib*
-    [ ! -e {corosync.FILE}{BACKUP_SUFFIX} ] || mv {corosync.FILE}{BACKUP_SUFFIX} {corosync.FILE}
+    for file in {corosync.FILE} {corosync.KEY}; do
+        [ ! -e $file{BACKUP_SUFFIX} ] || mv $file{BACKUP_SUFFIX} $file
+    done
 fi
 if [ -s {WATCH_BEFORE} ]; then
     mv {WATCH_BEFORE} {watch_settings.FILE}
 elif [ -e {WATCH_BEFORE} ]; then
     rm -f {watch_settings.FILE} {WATCH_BEFORE}
 fi
-rm -f {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TESTED_DEVICES} {FILE}""",
+rm -f {TESTED_DEVICES} {FILE}""",
                  timeout=corosync.STOP_TIMEOUT)
+        remove_secrets(host)

@@ -102,6 +102,7 @@ class FencingQuestions:
                 self._terminal.warn(hint)
             # Remove the password, so that the next attempt asks for it again.
             for host in self._hosts:
+                devices.back_up_foreign(host, password_script)
                 host.run(f"rm -f {password_script}")
             raise
 

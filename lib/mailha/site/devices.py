@@ -14,6 +14,8 @@ from mailha.cluster.fence_agents import KEY, PLUG, SetupOffer
 from mailha.common import errors
 from mailha.site.node import SiteNode, make_key
 
+KEY_COMMENT = "mailha-fencing"
+
 BMC_PASSWORD = "/etc/mailha/bmc-password"
 """The script that prints the password of the BMCs. It keeps the password out of the CIB."""
 
@@ -108,8 +110,29 @@ def require_on(peer: SiteNode, device: FencingDevice) -> None:
                          remedy="the device belongs to another machine: correct the answers")
 
 
+def _is_own(host: SiteNode, path: str) -> bool:
+    """Return True if setup has written a password script or a key, as its comment shows."""
+    quoted = shlex.quote(path)
+    return host.test(f"grep -qx '# The password .*for the fencing devices.' {quoted} || "
+                     f"ssh-keygen -y -P '' -f {quoted} | grep -q ' {KEY_COMMENT}$'")
+
+
+def back_up_foreign(host: SiteNode, path: str) -> None:
+    """Keep a copy of a password script or a key that the administrator has written."""
+    if not _is_own(host, path):
+        host.back_up(path)
+
+
+def remove_secrets(host: SiteNode) -> None:
+    """Delete the fencing passwords and the key that setup has written."""
+    for paths in ([BMC_PASSWORD], [PASSWORD], [KEY, f"{KEY}.pub"]):
+        if _is_own(host, paths[0]):
+            host.run(f"rm -f {shlex.join(paths)}")
+
+
 def write_password(host: SiteNode, program: str, password: str) -> None:
     """Write the fence agents' password script, readable only by root."""
+    back_up_foreign(host, program)
     host.write(program, "#!/bin/sh\n# The password for the fencing devices.\n"
                f"printf '%s\\n' {shlex.quote(password)}\n", 0o700)
 
@@ -118,9 +141,10 @@ def share_key(hosts: Sequence[SiteNode]) -> str:
     """Give the machines one SSH key for the fencing devices, and return the public key."""
     first = hosts[0]
     first.run(f"umask 077; mkdir -p -m 755 {os.path.dirname(KEY)}\n"
-              + make_key(KEY, "mailha-fencing"))
+              + make_key(KEY, KEY_COMMENT))
     private = first.run(f"cat {KEY}")
     for host in hosts[1:]:
+        back_up_foreign(host, KEY)
         host.write(KEY, f"{private}\n", 0o600)
     return first.run(f"cat {KEY}.pub")
 

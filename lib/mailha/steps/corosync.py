@@ -229,6 +229,7 @@ class ConfigureCorosync(Step):
         key, configuration = (secrets.token_hex(128), render_config(self._nodes, self._links)) \
             if self.node is first else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
         self.node.back_up(FILE)
+        self.node.back_up(KEY)
         # Debian starts a one-node cluster, "node1", when the packages are installed. Remove it.
         self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP_TIMEOUT)
         self.node.write(KEY, key, 0o400)

@@ -124,6 +124,7 @@ class SetPassword(Step):
 
     def apply(self) -> None:
         """Replace the password script."""
+        devices.back_up_foreign(self.node, self._program)
         self.node.write(self._program, self.node.run("cat "
                                                      f"{self._program}{NEW_PASSWORD_SUFFIX}")
                         + "\n", 0o700)

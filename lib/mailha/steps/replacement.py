@@ -206,6 +206,7 @@ class JoinCorosync(Step):
         self.node.run(f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
                       timeout=corosync.STOP_TIMEOUT)
         for path in (corosync.FILE, corosync.KEY):
+            self.node.back_up(path)
             rsync(self._pair.active, self.node, ["--archive", "--ignore-times"], path, path)
 
 

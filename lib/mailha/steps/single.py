@@ -15,13 +15,12 @@ from typing import Sequence
 
 from mailha.check.fencing import TESTED_DEVICES
 from mailha.cluster import boot
-from mailha.cluster.fence_agents import KEY
 from mailha.common import errors
 from mailha.products import programs
 from mailha.services import contents, guards
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site import watch_settings
-from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site.devices import remove_secrets
 from mailha.site.node import SiteNode, wait_until
 from mailha.steps import corosync, drbd, units, watchdog
 from mailha.steps.step import Step
@@ -198,6 +197,7 @@ class LeaveCluster(Step):
         if self._single.has_watchdog:
             self.node.run(watchdog.DISABLE)
         watchdog.remove(self.node)
+        remove_secrets(self.node)
         self.node.run(f"""\
 for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
     SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet $unit 2>/dev/null || :
@@ -205,7 +205,7 @@ for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
 done
 mkdir -p -m 700 {BACKUP_DIRECTORY}
 [ ! -e {corosync.CIB}/cib.xml ] || cp --backup=numbered {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
-rm -f {corosync.CIB}/cib* {corosync.KEY} {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TESTED_DEVICES}
+rm -f {corosync.CIB}/cib* {corosync.KEY} {TESTED_DEVICES}
 mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.RELOAD_TIMEOUT)
 
 

@@ -174,6 +174,7 @@ class GetCertificate(Step):
         first, second = self._nodes
         _disconnect(self._nodes)
         for node in self._nodes:
+            _back_up_foreign(node)
             node.run(f"rm -rf {SIGNED_BY} {DATABASE}")
         name = shlex.quote(corosync.settings(first).get("totem.cluster_name", ""))
         mktemp = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
@@ -186,8 +187,15 @@ base64 {DATABASE}/qdevice-net-node.crq""", stdin=self._authority, timeout=5 * TI
         copy_certificate(first, second)
 
 
+def _back_up_foreign(node: SiteNode) -> None:
+    """Keep a copy of a certificate database that setup has not completed."""
+    if not node.exists(SIGNED_BY):
+        node.back_up(DATABASE)
+
+
 def copy_certificate(source: SiteNode, target: SiteNode) -> None:
     """Copy the certificate from one node to the other."""
+    _back_up_foreign(target)
     target.run(f"mkdir -p {DATABASE}")
     rsync(source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/",
           f"{DATABASE}/")
