@@ -22,6 +22,7 @@ DOCDIR = $(PREFIX)/share/doc/mailha
 MANDIR = $(PREFIX)/share/man
 COCKPITDIR = $(PREFIX)/share/cockpit/mailha
 COMPLETIONDIR = $(PREFIX)/share/bash-completion/completions
+NEEDRESTART = /etc/needrestart/conf.d/mailha.conf
 PYTHON = /usr/bin/python3
 # Without compiled modules, a monitor takes twice as long. Debian's packages compile on the node.
 # Each module records its installed path (-d) for tracebacks and debuggers.
@@ -60,6 +61,8 @@ install:
 	$(INSTALL) -m 0755 $(programs) $(DESTDIR)$(SBINDIR)
 	for unit in $(units); do $(INSTALL) -m 0644 $$unit $(DESTDIR)$(UNITDIR) || exit 1; done
 	$(INSTALL) -D -m 0644 completions/mailha $(DESTDIR)$(COMPLETIONDIR)/mailha
+	[ $(PREFIX) != /usr ] || [ -e $(DESTDIR)$(NEEDRESTART) ] || \
+	    $(INSTALL) -D -m 0644 examples/nodes/needrestart.conf $(DESTDIR)$(NEEDRESTART)
 	(cd $(DESTDIR)$(OCF)/lib && find mailha -type f) | while read -r module; do \
 	    [ -f lib/$$module ] || rm $(DESTDIR)$(OCF)/lib/$$module || exit 1; done
 	find $(DESTDIR)$(LIBDIR) -type d -empty -delete
@@ -112,6 +115,7 @@ uninstall:
 	rm -f $(addprefix $(DESTDIR)$(SBINDIR)/,$(notdir $(programs)))
 	rm -f $(addprefix $(DESTDIR)$(UNITDIR)/,$(notdir $(units)))
 	rm -f $(DESTDIR)$(COMPLETIONDIR)/mailha
+	[ $(PREFIX) != /usr ] || rm -f $(DESTDIR)$(NEEDRESTART)
 	rm -f $(DESTDIR)$(MANDIR)/man7/mailha-*.7 $(DESTDIR)$(MANDIR)/man7/ocf_mailha_*.7
 	rm -f $(addprefix $(DESTDIR)$(MANDIR)/man8/,$(pages))
 

@@ -107,6 +107,9 @@ fi
 %{_sbindir}/mailha-alert
 %{_sbindir}/mailha-drbd
 %{_sbindir}/mailha-vote
+%dir %{_sysconfdir}/needrestart
+%dir %{_sysconfdir}/needrestart/conf.d
+%config(noreplace) %{_sysconfdir}/needrestart/conf.d/mailha.conf
 %dir %{_datadir}/bash-completion
 %dir %{_datadir}/bash-completion/completions
 %{_datadir}/bash-completion/completions/mailha

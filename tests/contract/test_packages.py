@@ -79,6 +79,7 @@ def expected_files() -> Dict[str, int]:
     for path in (*(CHECKOUT / "lib/mailha").rglob("*.py"), *CHECKOUT.glob("lib/mailha/metadata/*")):
         files[f"{LIBRARY}/{path.relative_to(CHECKOUT / 'lib/mailha')}"] = 0o644
     files["/usr/share/bash-completion/completions/mailha"] = 0o644
+    files["/etc/needrestart/conf.d/mailha.conf"] = 0o644
     units = CHECKOUT / "units"
     for path in (*units.glob("*.service"), *units.glob("*.timer")):
         files[f"/usr/lib/systemd/system/{path.name}"] = 0o644

@@ -27,6 +27,8 @@ DOCUMENTS = USR / "share/doc/mailha"
 PROGRAMS = USR / "sbin"
 UNITS = USR / "lib/systemd/system"
 
+NEEDRESTART = Path("/etc/needrestart/conf.d/mailha.conf")
+
 SYSTEM_PYTHON = b"#!/usr/bin/python3"
 
 TIMEOUT = 60.0
@@ -82,6 +84,8 @@ def install(machine: Machine, sources: dict[Path, Path]) -> None:
             link.unlink()
             copy.rename(link)
         _copy(machine, sources, USR, USR)
+        if not NEEDRESTART.exists():
+            _copy_file(machine, DOCUMENTS / "examples/nodes/needrestart.conf", NEEDRESTART)
         for directory in (MODULES, AGENTS, DOCUMENTS):
             _delete_others(directory, sources)
         _remove_old_links(sources)
