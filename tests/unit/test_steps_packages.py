@@ -13,7 +13,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode
 from mailha.site.packages import BASE, MACHINE, SITE
-from mailha.steps import apt, packages, repositories
+from mailha.steps import apt, packages, repositories, rpm_repositories
 from mailha.steps.packages import MTA, NodeSoftware, select
 
 
@@ -117,6 +117,38 @@ def test_only_missing_repositories_are_copied(tmp_path: Path) -> None:
     assert {"/keys/sogo.gpg", "/etc/apt/auth.conf.d/mailha.conf"} < set(files)
     repositories.write(standby, files)
     assert not repositories.missing_apt(standby, offered)
+
+
+def test_missing_component_is_added_with_the_options_of_the_standby(tmp_path: Path) -> None:
+    source = machine_with(tmp_path / "alice", {
+        "/etc/apt/sources.list": "deb http://deb.example/ stable main non-free # unrar\n"})
+    standby = machine_with(tmp_path / "bob", {
+        "/etc/apt/sources.list.d/os.sources": "Types: deb\nURIs: http://deb.example\n"
+        "Suites: stable updates\nComponents: main\nSigned-By: /key\n"})
+    files = repositories.missing_apt(standby, repositories.read_apt(source))
+    assert files == {"/etc/apt/sources.list.d/mailha-os.sources": [
+        0o755, "Types: deb\nSigned-By: /key\nURIs: http://deb.example\nSuites: stable\n"
+        "Components: non-free\n"]}
+    repositories.write(standby, files)
+    assert not repositories.missing_apt(standby, repositories.read_apt(source))
+
+
+def test_rpm_repository_that_only_the_source_has_enabled_is_enabled(tmp_path: Path) -> None:
+    module, main = "/etc/dnf/modules.d/php.module", "/etc/yum.repos.d/os.repo"
+    offered = rpm_repositories.read(machine_with(tmp_path / "alice", {
+        main: "[crb]\nbaseurl=a\n[debug]\nenabled=0\n[sogo]\nbaseurl=$token\n",
+        module: "[php]\nstream=8.2\n", "/etc/dnf/vars/token": "a", "/etc/dnf/vars/region": "a"}))
+    standby = machine_with(tmp_path / "bob", {
+        main: "[debug]\nenabled=0\n[crb]\nbaseurl=b\nenabled=0\n", "/etc/dnf/vars/region": "b"})
+    files = rpm_repositories.missing(standby, offered)
+    assert {path: text for path, (_, text) in files.items()} == {
+        main: "[debug]\nenabled=0\n[crb]\nbaseurl=b\nenabled=1\n", "/etc/dnf/vars/token": "a",
+        "/etc/yum.repos.d/mailha-os.repo": "[sogo]\nbaseurl=$token\n", module: offered[module][1]}
+    repositories.write(standby, files)
+    assert not rpm_repositories.missing(standby, offered)
+    repositories.write(standby, {module: [0o644, "[php]\nstream=8.1\n"]})
+    with pytest.raises(errors.Failed, match="switch-to php:8.2"):
+        rpm_repositories.missing(standby, offered)
 
 
 def test_existing_policy_is_restored_after_a_failure(tmp_path: Path) -> None:

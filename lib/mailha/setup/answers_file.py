@@ -59,6 +59,7 @@ These answers are rarely needed:
   move             additional directories that move to the mail disk (none)
   selinux, containers  whether to continue although SELinux is enforcing, or
                    although containers are running, which do not move (no)
+  snaps            whether to continue although a snap's data do not move (no)
   convert          whether to convert a pair that an earlier release set up, so
                    that its whole site moves (no)
   postfix          whether to add only Postfix to such a pair (no)
@@ -70,7 +71,8 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTI
              for name in line.split(", ")]
 """The names of all questions, parsed from HELP. A new question must therefore be added there."""
 
-YES_NO_QUESTIONS = ("cluster", "load", "reset.NODE", "selinux", "containers", running_pair.CONVERT,
+YES_NO_QUESTIONS = ("cluster", "load", "reset.NODE", "selinux", "containers", "snaps",
+                    running_pair.CONVERT,
                     running_pair.POSTFIX, watchdog_questions.SOFTDOG)
 """The questions whose answer is yes or no."""
 

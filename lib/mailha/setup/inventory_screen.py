@@ -99,15 +99,15 @@ def show(terminal: Terminal, node: SiteNode, inventory: Inventory, contents: Con
     return True
 
 
-def show_stopped(terminal: Terminal, standby: SiteNode, site: SiteSurvey, present: Inventory
-                 ) -> None:
+def show_stopped(terminal: Terminal, active: SiteNode, surveys: dict[str, SiteSurvey]) -> None:
     """Name the site's services that the standby runs now, and may need for itself."""
-    running = {unit.name for unit in present.units if unit.daemon}
+    site, standby = surveys[active.name], next(name for name in surveys if name != active.name)
+    running = {unit.name for unit in surveys[standby].inventory.units if unit.daemon}
     names = [unit.name.removesuffix(".service")
              for unit in survey.contents(site, Contents(), {}).of_part(SERVICES)
              if unit.name in running]
     if names:
-        terminal.say(f"{standby.name} also runs {' '.join(names)}. Setup stops these services "
+        terminal.say(f"{standby} also runs {' '.join(names)}. Setup stops these services "
                      "there, unless you assign them to the machine.")
 
 

@@ -80,7 +80,7 @@ class SiteQuestions:
         surveys = {node.name: self._survey(node) for node in self._nodes}
         active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
-        site_survey, contents = self._ask_contents(active, surveys[active.name])
+        site_survey, contents = self._ask_contents(active, surveys)
         self.inventory = site_survey.inventory
         contents = self._add_standby_extras(contents, standby, surveys[standby.name].inventory)
         volumes = self._questions.retry(
@@ -173,12 +173,13 @@ class SiteQuestions:
             lambda text: "" if text in candidates else "that machine runs no mail server"
             if text in surveys else "that is not one of the two machines", reuse=self._reuse)]
 
-    def _ask_contents(self, active: SiteNode, first_survey: SiteSurvey) -> tuple[SiteSurvey,
-                                                                                 Contents]:
+    def _ask_contents(self, active: SiteNode, surveys: dict[str, SiteSurvey]
+                      ) -> tuple[SiteSurvey, Contents]:
         """Show what moves, and ask what stays.
 
         Return a new survey that respects the answers, and Contents that do not list any units yet.
         """
+        first_survey = surveys[active.name]
         server = first_survey.products[0]
         contents = Contents(server or DEFAULT_GROUP, server,
                             nodes=sorted(node.name for node in self._nodes))
@@ -187,6 +188,7 @@ class SiteQuestions:
         if not reuse or self._questions.is_unattended:
             inventory_screen.show(self._terminal, active, first_survey.inventory,
                                   survey.contents(first_survey, contents, {}))
+            inventory_screen.show_stopped(self._terminal, active, surveys)
         answers = inventory_screen.ask(self._questions, active, first_survey.inventory, reuse=reuse)
         self._stays = answers.stays
         try:

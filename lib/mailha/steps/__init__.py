@@ -14,6 +14,7 @@ step, runner        the interface, and the loop that runs steps; interruptions d
 state               the progress of a site's move into the cluster
 users, renumbering  create the site's accounts on the standby
 packages            install the site's software on the standby, with apt, repositories and rpm
+rpm_repositories    the repositories and module streams of dnf and zypper
 corosync            join the two machines in a cluster; node_timeout sets the token timeout
 fencing             test the fencing of each node; bmc detects the protocol of a BMC
 fencing_changes     change the address or login of the fencing devices

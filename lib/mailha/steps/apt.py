@@ -38,7 +38,7 @@ OPTIONS = ["--yes", "-o", "APT::Get::AutomaticRemove=false", "-o", "DPkg::Lock::
            "-o", "Dpkg::Use-Pty=0", "-o", "Dpkg::Options::=--force-confold"]
 _INSTALL = ["install", "--no-install-recommends", "--allow-downgrades", *OPTIONS]
 _FORMAT = ("${binary:Package}\\t${db:Status-Status}\\t${Pre-Depends},${Depends}\\t${Recommends}\\t"
-           "${Provides}\\n")
+           "${Provides}\\t${db:Status-Want}\\n")
 
 
 def _run(machine: Machine, *argv: str) -> ChildResult:
@@ -66,10 +66,11 @@ def details(machine: Machine) -> dict[str, dict[str, Any]]:
                             "Dir::Cache::srcpkgcache=", "showauto").split())
     packages = {}
     for line in _output(machine, "dpkg-query", "--show", "--showformat", _FORMAT).splitlines():
-        name, status, depends, recommends, provides = line.split("\t")
+        name, status, depends, recommends, provides, selection = line.split("\t")
         packages[name] = {
             "automatic": name in automatic or name.partition(":")[0] in automatic,
             "configured": status == "installed" or status.startswith("triggers"),
+            "held": selection == "hold",
             "depends": _parse_relations(depends), "recommends": _parse_relations(recommends),
             "strict": re.findall(r"([^\s:,|]+)(?::\w+)? \(= ", depends),
             "provides": [group[0] for group in _parse_relations(provides)]}
@@ -298,6 +299,13 @@ def install(machine: Machine, requests: dict[str, str], remove: list[str], files
     # Guess each service's name from its package: exim4-base provides the exim4 service.
     with no_service_starts(machine, sorted({name.partition("-")[0] for name in remove})):
         _run_or_fail(machine, "install the packages", *command)
+
+
+@remote
+def hold(machine: Machine, names: list[str]) -> None:
+    """Keep apt from upgrading these packages."""
+    _make_directory(machine)
+    _run_or_fail(machine, "hold the packages", "apt-mark", "hold", *names)
 
 
 @remote

@@ -17,8 +17,9 @@ from typing import Any, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode, remote
-from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, matcher
-from mailha.steps import apt, progress, rpm
+from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, kind_of, matcher
+from mailha.site.places import matches
+from mailha.steps import apt, progress, repositories, rpm, rpm_repositories
 from mailha.steps.step import Step
 
 MTA = "mail-transport-agent"
@@ -40,6 +41,7 @@ class InstalledPackage:
     depends, recommends: lists of alternatives.
     strict: the dependencies that require an exact version.
     configured: False if its installation was interrupted.
+    held: True if apt must not upgrade it.
     """
 
     version: str
@@ -47,6 +49,7 @@ class InstalledPackage:
     kind: str
     automatic: bool = False
     configured: bool = True
+    held: bool = False
     depends: list[list[str]] = field(default_factory=list)
     recommends: list[list[str]] = field(default_factory=list)
     strict: list[str] = field(default_factory=list)
@@ -57,9 +60,12 @@ class NodeSoftware:
     """The packages on one node.
 
     system: the node's distribution, release and architecture.
+    snaps: the snaps that have a service, and do not belong to the machine.
     """
 
-    def __init__(self, system: str, manager: str, packages: dict[str, dict[str, Any]]) -> None:
+    def __init__(self, system: str, manager: str, packages: dict[str, dict[str, Any]],
+                 snaps: Sequence[str] = ()) -> None:
+        self.snaps = snaps
         self.system = system
         self.manager = manager
         self.packages = {name: InstalledPackage(**fields) for name, fields in packages.items()}
@@ -92,11 +98,29 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
         # all others as automatic.
         details = {name: {"automatic": package.kind != SITE}
                    for name, package in database.packages.items()}
+    snaps = {path.split(".")[1] for path in matches(machine, "/etc/systemd/system/snap.*.service")}
     return {"system": f"{release.get('ID', 'linux')} {version} ({architecture})",
             "manager": manager,
+            "snaps": [name for name in sorted(snaps)
+                      if kind_of(name, name) == SITE and name not in machine_sources],
             "packages": {name.removesuffix(f":{architecture}"): {
                 "version": package.version, "source": package.source, "kind": package.kind,
                 **details.get(name, {})} for name, package in database.packages.items()}}
+
+
+def _missing_repositories(machine: Machine, files: dict[str, Any]) -> dict[str, Any]:
+    return repositories.missing_apt(machine, files) if machine.files.exists(f"{DPKG}/status") \
+        else rpm_repositories.missing(machine, files)
+
+
+@remote
+def _lacks_repositories(machine: Machine, files: dict[str, Any]) -> bool:
+    return bool(_missing_repositories(machine, files))
+
+
+@remote
+def _add_repositories(machine: Machine, files: dict[str, Any]) -> None:
+    repositories.write(machine, _missing_repositories(machine, files))
 
 
 def _required_packages(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
@@ -178,11 +202,28 @@ class _Comparison:
         self._needed = {name if name in self.model.packages else name.partition(":")[0]
                         for name in needed}
         self.requests = select(self.model, self.present, self._needed)
+        self.snaps = [name for name in self.model.snaps if name not in self.present.snaps]
         self.repositories: dict[str, Any] = {}
+        if self.model.system == self.present.system:
+            self.repositories = source.call(apt.repositories if self.model.manager == "apt"
+                                            else rpm.repositories)
+
+    def holds(self) -> list[str]:
+        """Return the packages that only the source node holds, except for the machine's own."""
+        present = self.present.packages
+        return [name for name, package in self.model.packages.items()
+                if package.held and package.kind != MACHINE
+                and (name in self.requests or name in present and not present[name].held)]
 
     def simulate(self) -> PackagePlan:
         """Return what the package manager would do. Raises errors.Failed if that is not safe."""
         source, standby = self._source, self._standby
+        if self.snaps:
+            name = self.snaps[0]
+            raise errors.Failed(
+                f"{source.name} runs the snap {name}, but {standby.name} does not have it",
+                remedy=f"run 'snap install {name}' on {standby.name}, with the channel and the "
+                       "plugins that 'snap list' shows, or assign its service to the machine")
         if not self.requests:
             return PackagePlan()
         if self.model.system != self.present.system:
@@ -190,11 +231,9 @@ class _Comparison:
                 f"{source.name} runs {self.model.system}, but {standby.name} runs "
                 f"{self.present.system}", remedy=f"install {self.model.system} on {standby.name}")
         if self.model.manager != "apt":
-            self.repositories = source.call(rpm.repositories)
             standby.call(rpm.simulate, timeout=TIMEOUT, requests=self.requests,
                          files=self.repositories)
             return PackagePlan(list(self.requests))
-        self.repositories = source.call(apt.repositories)
         outcome = standby.call(apt.simulate, timeout=TIMEOUT, requests=self.requests,
                                files=self.repositories)
         self._check_available(outcome)
@@ -283,7 +322,12 @@ class InstallPackages(Step):
 
     def done(self) -> bool:
         """Return True if nothing is missing and no installation is unfinished."""
-        return not self.node.exists(apt.UNFINISHED) and not self._compare().requests
+        if self.node.exists(apt.UNFINISHED):
+            return False
+        comparison = self._compare()
+        if comparison.requests or comparison.snaps or comparison.holds():
+            return False
+        return not self.node.call(_lacks_repositories, files=comparison.repositories)
 
     def progress(self) -> str:
         """Return how many packages apt has installed."""
@@ -313,6 +357,10 @@ class InstallPackages(Step):
                            or name in new and originals[name].automatic],
                 start=source.call(apt.running_units,
                                   packages=[name for name in new if originals[name].kind == BASE]))
+        else:
+            standby.call(_add_repositories, files=comparison.repositories)
+        if holds := comparison.holds():
+            standby.call(apt.hold, timeout=TIMEOUT, names=holds)
         if standby.exists(apt.UNFINISHED):
             return standby.call(apt.finish, timeout=TIMEOUT) or None
         return None

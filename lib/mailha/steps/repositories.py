@@ -9,7 +9,7 @@ from __future__ import annotations
 import glob
 import os
 import re
-from typing import Any, Iterable
+from typing import Any, Iterable, Iterator, NamedTuple
 
 from mailha.node.files import failure
 from mailha.node.machine import Machine
@@ -48,21 +48,49 @@ def _is_source_list(path: str) -> bool:
     return path.startswith("/etc/apt/sources.list")
 
 
-def _entries(path: str, text: str) -> list[tuple[str, set[tuple[str, str]]]]:
-    """Return the enabled entries for binary packages, each with its pairs of URI and suite."""
-    text = re.sub(r"(?m)^[ \t]*#.*\n?", "", text)
-    if not path.endswith(".sources"):
-        return [(match[0], {(_normalize_uri(match[1]), match[2])}) for match in re.finditer(
-            r"(?m)^[ \t]*deb[ \t]+(?:\[.*?\][ \t]*)?(\S+)[ \t]+(\S+).*", text)]
-    entries = []
-    for stanza in re.split(r"\n\s*\n", text):
-        fields = {name.lower(): value.split() for name, value in
-                  re.findall(r"(?m)^([\w-]+):(.*(?:\n[ \t].*)*)", stanza)}
-        if "deb" in fields.get("types", ()) and fields.get("enabled") != ["no"]:
-            entries.append((stanza.strip(),
-                            {(_normalize_uri(uri), suite) for uri in fields.get("uris", ())
-                             for suite in fields.get("suites", ())}))
-    return entries
+class _Source(NamedTuple):
+    """One suite of one repository.
+
+    template: its entry without the components.
+    components: [""] for a flat repository.
+    """
+
+    path: str
+    uri: str
+    suite: str
+    template: str
+    components: list[str]
+
+    def entry(self, components: list[str]) -> str:
+        """Return the entry for these components, in the format of its file."""
+        separator = "\nComponents: " if self.path.endswith(".sources") else " "
+        return self.template + (separator + " ".join(components) if any(components) else "")
+
+
+def _sources(files: dict[str, Any]) -> Iterator[_Source]:
+    """Yield the enabled sources of binary packages."""
+    for path in filter(_is_source_list, files):
+        text = re.sub(r"(?m)^[ \t]*#.*\n?", "", files[path][1])
+        if path.endswith(".sources"):
+            for stanza in re.split(r"\n\s*\n", text):
+                yield from _stanza_sources(path, stanza)
+            continue
+        for template, uri, suite, components in re.findall(
+                r"(?m)^[ \t]*(deb[ \t]+(?:\[.*?\][ \t]*)?(\S+)[ \t]+(\S+))([^#\n]*)", text):
+            yield _Source(path, _normalize_uri(uri), suite, template, components.split() or [""])
+
+
+def _stanza_sources(path: str, stanza: str) -> Iterator[_Source]:
+    lines = re.findall(r"(?m)^([\w-]+):(.*(?:\n[ \t].*)*)", stanza)
+    fields = {name.lower(): value.split() for name, value in lines}
+    options = "".join(f"{name}:{value}\n" for name, value in lines
+                      if name.lower() not in ("uris", "suites", "components"))
+    if "deb" in fields.get("types", ()) and fields.get("enabled") != ["no"]:
+        for uri in fields.get("uris", ()):
+            for suite in fields.get("suites", ()):
+                yield _Source(path, _normalize_uri(uri), suite,
+                              f"{options}URIs: {uri}\nSuites: {suite}",
+                              fields.get("components") or [""])
 
 
 def _normalize_uri(uri: str) -> str:
@@ -88,7 +116,7 @@ def _is_usable(machine: Machine, uri: str) -> bool:
 
 
 def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> dict[str, Any]:
-    """Return the files that would add the source's missing repositories to this machine.
+    """Return the files that would add the source's repositories and pins to this machine.
 
     The source lists come last, so that an interrupted write() is completed by the next one.
 
@@ -96,29 +124,38 @@ def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> di
     prefix: where write() will put the keys.
     """
     local_files = read_apt(machine)
-    configured = {pair for path, (_, text) in local_files.items() if _is_source_list(path)
-                  for _, pairs in _entries(path, text) for pair in pairs}
-    keys, lists = {}, {}
-    for path, (mode, text) in files.items():
-        entries = [entry for entry, pairs in _entries(path, text) if not pairs <= configured
-                   and all(_is_usable(machine, uri) for uri, _ in pairs)] \
-            if _is_source_list(path) else []
-        if not entries:
+    keys: dict[str, Any] = {}
+    lists: dict[str, Any] = {}
+    configured = list(_sources(local_files))
+    for source in _sources(files):
+        same = [own for own in configured if (own.uri, own.suite) == (source.uri, source.suite)]
+        components = [name for name in source.components
+                      if not any(name in own.components for own in same)]
+        if not components or not _is_usable(machine, source.uri):
             continue
-        text = "\n\n".join(entries) + "\n"
+        # apt refuses two entries for one suite that differ in an option such as Signed-By.
+        model = same[0] if same else source
+        text = model.entry(components) + "\n"
         for key in set(_signing_key_paths(text)):
             if key in files and not machine.files.exists(key):
                 keys[key] = files[key]
                 text = text.replace(key, prefix + key)
-        target = f"{path}.d/{_FRAGMENT_NAMES[path]}" if path in _FRAGMENT_NAMES else path
-        while machine.files.exists(target):
-            target = f"{os.path.dirname(target)}/mailha-{os.path.basename(target)}"
-        lists[target] = [mode, text]
-    if not lists:
-        return {}
-    for path, content in files.items():
-        if path.startswith(_OTHER_FILES[::2]) and local_files.get(path, [0, None])[1] != content[1]:
-            target = f"{path}.d/{_FRAGMENT_NAMES[path]}" if path in _FRAGMENT_NAMES else path
-            if not machine.files.exists(target):
-                keys[target] = content
+        target = unused_name(machine, model.path)
+        lists[target] = [(local_files if same else files)[model.path][0],
+                         f"{lists[target][1]}\n{text}" if target in lists else text]
+    texts = [text for _, text in local_files.values()]
+    for path, (mode, text) in files.items():
+        if not path.startswith(_OTHER_FILES[::2]) or text in texts:
+            continue
+        if path.startswith("/etc/apt/preferences") \
+                or lists and (path in _FRAGMENT_NAMES or path not in local_files):
+            keys[unused_name(machine, path)] = [mode, text]
     return {**keys, **lists}
+
+
+def unused_name(machine: Machine, path: str) -> str:
+    """Return a path for a file of the source node that replaces no file of this machine."""
+    target = f"{path}.d/{_FRAGMENT_NAMES[path]}" if path in _FRAGMENT_NAMES else path
+    while machine.files.exists(target):
+        target = f"{os.path.dirname(target)}/mailha-{os.path.basename(target)}"
+    return target

@@ -15,6 +15,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, remote
 from mailha.steps import repositories as repository_files
+from mailha.steps import rpm_repositories
 
 SCRATCH = f"{DIRECTORY}/rpm"
 LOG = f"{DIRECTORY}/packages.log"
@@ -30,8 +31,7 @@ def manager(machine: Machine) -> str:
 @remote
 def repositories(machine: Machine) -> dict[str, Any]:
     """Return this machine's repository files and keys."""
-    return repository_files.read(
-        machine, ["/etc/pki/rpm-gpg/*", f"{_REPOSITORIES[manager(machine)]}/*.repo"])
+    return rpm_repositories.read(machine)
 
 
 def _command(tool: str, requests: dict[str, str], *options: str) -> list[str]:
@@ -42,10 +42,6 @@ def _command(tool: str, requests: dict[str, str], *options: str) -> list[str]:
         return ["dnf", *options, "--setopt=install_weak_deps=False", "install", *names]
     return ["zypper", "--non-interactive", "--gpg-auto-import-keys", *options, "install",
             "--oldpackage", "--no-recommends", *names]
-
-
-def _missing(machine: Machine, files: dict[str, Any]) -> dict[str, Any]:
-    return {path: content for path, content in files.items() if not machine.files.exists(path)}
 
 
 def _cause(output: bytes) -> str:
@@ -62,15 +58,18 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
     """Raise errors.Failed unless the packages can be installed."""
     tool = manager(machine)
     directory, cache = SCRATCH + _REPOSITORIES[tool], f"{SCRATCH}/cache"
+    changes = rpm_repositories.missing(machine, files)
     if tool == "dnf":
+        # dnf reads the module streams only from /etc, so the simulation sees those of all streams.
         command = _command(tool, requests, "--assumeno", f"--setopt=reposdir={directory}",
-                           f"--setopt=cachedir={cache}")
+                           f"--setopt=cachedir={cache}", "--setopt=*.module_hotfixes=1",
+                           f"--setopt=varsdir={SCRATCH}/etc/yum/vars,{SCRATCH}/etc/dnf/vars")
     else:
         command = _command(tool, requests, "--reposd-dir", directory, "--cache-dir", cache)
         command.insert(command.index("install") + 1, "--dry-run")
     _make_directory(machine)
     try:
-        repository_files.write(machine, {**files, **repositories(machine)}, SCRATCH)
+        repository_files.write(machine, {**repositories(machine), **changes}, SCRATCH)
         result = machine.children.run(command, timeout=TIMEOUT, accept=range(256))
     finally:
         shutil.rmtree(machine.root + SCRATCH, ignore_errors=True)
@@ -86,7 +85,7 @@ def install(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -
     """Add the missing repositories and install the packages."""
     tool = manager(machine)
     _make_directory(machine)
-    repository_files.write(machine, _missing(machine, files))
+    repository_files.write(machine, rpm_repositories.missing(machine, files))
     result = machine.children.run(
         _command(tool, requests, *(["--assumeyes"] if tool == "dnf" else [])),
         timeout=TIMEOUT, accept=range(256))
