@@ -96,6 +96,7 @@ def test_standby_reports_the_state_of_the_pair(lab, node):
     assert check(lab, standby).returncode == 0
     assert [task(lab, name, "here").returncode for name in (node, standby)] == [0, 1]
     assert "dovecot.service dovecot_imapd" in succeed(lab, standby, "guards", "show")
+    assert succeed(lab, standby, "guards", "repair").startswith("No ordering cycle")
     assert succeed(lab, standby, "complete", "--", "switchover", "") == "alice bob"
 
 

@@ -62,8 +62,9 @@ def test_usage_error_is_one_line_and_exits_with_2(
     (["help", "sync", "me"], "'me' is not one of pair, status, diff, push, pause, resume, "
                              "accept-generation, kept, restore; see 'mailha sync --help'"),
     (["help", "storage", "me"], "unexpected argument 'me'; see 'mailha storage --help'"),
-    (["guards"], "on|off|show is missing; see 'mailha guards --help'"),
-    (["guards", "maybe"], "'maybe' is not one of on, off, show; see 'mailha guards --help'")])
+    (["guards"], "on|off|show|repair is missing; see 'mailha guards --help'"),
+    (["guards", "maybe"],
+     "'maybe' is not one of on, off, show, repair; see 'mailha guards --help'")])
 def test_unknown_word_error_lists_the_valid_words(argv: List[str], words: str) -> None:
     assert call(node(), *argv).err.startswith(f"mailha: {words}")
 

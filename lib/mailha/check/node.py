@@ -25,7 +25,7 @@ from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
 from mailha.check.space import LOCAL_DIRECTORIES
 from mailha.check.watch_settings import WatchFacts
-from mailha.cluster import boot, disks, mirrors, stonith
+from mailha.cluster import boot, boot_order, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors, text_files
 from mailha.flow import result
@@ -124,6 +124,7 @@ class Facts:
     certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
     old_addresses: for each file, an address that setup wrote there and the cluster no longer uses.
     boot_delay: Corosync's start is delayed after a boot; None if the release has no such delay.
+    boot_cycle: see mailha.cluster.boot_order.
     has_timer: mailha-watch.timer is enabled; None if the release has no such timer.
     probe: the last mail flow probe.
     space: the usage of the mail file systems that are mounted here.
@@ -156,6 +157,7 @@ class Facts:
     site: SiteFacts = field(default_factory=SiteFacts)
     old_addresses: dict[str, str] = field(default_factory=dict)
     boot_delay: bool | None = None
+    boot_cycle: list[str] = field(default_factory=list)
     has_timer: bool | None = None
     probe: ProbeResult | None = None
     space: list[Space] = field(default_factory=list)
@@ -204,6 +206,7 @@ def parse(document: str) -> Facts:
             logins=Logins(**_known_fields(Logins, data.get("logins", {}))),
             site=SiteFacts(**_known_fields(SiteFacts, data.get("site", {}))),
             old_addresses=dict(data.get("old_addresses", {})),
+            boot_cycle=list(data.get("boot_cycle", [])),
             boot_delay=data.get("boot_delay"), has_timer=data.get("has_timer"),
             probe=documents.load(ProbeResult, data["probe"]) if data.get("probe") else None,
             space=[documents.load(Space, members) for members in data.get("space", [])],
@@ -244,6 +247,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: facts.block_lists.extend(block_lists.find_lists_rejecting_all(machine)),
         lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
         lambda: _add_logins(machine, cib, products, facts),
+        lambda: facts.boot_cycle.extend(boot_order.cycle(machine)),
         lambda: _add_watch_settings(machine, facts),
         lambda: _add_sbd(machine, facts)]
     if cib is not None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about a fenced node that comes back too early, or with its old memory contents."""
+"""Rules about a fenced node that comes back too early, without Pacemaker, or with old memory."""
 
 from __future__ import annotations
 
@@ -19,6 +19,12 @@ def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems that can occur when a fenced node is powered on again."""
     yield from _missing_boot_delay(situation)
     yield from _resuming_devices(situation)
+    for node, facts in situation.facts.items():
+        if facts.boot_cycle:
+            yield Finding(catalog.BOOT_CYCLE, WARNING,
+                          f"the boot of {node} has an ordering cycle: {' '.join(facts.boot_cycle)}",
+                          "After a reboot Pacemaker may not start, and the node cannot take over.",
+                          "mailha guards repair", node)
 
 
 def _missing_boot_delay(situation: Situation) -> Iterator[Finding]:

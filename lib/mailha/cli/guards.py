@@ -11,6 +11,7 @@ import shlex
 from typing import Sequence
 
 from mailha.cli import arguments
+from mailha.cluster import boot_order
 from mailha.cluster.cib import without_instance
 from mailha.common import errors
 from mailha.console.terminal import Terminal
@@ -19,6 +20,7 @@ from mailha.node.systemd import Unit
 from mailha.operations import guards
 from mailha.operations.guards import FOREIGN, GuardFile, GuardState
 from mailha.products.catalog import PRODUCTS
+from mailha.services.guards import repair_order
 from mailha.site import target
 
 DESCRIPTION = """\
@@ -31,7 +33,7 @@ HEADING = ("UNIT", "RESOURCE", "GUARD", "AT BOOT", "ACTIVE HERE")
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    verbs = parser.add_subparsers(metavar="on|off|show", dest="verb", required=True)
+    verbs = parser.add_subparsers(metavar="on|off|show|repair", dest="verb", required=True)
     on = verbs.add_parser("on", help="guard the units of a resource",
                           description="Guard the units of RESOURCE on this node, and check that "
                           "the guards are in effect.")
@@ -51,6 +53,11 @@ def declare(parser: argparse.ArgumentParser) -> None:
     show = verbs.add_parser(
         "show", help="show every guard on this node",
         description="Show every guard on this node, and whether it is in effect.")
+    repair = verbs.add_parser(
+        "repair", help="remove the guards' part in an ordering cycle",
+        description="Adapt the guards on this node to units that start after Pacemaker. No "
+                    "service is stopped or started.")
+    repair.set_defaults(act=_repair)
     on.set_defaults(act=_on)
     off.set_defaults(act=_off, usage=off)
     show.set_defaults(act=_show)
@@ -135,6 +142,17 @@ def _describe(unit: Unit, previous_owner: str, owner: str) -> str:
     if previous_owner == owner:
         return "guarded as before"
     return f"guarded, previously for '{previous_owner}'" if previous_owner else "guarded"
+
+
+# repair
+
+def _repair(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Correct the order in the guards, and verify the boot."""
+    for unit in repair_order(machine):
+        terminal.say(f"Corrected the guard of {unit}.")
+    machine.systemd.reload(timeout=boot_order.TIMEOUT)
+    boot_order.require_no_cycle(machine)
+    terminal.say("No ordering cycle keeps Pacemaker from starting on this node.")
 
 
 # off

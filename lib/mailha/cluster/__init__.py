@@ -20,6 +20,7 @@ power         calls a fence agent to read the power state or to power off
 watchdog      the settings of sbd and of the witness, and the rules for them
 absence       verifies that a node is off after fencing by its watchdog
 boot          the delay before a rebooted node rejoins the cluster
+boot_order    an ordering cycle that keeps the cluster from starting at boot
 stonith       decides whether fencing allows this node to start a service
 disks         which disks are mounted after the guard starts, and where else they are mounted
 mirrors       the constraint that names the node with the newest DRBD data

@@ -81,6 +81,7 @@ FENCE_RESUMES = Kind("fence-resumes", FENCING, effects.FAILOVER_AT_RISK)
 STARTS_WITHOUT_FENCING = Kind("starts-without-fencing", OWN, effects.FENCING_AT_RISK)
 NEVER_FIRED = Kind("never-fired", OWN, effects.NO_EFFECT)
 NO_GUARD = Kind("no-guard", OWN, effects.NO_EFFECT)
+BOOT_CYCLE = Kind("boot-cycle", OWN, effects.NO_EFFECT)
 BOOT_DELAY = Kind("boot-delay", OWN, effects.NO_EFFECT)
 
 # The witness and the watchdog

@@ -26,7 +26,7 @@ from mailha.site import model, render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.site.survey import SiteSurvey
-from mailha.steps import adoption, cluster, configuration, corosync, postfix
+from mailha.steps import adoption, cluster, configuration, corosync, postfix, units
 from mailha.steps.adoption import Adoption
 from mailha.steps.step import Step
 
@@ -148,6 +148,8 @@ def steps(extension: Extension) -> list[Step]:
     result = [*setup.standby_steps(pair, site_survey.inventory),
               *map(corosync.DelayBoot, pair.nodes),
               adoption.ConfigurePrograms(pair, new_programs)]
+    if added := [name for name in new_contents.both if name not in extension.before.both]:
+        result.append(units.StartOnBoth(pair.standby, pair, added))
     if extension.converts:
         result += [adoption.CreateSiteList(pair),
                    cluster.ApplyPatch(active, "add the site's resources",

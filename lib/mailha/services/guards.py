@@ -16,7 +16,7 @@ is in effect and that its condition is true.
 from __future__ import annotations
 
 import shlex
-from typing import Iterable, Sequence
+from typing import Iterable, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -31,6 +31,19 @@ NAME = "zz-mailha.conf"
 
 # The beginning of a guard's first line. The name of the resource follows.
 MARK = "# mailha guard of the cluster resource "
+
+_ORDER = """\
+# At shutdown Pacemaker stops first, and stops this unit by its own order.
+Before=pacemaker.service pacemaker_remote.service
+"""
+_NO_ORDER = "# This unit starts after Pacemaker, so the opposite order would be a cycle.\n"
+
+_UNIT_PATH = (DIRECTORY, "/run/systemd/system", "/run/systemd/generator",
+              "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system",
+              "/run/systemd/generator.late")
+_LATE = ("pacemaker.service", "pacemaker_remote.service", "multi-user.target", "graphical.target",
+         "default.target", *(f"runlevel{level}.target" for level in "2345"))
+"""Pacemaker, and the targets that wait for it."""
 
 _RESTART_BY_PACEMAKER = """\
 [Service]
@@ -75,6 +88,7 @@ def prepare(machine: Machine, services: Sequence[Service], resource: str, *, tim
     # Build the whole list first: any() alone would stop at the first guard that changed.
     changed = [install(machine, service, resource, mount_points) for service in services]
     if any(changed):
+        repair_order(machine)
         machine.systemd.reload(timeout=_time_left(machine, deadline))
     problems = _find_problems(machine, services, resource, deadline)
     if problems:
@@ -114,10 +128,15 @@ def install(machine: Machine, service: Service, resource: str, mount_points: Seq
     Raises errors.Failed.
     """
     guard = text(resource, service, mount_points)
-    if content(machine, service.unit) == guard:
+    if is_written(machine, service.unit, guard):
         return False
     write(machine, service.unit, guard)
     return True
+
+
+def is_written(machine: Machine, unit: str, guard: str) -> bool:
+    """Return True if a unit has this guard, in either order. Raises errors.Failed."""
+    return (content(machine, unit) or "").replace(_NO_ORDER, _ORDER) == guard
 
 
 def write(machine: Machine, unit: str, guard: str) -> None:
@@ -186,9 +205,88 @@ def condition(resource: str, mount_points: Sequence[str] = ()) -> str:
 # To take the unit out of the cluster's hands: 'mailha guards off'.
 [Unit]
 {conditions}
-# At shutdown Pacemaker stops first, and stops this unit by its own order.
-Before=pacemaker.service pacemaker_remote.service
-"""
+{_ORDER}"""
+
+
+def repair_order(machine: Machine) -> list[str]:
+    """Order each guarded unit before Pacemaker, unless it starts after Pacemaker.
+
+    With both orders, systemd may drop Pacemaker's start at boot, and a drop-in cannot remove an
+    After=. Call this after write(), and before systemd is reloaded.
+
+    Returns the units whose guards have changed. Raises errors.Failed.
+    """
+    late, changed = _late_units(machine), []
+    for directory in machine.files.names(DIRECTORY):
+        unit = directory.removesuffix(".d")
+        written = _read_unit_file(machine, path_of(unit)) if unit != directory else ""
+        wrong, right = (_ORDER, _NO_ORDER) if _template(unit) in late else (_NO_ORDER, _ORDER)
+        if written.startswith(MARK) and wrong in written:
+            write(machine, unit, written.replace(wrong, right))
+            changed.append(unit)
+    return changed
+
+
+def _late_units(machine: Machine) -> set[str]:
+    """Return the units that start after Pacemaker, even indirectly. Instances count as templates.
+
+    The files are read because systemd knows only the loaded units, as of its last reload.
+    """
+    orders, wanted = set(), set()       # each pair is (first, second)
+    for unit, key, other in _dependencies(machine):
+        if key == "After":
+            orders.add((other, unit))
+        elif key in ("Before", "Alias", "Unit", "Service"):
+            orders.add((unit, other))
+        elif key in ("Wants", "Requires") and unit.endswith(".target"):
+            wanted.add((other, unit))
+    # A target waits for the units that it wants, unless they wait for it.
+    orders |= {pair for pair in wanted if pair[::-1] not in orders}
+    late = set(_LATE)
+    while more := {second for first, second in orders if first in late} - late:
+        late |= more
+    return late
+
+
+def _dependencies(machine: Machine) -> Iterator[tuple[str, str, str]]:
+    """Yield a unit, a setting and one word of its value, for all unit files except the guards."""
+    files: dict[tuple[str, str], str] = {}
+    links = []
+    for directory in _UNIT_PATH:
+        for name in machine.files.names(directory):
+            path, (stem, _, suffix) = f"{directory}/{name}", name.rpartition(".")
+            if suffix in ("wants", "requires"):
+                links += [(stem, other) for other in machine.files.names(path)]
+            elif suffix == "d":
+                for drop_in in machine.files.names(path):
+                    if drop_in.endswith(".conf") and drop_in != NAME:
+                        files.setdefault((stem, drop_in), f"{path}/{drop_in}")
+            else:
+                files.setdefault((name, ""), path)
+            if suffix in ("socket", "timer", "path"):
+                yield _template(name), "Before", _template(f"{stem}.service")
+    unordered = set()
+    for (unit, _), path in files.items():
+        for line in _read_unit_file(machine, path).replace("\\\n", " ").splitlines():
+            key, _, value = line.partition("=")
+            if key.strip() == "DefaultDependencies" and value.strip() in ("no", "false"):
+                unordered.add(unit)
+            for word in value.split():
+                yield _template(unit), key.strip(), _template(word)
+    for unit, other in links:
+        if unit not in unordered and other not in unordered:
+            yield _template(unit), "Wants", _template(other)
+
+
+def _template(unit: str) -> str:
+    return f"{unit.partition('@')[0]}@.{unit.rpartition('.')[2]}" if "@" in unit else unit
+
+
+def _read_unit_file(machine: Machine, path: str) -> str:
+    try:
+        return machine.files.read(path).decode("utf-8", "replace")
+    except (OSError, errors.Failed):
+        return ""
 
 
 def find_problem(machine: Machine, unit: Unit, resource: str) -> str:
@@ -226,11 +324,7 @@ def conditions_of(machine: Machine, files: Iterable[str]) -> list[str]:
     """
     conditions: list[str] = []
     for path in files:
-        try:
-            lines = machine.files.read(path).decode("utf-8", "replace").splitlines()
-        except (OSError, errors.Failed):
-            continue
-        for line in lines:
+        for line in _read_unit_file(machine, path).splitlines():
             key, _, value = line.partition("=")
             if key.strip().startswith("Condition") and not value.strip():
                 conditions.clear()

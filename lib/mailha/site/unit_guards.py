@@ -27,7 +27,7 @@ def missing(machine: Machine, site: Contents) -> dict[str, str]:
     texts = {unit: guards.condition(resource) + (_RESTART if unit in daemons else "")
              for unit, resource in site.guarded.items()}
     return {unit: text for unit, text in texts.items()
-            if (guards.content(machine, unit) != text if site.guarded[unit] in site_resources
+            if (not guards.is_written(machine, unit, text) if site.guarded[unit] in site_resources
                 else guards.owner(machine, unit) != site.guarded[unit])}
 
 
@@ -36,6 +36,8 @@ def install(machine: Machine, site: Contents) -> bool:
     texts = missing(machine, site)
     for unit, text in texts.items():
         guards.write(machine, unit, text)
+    if texts:
+        guards.repair_order(machine)
     return bool(texts)
 
 

@@ -282,6 +282,7 @@ def copy(pair: Pair, site: Contents) -> str:
                     '-g "$group" -m "$mode" /dev/null "$path" || :; done', stdin=f"{owners}\n")
     warnings = standby.call(_receive_accounts, listed=listed,
                             text=active.call(_accounts, listed=listed))
+    standby.call(units.repair_guards)
     standby.run("systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
                 "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
                 " || :", timeout=SCAN_TIMEOUT)

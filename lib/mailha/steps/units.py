@@ -8,9 +8,11 @@ A unit's guard is the systemd drop-in that lets it start only where the cluster 
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 from typing import Collection, Iterator, Sequence
 
+from mailha.cluster import boot_order
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
 from mailha.services.contents import JOBS, MTA, Contents
@@ -34,19 +36,34 @@ def _lacks_guard(machine: Machine, listed: str) -> bool:
 @remote
 def _write_guards(machine: Machine, listed: str) -> None:
     unit_guards.install(machine, contents.parse(listed))
+    guards.repair_order(machine)
     machine.systemd.reload(timeout=RELOAD_TIMEOUT)
+    boot_order.require_no_cycle(machine)
 
 
 def write_guards(node: SiteNode, listed: Contents) -> None:
-    """Write the guards of all units of a site. Raises errors.Failed."""
+    """Write the guards of all units of a site, and verify the boot. Raises errors.Failed."""
     node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD_TIMEOUT)
+
+
+@remote
+def repair_guards(machine: Machine) -> None:
+    """Adapt the guards to unit files that have arrived after them. The caller reloads systemd."""
+    guards.repair_order(machine)
+
+
+@remote
+def _remove_guards(machine: Machine, names: Sequence[str]) -> None:
+    for name in names:
+        guards.uninstall(machine, name)
+        with contextlib.suppress(OSError):
+            os.rmdir(machine.root + os.path.dirname(guards.path_of(name)))
+    machine.systemd.reload(timeout=RELOAD_TIMEOUT)
 
 
 def remove_guards(node: SiteNode, names: Collection[str]) -> None:
     """Remove the guards of these units. Raises errors.Failed."""
-    node.run("\n".join([*(f"rm -f {path}; rmdir $(dirname {path}) 2>/dev/null || :"
-                          for name in names for path in [shlex.quote(guards.path_of(name))]),
-                        "systemctl daemon-reload"]), timeout=RELOAD_TIMEOUT)
+    node.call(_remove_guards, names=list(names), timeout=2 * RELOAD_TIMEOUT)
 
 
 def running(node: SiteNode, names: Collection[str]) -> list[str]:
@@ -110,17 +127,24 @@ class GuardStandby(Step):
 
 
 class StartOnBoth(Uncommitted):
-    """On the standby, start the services that run on both nodes, with the copied configuration."""
+    """On the standby, start the services that run on both nodes, with the copied configuration.
+
+    added: in a running pair, the services that are new. The others are not restarted.
+    """
 
     title = "start the services that run on both nodes"
 
+    def __init__(self, node: SiteNode, pair: Pair, added: Sequence[str] = ()) -> None:
+        super().__init__(node, pair)
+        self._added = added
+
     def done(self) -> bool:
         """Return True if there are no such services, or the move is committed."""
-        return not self.site.contents.both or super().done()
+        return not self._added and (not self.site.contents.both or super().done())
 
     def apply(self) -> None:
         """Enable and restart the units."""
-        names = shlex.join(self.site.contents.both)
+        names = shlex.join(self._added or self.site.contents.both)
         # Enable an init script only if the service has no native unit.
         self.node.run(f"SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet -- {names} || "
                       f"systemctl enable --quiet -- {names} || :\nsystemctl restart -- {names}",

@@ -16,7 +16,7 @@ from typing import Collection, Iterable, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import contents
+from mailha.services import contents, guards
 from mailha.sync import accounts
 from mailha.sync.generation import locked
 from mailha.sync.manifest import Manifest
@@ -101,6 +101,7 @@ class Hooks:
 
     def _run(self, name: str) -> None:
         if name == DAEMON_RELOAD:
+            guards.repair_order(self._machine)
             if self._machine.systemd.running():
                 self._machine.systemd.reload(timeout=max(0.1, self._time_left()))
         elif name == SYSCTL:
