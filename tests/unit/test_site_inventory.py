@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from unittest import mock
 
 import pytest
 from configurations import configuration
@@ -15,7 +16,9 @@ from mailha.check import site as check
 from mailha.cluster import cib
 from mailha.node.machine import Machine
 from mailha.services import contents, records
-from mailha.site import inventory, packages, places, unit_guards, units
+from mailha.setup import inventory_screen
+from mailha.site import inventory, packages, places, survey, unit_guards, units
+from mailha.site.node import SiteNode
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.units import InventoryUnit
 
@@ -272,6 +275,27 @@ def test_job_of_a_user_moves_its_home_but_cannot_claim_files_of_root(server):
     assert (result.used, result.files) == (["/home"], [])
 
 
+def test_tilde_in_a_system_crontab_is_the_home_of_its_user(server):
+    script(server, "/home/admin/report", "ls /var/lib/vimbadmin /var/lib/dpkg/status")
+    server.put("/var/lib/vimbadmin/1")
+    server.put("/etc/cron.d/report", "0 2 * * mon admin ~/report")
+    assert server.inventory().used == ["/home", "/var/lib/vimbadmin"]
+
+
+def test_screen_shows_what_stays_behind_and_hides_the_files_of_libraries(server):
+    server.install("rubygems", "/var/lib/gems/")
+    for path in ("/root/notes", "/var/backups/old/1", f"{PLUGINS}/new.php"):
+        server.put(path)
+    result, terminal, alice = server.inventory(), mock.Mock(), SiteNode(server.machine, "alice")
+    site = survey.SiteSurvey(result, [""])
+    inventory_screen.show(terminal, alice, result, survey.contents(site, contents.Contents(), {}))
+    inventory_screen.show_stopped(terminal, alice, {"alice": site, "bob": site})
+    screen = str(terminal.mock_calls)
+    assert "missing after a failover: /root/notes /var/backups/old /home/admin" in screen
+    assert "additions to roundcube" in screen and "gems" not in screen
+    assert "bob also runs redis. Setup stops" in screen
+
+
 def test_dumps_that_are_too_large_for_config_sync_move_to_the_mail_disk(server):
     server.put("/root/dumps/1")
     os.truncate(server.root / "root/dumps/1", 1 << 30)
@@ -330,9 +354,11 @@ def test_standby_keeps_its_tunnel_firewall_and_ups(server):
     server.run("unlock", is_prerequisite=True)
     server.run("imap", is_prerequisite=True, listens=["0.0.0.0:993"])
     server.install("nut-client", unit="nut-monitor")
+    server.install("nebula", unit="nebula")
+    server.put("/etc/nebula/host.key")
     result = server.inventory()
     assert names(result.units) == ["redis", "cron", "imap"]
-    assert "/usr/local/bin/rules" in result.excluded
+    assert {"/usr/local/bin/rules", "/etc/nebula"} <= set(result.excluded)
 
 
 def test_login_records_stay_and_empty_directories_of_libraries_are_minor(server):

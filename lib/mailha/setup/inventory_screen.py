@@ -80,7 +80,8 @@ def show(terminal: Terminal, node: SiteNode, inventory: Inventory, contents: Con
                  "mail disk, and files are copied to the standby:")
     terminal.items([(f"  {heading}", text) for heading, text in rows if text])
     staying = [unit.name.removesuffix(".service") for unit in inventory.staying
-               if (unit.daemon or not unit.of_system) and unit.name not in inventory.both
+               if (unit.daemon or not unit.of_system or unit.file.startswith("/etc/systemd/"))
+               and unit.name not in inventory.both
                and not re.match(r"systemd-|dbus|mailha-|user@|.*getty", unit.name)]
     terminal.say(f"Each machine keeps: {' '.join([*staying, *inventory.network])} and the "
                  "configuration of its network, firewall, disks and sudo.")

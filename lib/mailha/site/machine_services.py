@@ -14,7 +14,7 @@ from typing import Iterable, Sequence
 
 from mailha.node.machine import Machine
 from mailha.site import units
-from mailha.site.packages import PackageDatabase, matcher
+from mailha.site.packages import MACHINE, PackageDatabase, matcher
 from mailha.site.places import matches, read_text
 from mailha.site.units import InventoryUnit
 
@@ -88,6 +88,8 @@ def files_of(machine: Machine, database: PackageDatabase, staying: Iterable[Inve
     """
     paths = []
     for unit in staying:
+        if unit.package and database.packages[unit.package].kind == MACHINE:
+            paths += matches(machine, f"/etc/{glob.escape(unit.family)}")
         if unit.package or not unit.file.startswith(("/etc/", "/usr/", "/lib/")):
             continue
         text, name = read_text(machine, unit.file), glob.escape(unit.family)
@@ -103,4 +105,4 @@ def files_of(machine: Machine, database: PackageDatabase, staying: Iterable[Inve
             paths += [path for path in named if os.path.isfile(machine.root + path)
                       and (unit.family in path or source == unit.file and path.count("/") > 2
                            and os.path.dirname(path) not in database.owners)]
-    return sorted({path for path in paths if not database.owner(path)})
+    return sorted({path for path in paths if not database.owner(path)} - {"/etc/mailha"})

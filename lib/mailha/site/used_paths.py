@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 from typing import Collection, Iterable, Iterator, Mapping, Sequence
 
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
+from mailha.site.packages import BASE, SITE, PackageDatabase, kind_of, matcher
 from mailha.site.places import is_volume, is_within, matches, read_text
 from mailha.site.references import Caller, References
 from mailha.site.units import InventoryUnit
@@ -23,6 +24,8 @@ MAX_COPIED_FILES = 5000
 _CRONTABS = ("/var/spool/cron/*", "/var/spool/cron/crontabs/*", "/var/spool/cron/tabs/*")
 _ROOT_JOBS = ("/etc/crontab", "/etc/anacrontab", "/etc/cron.*/*", "/root/.forward",
               "/root/.procmailrc")
+_USER = re.compile(r"(?m)^(?:User=|@\w+[ \t]+|[ \t]*[\d*]\S*(?:[ \t]+\S+){4}[ \t]+)([\w.-]+)")
+"""The account in a unit file or in a system crontab."""
 _LOCAL_PROGRAMS = ("/usr/local/bin/*", "/usr/local/sbin/*", "/usr/local/libexec/*")
 _IMPLICIT = ("/root/.my.cnf*", "/root/.mylogin.cnf", "/root/.pgpass*", "/root/.pg_service.conf",
              "/root/.forward", "/root/.procmailrc")
@@ -72,9 +75,14 @@ def search(machine: Machine, database: PackageDatabase, units: Sequence[Inventor
     references = References(machine, database)
     for crontab in matches(machine, *_CRONTABS):
         references.follow([crontab], references.job(os.path.basename(crontab)))
-    references.follow([path for path in matches(machine, *_ROOT_JOBS)
-                       if path.startswith("/root/") or not copied.why_not(path)], references.job())
-    references.follow(unit_files(machine, units), references.job()._replace(directories=()))
+    jobs = [path for path in matches(machine, *_ROOT_JOBS)
+            if path.startswith("/root/") or not copied.why_not(path)]
+    references.follow(jobs, references.job())
+    services = unit_files(machine, units)
+    references.follow(services, references.job()._replace(directories=()))
+    for file in (*jobs, *services):
+        for user in _USER.findall(read_text(machine, file)):
+            references.follow([file], references.job(user))
     programs = [path for path in [*matches(machine, *_LOCAL_PROGRAMS), *files]
                 if not is_within(path, ignored)]
     references.follow([*_settings(machine, copied), *programs], Caller())
@@ -138,6 +146,12 @@ class UsedPaths:
             return "/home" if path.count("/") > 2 else ""
         is_local = file not in self._database.owners
         parent = next((top for top in (*_SHARED, *pinned) if is_within(path, [top])), "")
+        if not parent and is_local and path.startswith("/var/lib/"):
+            # Only its name, such as vimbadmin, has made this look like the operating system's.
+            name = path.split("/")[3]
+            is_site = kind_of(name, name) == BASE and name not in self._database.packages \
+                and f"/var/lib/{name}" not in self._database.owners
+            return f"/var/lib/{name}" if is_site else ""
         if not parent:
             # Elsewhere the location has decided, except for single programs.
             is_program = is_local and (path.count("/") == 1 or path.startswith("/usr/")) \
