@@ -2,6 +2,7 @@
 """The steps that copy the site to the mail disk, with real disks and mounts."""
 
 import contextlib
+import re
 import shlex
 
 import pytest
@@ -29,6 +30,14 @@ def formatted(machines, directories=("/var/vmail",), **answers):
 
 def first_copy(pair):
     data.FirstCopy(pair, data.CopyState()).apply()
+
+
+def test_copy_says_how_far_it_is(machines):
+    step, reports = data.FirstCopy(formatted(machines), data.CopyState()), []
+    machines.alice.sh("head -c 20M /dev/urandom >/var/vmail/large")
+    step.meter.finish = lambda: reports.append(step.progress())
+    step.apply()
+    assert re.fullmatch(r"2\d of about 2\d MiB copied; directory 1 of 1, /var/vmail", reports[0])
 
 
 def test_setup_after_undo_does_not_delete_the_only_copy(machines):

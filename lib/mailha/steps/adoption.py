@@ -139,6 +139,7 @@ class CopyDirectories(Step):
     def __init__(self, adoption: Adoption) -> None:
         super().__init__(adoption.pair.active)
         self._adoption = adoption
+        self._meter = data.CopyMeter(self.node)
         self.title = f"copy {errors.join_names(list(adoption.sources))} to the mail disk"
 
     def done(self) -> bool:
@@ -157,7 +158,12 @@ class CopyDirectories(Step):
                                 "disk, or answer that the directory belongs to the machine")
         data.reserve(self.node, adoption.sources, site.contents.machine)
         adoption.start_time = data.clock(self.node)
-        data.copy(self.node, adoption.sources, site.contents.machine)
+        self._meter.expect(needed, [place])
+        data.copy(self.node, adoption.sources, site.contents.machine, meter=self._meter)
+
+    def progress(self) -> str:
+        """Return how far the copy is."""
+        return self._meter.describe()
 
 
 class MountDirectories(Step):

@@ -70,8 +70,40 @@ def clock(node: SiteNode) -> int:
     return int(node.run("date +%s"))
 
 
-def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0
-         ) -> None:
+class CopyMeter:
+    """Reports how far copy() is."""
+
+    def __init__(self, node: SiteNode) -> None:
+        self._node = node
+        self._places: Sequence[str] = ()
+        self._total = self._used_before = 0
+        self.position = ""
+
+    def expect(self, mebibytes: int, places: Sequence[str]) -> None:
+        """Also report how much the disks at these mount points have received."""
+        self._used_before = self._used(places)
+        self._total, self._places = mebibytes, places
+
+    def _used(self, places: Sequence[str]) -> int:
+        rows = self._node.query(shlex.join(["df", "--output=used", "--block-size=1M", *places]))
+        return sum(map(int, rows.split()[1:]))
+
+    def describe(self) -> str:
+        """Return the progress, "" while nothing is being copied."""
+        position = self.position
+        if not position or not self._places:
+            return position
+        copied = max(0, self._used(self._places) - self._used_before)
+        total = f" of about {self._total}" if copied <= self._total < UNKNOWN_SIZE else ""
+        return f"{copied}{total} MiB copied; {position}"
+
+    def finish(self) -> None:
+        """End the reports. A later copy only compares most files, so its size is unknown."""
+        self.position, self._places = "", ()
+
+
+def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0,
+         meter: CopyMeter | None = None) -> None:
     """Copy each directory to the mail disk, and delete all other files in its copy.
 
     The caller must have proof that it owns the copies: see mounted() and reserve().
@@ -83,7 +115,9 @@ def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, sin
 
     Raises errors.Failed.
     """
-    for directory, source in sources.items():
+    meter = meter or CopyMeter(node)
+    for number, (directory, source) in enumerate(sources.items(), 1):
+        meter.position = f"directory {number} of {len(sources)}, {directory}"
         rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
         paths = shlex.join([f"{directory}/", f"{source}/"])
         prune = "".join(f"-path {shlex.quote(_escape_pattern(path))} -prune -o " for path in kept
@@ -98,6 +132,7 @@ copy --delete || copy --delete || fail
 -printf '%P\\0' |
     {{ copy --ignore-times --from0 --files-from=- || fail; }}
 sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY_TIMEOUT)
+    meter.finish()
 
 
 def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
@@ -229,6 +264,11 @@ class CopyStep(Uncommitted):
     def __init__(self, pair: Pair, state: CopyState) -> None:
         super().__init__(pair.active, pair)
         self.copy = state
+        self.meter = CopyMeter(self.node)
+
+    def progress(self) -> str:
+        """Return how far the copy is."""
+        return self.meter.describe()
 
 
 class FirstCopy(CopyStep):
@@ -244,7 +284,10 @@ class FirstCopy(CopyStep):
         with mounted(self.pair):
             for volume in self.site.volumes:
                 _remove_stale(self.node, volume, self.site.contents.machine)
-            copy(self.node, self.site.contents.mounts, self.site.contents.machine)
+            listed = self.site.contents
+            self.meter.expect(size(self.node, list(listed.mounts), listed.machine),
+                              [volume.place for volume in self.site.volumes])
+            copy(self.node, listed.mounts, listed.machine, meter=self.meter)
 
 
 class LastCopy(CopyStep):
@@ -265,7 +308,7 @@ class LastCopy(CopyStep):
         _require_no_writer(self.pair)
         with mounted(self.pair):
             copy(self.node, self.site.contents.mounts, self.site.contents.machine,
-                 since=self.copy.start_time)
+                 since=self.copy.start_time, meter=self.meter)
             for volume in self.site.volumes:
                 _remove_extra_files(self.node, volume)
                 queues = " ".join(volume.place + pattern for pattern in self._queues)
@@ -296,7 +339,8 @@ class DiscardRehearsal(CopyStep):
                 _remove_extra_files(self.node, volume)
                 self.node.run(f"find {volume.place} -type f \\( {changed} \\) -delete",
                               timeout=COPY_TIMEOUT)
-            copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0])
+            copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0],
+                 meter=self.meter)
 
 
 def _remove_extra_files(node: SiteNode, volume: Volume) -> None:
