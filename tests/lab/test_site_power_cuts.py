@@ -90,9 +90,10 @@ def arm(lab, *, armed=True):
     sh(lab, "alice", f"{'touch' if armed else 'rm'} /root/armed; sync /root/cut /root")
 
 
-def reach_trap(lab, pool):
+def reach_trap(lab, pool, previous):
     """Run setup until it pauses, and return that run; None if the migration has finished."""
-    calls = [pool.submit(set_up_unattended, lab)]
+    # Only one setup runs at a time, and the previous one may still follow the migration.
+    calls = [previous if previous and not previous.done() else pool.submit(set_up_unattended, lab)]
     has_moved = f"{{ {COMMITTED}; }} && [ ! -e {STATE}/plan.json ]"
 
     def is_trapped():
@@ -136,7 +137,8 @@ def test_power_cut_at_each_step_loses_no_message(image, victim):
         sh(lab, "alice", "sync")
         mail.send(node_address)
         arm(lab)
-        while call := reach_trap(lab, pool):
+        call = None
+        while call := reach_trap(lab, pool, call):
             print("power cut at", sh(lab, "alice", "tee -a /root/cut </run/paused"), flush=True)
             committed = succeeds(lab, "alice", COMMITTED)
             # After the commit, the migration resumes automatically and reaches the next step.

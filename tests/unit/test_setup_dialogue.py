@@ -32,9 +32,10 @@ def typed(monkeypatch):
 def restarted(typed):
     """A machine whose setup has died in the reset that the administrator has agreed to."""
     machine = FakeMachine()
-    typed("192.0.2.50\ny\n")
+    typed("192.0.2.50\ny\ny\n")
     questions = Questions(machine, None)
     questions.ask("address", "address")
+    assert questions.accept("containers", "continue anyway")
     plan = consent.Consent(machine, questions)
     assert not plan.is_given("format /dev/sdb")
     plan.ask("begin")
@@ -51,6 +52,7 @@ def test_nothing_is_asked_again_after_the_restart(restarted):
     questions, plan = next_run(restarted)
     with plan.resumed():
         assert questions.ask("address", "address") == "192.0.2.50"
+        assert questions.accept("containers", "continue anyway")
         assert plan.is_given("format /dev/sdb") and plan.covers("load", "move the mail")
 
 

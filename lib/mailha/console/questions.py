@@ -220,6 +220,15 @@ class Questions:
                                 remedy=f"write '{name}: yes' or '{name}: no' ({text})")
         return answer.lower() in YES
 
+    def accept(self, name: str, text: str) -> bool:
+        """Ask whether a risk is accepted. A yes outlasts the restart; a file's default is no."""
+        if self.is_resumed and not self.is_unattended and self.known(name):
+            return True
+        is_accepted = self.agree(name, text, given=NO[0])
+        if is_accepted:
+            self.remember(name, YES[0])
+        return is_accepted
+
     def confirm_word(self, name: str, text: str, expected: str) -> bool:
         """Ask for a word as confirmation, and return True if it matches. It is not remembered."""
         if self._file_answers is not None:

@@ -184,7 +184,7 @@ def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inv
     for name, limitation in limitations.items():
         if limitation:
             terminal.warn(str(limitation))
-            if not questions.agree(name, "continue anyway", given="no"):
+            if not questions.accept(name, "continue anyway"):
                 raise FatalError(f"{limitation}; nothing was changed",
                                  remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
                                         "in the answers file")

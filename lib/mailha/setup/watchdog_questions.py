@@ -138,11 +138,10 @@ class WatchdogQuestions:
         softdog_nodes = [node for node in self._nodes if needs_softdog(node)]
         unconfirmed = [node.name for node in softdog_nodes
                        if node.name not in previous.softdog and not node.exists(MODULES)]
-        if unconfirmed and not self._questions.agree(
+        if unconfirmed and not self._questions.accept(
                 SOFTDOG,
                 f"{' and '.join(unconfirmed)}: there is no hardware watchdog. softdog is a kernel "
-                "timer, and cannot reset a machine whose kernel hangs. Use softdog",
-                given="no"):
+                "timer, and cannot reset a machine whose kernel hangs. Use softdog"):
             raise FatalError(f"there is no hardware watchdog on {' and '.join(unconfirmed)}",
                              remedy="enable it in the firmware, or add one to the virtual machine; "
                                     f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
