@@ -69,6 +69,9 @@ JOURNEY = "test_journey_"
 LONG_JOURNEYS = ("drbd", "dovecot", "previous", "watchdog")
 """They start first, in this order."""
 
+JOURNEY_RELEASES = {"dovecot": "trixie"}
+"""The journeys that run on another release than the usual one, unless LAB_SUITE is set."""
+
 EMULATED_JOURNEYS = ("drbd",)
 """Their machines run their own kernels, and need as much CPU time as two other journeys."""
 
@@ -277,7 +280,8 @@ def journey_names() -> List[str]:
 
 def journey(name: str) -> Job:
     """Return the job of a journey. It ends at a failed stage, on which the later ones build."""
-    return Job(["--exitfirst", f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": USUAL},
+    suite = os.environ.get("LAB_SUITE", JOURNEY_RELEASES.get(name, USUAL))
+    return Job(["--exitfirst", f"tests/lab/{JOURNEY}{name}.py"], {"LAB_SUITE": suite},
                slots=2 if name in EMULATED_JOURNEYS else 1)
 
 
