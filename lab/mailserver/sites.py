@@ -90,7 +90,7 @@ userdb passwd-file {
 mail_driver = maildir
 mail_home =
 mail_path = ~/Maildir
-mail_inbox_path =
+mail_inbox_path = .
 mail_plugins = acl mail_crypt
 protocol lmtp {
   auth_username_format = %{user}
