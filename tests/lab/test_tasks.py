@@ -97,6 +97,8 @@ def test_maintenance_ends_on_the_old_node_after_a_failed_start(lab, traffic, age
     assert result.returncode == 1 and f"they are running on {node} again" in words(result)
     traffic.flows("on the old node")
     assert "cli-" not in constraints(lab, node) and not succeeds(lab, node, "mailha status")
+    for name in lab.plan.nodes:
+        assert not succeeds(lab, name, "journalctl -u pacemaker | grep 'sends no banner'")
     sh(lab, node, *advised(result))
 
 

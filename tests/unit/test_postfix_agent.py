@@ -173,3 +173,12 @@ SMTPD = "{} inet n - y - - smtpd\n"
     (SMTPD.format(25) + SMTPD.format(2525), "master_service_disable = 25.inet", "smtp", 2525)])
 def test_expected_listeners_follow_the_configuration(master, settings, protocol, port):
     assert listeners.choose(master, settings) == [Listening(protocol, ANY_ADDRESS, port)]
+
+
+@pytest.mark.parametrize("path, sockets, protocol", [
+    ("private/auth", ["22"], "tcp"), ("private/auth", ["/var/spool/postfix/private/auth"], "smtp"),
+    ("inet:127.0.0.1:12345", ["22"], "tcp"), ("inet:127.0.0.1:12345", ["12345"], "smtp")])
+def test_start_does_not_wait_for_a_banner_that_needs_a_stopped_dovecot(path, sockets, protocol):
+    settings = f"smtpd_sasl_auth_enable = yes\nsmtpd_sasl_type = dovecot\nsmtpd_sasl_path = {path}"
+    assert listeners.choose(SMTPD.format(25), settings, sockets)[0].protocol == protocol
+    assert listeners.choose(SMTPD.format(25), settings)[0].protocol == "smtp"

@@ -42,6 +42,7 @@ monitor checks the unit, its master process, one port and the mount (depth 0), a
 on that port (depth 10). The port is 25, or another port from master.cf if Postfix does not listen
 on 25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS
 wrapper mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
+None is expected either if the port offers logins through Dovecot, and Postfix starts without it.
 
 stop stops Postfix, verifies that none of its processes is still running, and unmounts queue_dir.
 Any other file system at the queue directory stays mounted.

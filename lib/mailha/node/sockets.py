@@ -117,6 +117,11 @@ class Sockets:
 _IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 
+def ports_and_paths(sockets: Sockets) -> set[str]:
+    """Return the TCP ports and unix sockets on which any process is listening."""
+    return {*(str(listener.port) for listener in sockets.listeners()), *sockets.unix_listeners()}
+
+
 def canonical(address: str) -> str:
     """Return the address in canonical form; "" if it is not numeric.
 

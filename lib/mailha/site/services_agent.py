@@ -21,6 +21,7 @@ from mailha.common import errors
 from mailha.node.cgroups import default_path
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
+from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import Unit
 from mailha.services import contents, health, records, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
@@ -91,7 +92,7 @@ def _wait_until_up(call: Call, machine: Machine, units: Sequence[SiteUnit], seco
     while waiting:
         states = machine.systemd.units([unit.name for unit in waiting],
                                        timeout=max(1.0, call.time_left() / 4))
-        sockets = _sockets(machine)
+        sockets = ports_and_paths(machine.sockets)
         late = {}
         for unit in waiting:
             state = states[unit.name]
@@ -275,12 +276,6 @@ def _has_process(machine: Machine, state: Unit) -> bool:
 
 def _is_updating(machine: Machine) -> bool:
     return any(map(machine.files.is_locked, updating.LOCKS))
-
-
-def _sockets(machine: Machine) -> set[str]:
-    """Return the TCP ports and unix sockets on which any process is listening."""
-    return {*(str(listener.port) for listener in machine.sockets.listeners()),
-            *machine.sockets.unix_listeners()}
 
 
 def _port_or_path(listener: str) -> str:

@@ -11,6 +11,7 @@ from mailha.agent.values import Path
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildFailed
+from mailha.node.sockets import ports_and_paths
 from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.products.postfix import listeners, queue
 from mailha.services.actions import actions
@@ -48,9 +49,9 @@ class Postfix(MailServer):
             raise errors.NotInstalled(
                 f"the unit {unit} is {state.load} on this node",
                 remedy=f"install postfix, or run 'systemctl unmask {shlex.quote(unit)}'")
-        timeout = disk_timeout(self.call)
+        timeout, sockets = disk_timeout(self.call), ports_and_paths(self.machine.sockets)
         return self._group(unit, queue.directory(self.machine, timeout),
-                           listeners.read(self.machine, timeout))
+                           listeners.read(self.machine, timeout, sockets))
 
     def touches_data(self) -> bool:
         """Return True: two instances on the shared queue would send mail twice and damage it."""
@@ -136,6 +137,7 @@ monitor checks the unit, its master process, one port and the mount (depth 0), a
 on that port (depth 10). The port is 25, or another port from master.cf if Postfix does not listen
 on 25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS
 wrapper mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
+None is expected either if the port offers logins through Dovecot, and Postfix starts without it.
 
 stop stops Postfix, verifies that none of its processes is still running, and unmounts queue_dir.
 Any other file system at the queue directory stays mounted.

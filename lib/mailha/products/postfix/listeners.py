@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from typing import Iterator, Mapping, NamedTuple
+from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.node.machine import Machine
 from mailha.node.sockets import ANY_ADDRESS
@@ -22,7 +22,7 @@ SMTP_PORT = 25
 _PARAMETERS = ("master_service_disable", "known_tcp_ports", "postscreen_greet_banner",
                "postscreen_upstream_proxy_protocol", "smtpd_upstream_proxy_protocol",
                "smtpd_tls_wrappermode", "smtpd_delay_reject", "smtpd_client_restrictions",
-               "smtpd_sasl_auth_enable")
+               "smtpd_sasl_auth_enable", "smtpd_sasl_type", "smtpd_sasl_path")
 
 _LOOPBACK = ("127.0.0.1", "[127.0.0.1]", "localhost", "[::1]")
 
@@ -53,21 +53,38 @@ class InetService(NamedTuple):
         return self.program == "smtpd" and self.value("smtpd_tls_wrappermode") != "yes" \
             and not checks_client_first
 
+    def lacks_dovecot(self, sockets: Collection[str]) -> bool:
+        """Return True if smtpd exits before its banner, because it cannot offer logins.
 
-def read(machine: Machine, timeout: float) -> list[Listening]:
-    """Return the listener to check, or [] if Postfix has no TCP port. Raises errors.Failed."""
+        sockets: the ports and paths on which a process is listening.
+        """
+        if self.program != "smtpd" or self.value("smtpd_sasl_auth_enable") != "yes" \
+                or self.value("smtpd_sasl_type") != "dovecot":
+            return False
+        endpoint = self.settings["smtpd_sasl_path"].rpartition(":")[2]      # a port or a path
+        return not any(name.endswith(endpoint) for name in sockets)
+
+
+def read(machine: Machine, timeout: float, sockets: Collection[str] | None = None
+         ) -> list[Listening]:
+    """Return the listener to check, or [] if Postfix has no TCP port. Raises errors.Failed.
+
+    sockets: see choose().
+    """
     def postconf(*arguments: str) -> str:
         return os.fsdecode(machine.children.run(["postconf", "-x", *arguments],
                                                 timeout=timeout).stdout)
 
-    return choose(postconf("-M"), postconf(*_PARAMETERS) + postconf("-P"))
+    return choose(postconf("-M"), postconf(*_PARAMETERS) + postconf("-P"), sockets)
 
 
-def choose(master: str, settings: str) -> list[Listening]:
+def choose(master: str, settings: str, sockets: Collection[str] | None = None) -> list[Listening]:
     """Return port 25 if it is in use, otherwise the port that best reflects Postfix's own health.
 
     master: the output of 'postconf -M'.
     settings: lines of the form "NAME = VALUE" or "SERVICE/TYPE/NAME = VALUE".
+    sockets: if given, expect no banner while Dovecot is down. Pacemaker begins no recovery of
+        Dovecot while the start of Postfix is waiting for that banner.
     """
     services = list(_services(master, settings))
     if not services:
@@ -79,8 +96,10 @@ def choose(master: str, settings: str) -> list[Listening]:
     # so the services on that address decide whether a banner is expected.
     on_port = [service for service in services if service.port == port]
     checked = [service for service in on_port if service.host in _LOOPBACK] or on_port
-    return [Listening("smtp" if all(service.sends_banner() for service in checked) else "tcp",
-                      ANY_ADDRESS, port)]
+    for service in checked:
+        if not service.sends_banner() or sockets is not None and service.lacks_dovecot(sockets):
+            return [Listening("tcp", ANY_ADDRESS, port)]
+    return [Listening("smtp", ANY_ADDRESS, port)]
 
 
 def _services(master: str, settings: str) -> Iterator[InetService]:
