@@ -27,6 +27,8 @@ from mailha.sync import accounts
 GRACE = 10.0
 """Seconds to wait for a job or a delivery to end."""
 
+SEARCH_TIMEOUT = 300.0
+
 _WORKS_IN, _HAS_OPEN, _HAS_MOUNTED = "works in", "has opened", "has mounted"
 
 _LOGIN = re.compile(r"-?(\S*/)?((ba|da|z|k|t?c|fi)?sh( -[il]| --login)*|"
@@ -46,7 +48,7 @@ def require_none(node: SiteNode, directories: Sequence[str], kept: Sequence[str]
     logins: list[str] = []
 
     def is_free() -> bool:
-        rows = node.call(find, directories=directories, kept=kept)
+        rows = node.call(find, directories=directories, kept=kept, timeout=SEARCH_TIMEOUT)
         writers[:] = [text for text, is_tolerated in rows if not is_tolerated]
         logins[:] = [text for text, is_tolerated in rows if is_tolerated]
         return not writers

@@ -14,6 +14,9 @@ from mailha.steps import blocks
 
 PROOFS = f"{DIRECTORY}/proofs"
 
+READ_TIMEOUT = 300.0
+"""In seconds. It allows for a slow disk that DRBD is copying."""
+
 
 def record(node: SiteNode, subject: str) -> None:
     """Record that the data may be destroyed. subject: the result of one of the functions below."""
@@ -36,7 +39,7 @@ def _path(subject: str) -> str:
 
 def disk_contents(node: SiteNode, device: str) -> str:
     """Identify what a disk holds now. Mounting its file system for writing changes the result."""
-    return f"disk-{node.call(blocks.fingerprint, path=device)}"
+    return f"disk-{node.call(blocks.fingerprint, path=device, timeout=READ_TIMEOUT)}"
 
 
 def file_system(node: SiteNode, device: str) -> str:

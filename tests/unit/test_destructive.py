@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""docs/destructive.md names each place in setup and the tasks that deletes or overwrites.
+
+A place is a function, class or constant at the top level of a module. The search knows the calls
+and commands below; add to them when the library begins to use another one.
+"""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+PACKAGES = ("steps", "operations", "setup", "site", "drill", "flow", "cli")
+
+CALL = re.compile(r"""
+    (.*\.)?(unlink|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge|rsync|erase
+            |make_file_system|create_metadata|is_same_disk|allow_erasing)
+    | (os|.*files)\.(remove|replace) | shutil\.(copy.*|move) | data\.copy | proofs\.record
+    | (?!.*(stdout|stderr|stream)).*\.write""", re.VERBOSE)
+
+COMMAND = re.compile(r"""
+    (^|[\s;(|&'])(rm|mv|cp|tee|shred|wipefs|blkdiscard|sfdisk|parted|(lv|vg|pv)(create|remove)
+                  |lvreduce|postsuper|userdel|groupdel)(\s|$)
+    | \bmkfs\S*\s | \bsed\ -i | \b(rsync|truncate)\ - | \bof=(?!/dev/null) | \bsbd\ .*\ create\b
+    | (^|\s)--?delete\b | cibadmin\ --(erase|replace) | \bnft\ (delete|flush)
+    | \b(create|wipe)-md | discard-my-data | drbdadm\ (invalidate|primary)
+    | \s>(?!/dev/null)["'/$@]""", re.VERBOSE)
+
+
+def destroys(node):
+    """Return True if code deletes or overwrites. Docstrings and error messages do not count."""
+    if isinstance(node, ast.Raise) \
+            or isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+        return False
+    if isinstance(node, ast.Call) and isinstance(node.func, (ast.Name, ast.Attribute)):
+        name = ast.unparse(node.func)
+        if CALL.fullmatch(name) \
+                or name.endswith("open") and re.search(r"'(w|r\+)b?'|O_TRUNC", ast.unparse(node)):
+            return True
+    if isinstance(node, ast.JoinedStr) and COMMAND.search("".join(
+            part.value if isinstance(part, ast.Constant) else "@" for part in node.values)):
+        return True
+    if isinstance(node, ast.Constant):
+        return isinstance(node.value, str) and bool(COMMAND.search(node.value))
+    return any(map(destroys, ast.iter_child_nodes(node)))
+
+
+def places_in_the_code():
+    for package in PACKAGES:
+        for file in (CHECKOUT / "lib/mailha" / package).glob("*.py"):
+            for node in filter(destroys, ast.parse(file.read_text()).body):
+                name = getattr(node, "name", "") or re.match(r"\w+", ast.unparse(node))[0]
+                yield f"{package}/{file.stem}: {name}"
+
+
+def rows():
+    lines = (CHECKOUT / "docs/destructive.md").read_text().splitlines()
+    return [line.strip("| ").split(" | ") for line in lines if line.startswith("| `")]
+
+
+def test_each_destructive_place_has_a_row_with_its_proof():
+    listed = set()
+    for places, _what, _proof, _tests in rows():
+        for module, names in re.findall(r"`(\S+): ([^`]+)`", places):
+            listed.update(f"{module}: {name}" for name in names.split())
+    actual = set(places_in_the_code())
+    assert not actual - listed, f"add to docs/destructive.md: {sorted(actual - listed)}"
+    assert not listed - actual, f"remove from docs/destructive.md: {sorted(listed - actual)}"
+
+
+def test_each_row_names_tests_that_exist():
+    for *_, tests in rows():
+        for name in tests.split(", "):
+            assert list(CHECKOUT.glob(f"tests/*/test_{name}.py")), name
+
+
+@pytest.mark.parametrize("code", [
+    'node.run(f"cd /; rm -rf {path}")', 'run(["rsync", "--delete"])', "shutil.rmtree(path)",
+    'node.run(f"cat >{path}")', 'open(path, "w")', 'node.run(f"sbd -d {disk} create")'])
+def test_new_destructive_place_is_noticed(code):
+    assert destroys(ast.parse(code))
