@@ -15,7 +15,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 PACKAGES = ("steps", "operations", "setup", "site", "drill", "flow", "cli")
 
 CALL = re.compile(r"""
-    (.*\.)?(unlink|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge|rsync|erase
+    (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge|rsync|erase
             |make_file_system|create_metadata|is_same_disk|allow_erasing)
     | (os|.*files)\.(remove|replace) | shutil\.(copy.*|move) | data\.copy | proofs\.record
     | (?!.*(stdout|stderr|stream)).*\.write""", re.VERBOSE)
