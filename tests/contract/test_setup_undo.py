@@ -7,7 +7,7 @@ from mailha.cluster.fence_agents import KEY
 from mailha.operations.undo import undo
 from mailha.site import devices
 from mailha.site.node import BACKUP_SUFFIX
-from mailha.steps import corosync, drbd, witness
+from mailha.steps import configuration, corosync, drbd, witness
 
 pytestmark = pytest.mark.extended
 
@@ -30,3 +30,13 @@ def test_secrets_of_the_administrator_are_not_deleted(machines):
         assert bob.read(path) == "by hand", path
     for host in machines.hosts:
         assert host.read(devices.BMC_PASSWORD) is None and host.read(KEY) is None
+
+
+def test_second_copy_of_the_configuration_keeps_the_standbys_original(machines):
+    pair = machines.plan(directories=[])
+    machines.bob.write("/etc/filter.conf", "bob's own")
+    for text in ("as it was", "adjusted for a pair"):
+        machines.alice.write("/etc/filter.conf", text)
+        configuration.CopyConfiguration(pair.standby, pair).apply()
+        assert machines.bob.read("/etc/filter.conf") == text
+    assert machines.bob.read(f"{configuration.OVERWRITTEN}/etc/filter.conf") == "bob's own"

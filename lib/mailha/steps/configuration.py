@@ -14,7 +14,6 @@ import glob
 import os
 import re
 import shlex
-import shutil
 from typing import Iterator, Sequence
 
 from mailha.common import errors
@@ -248,8 +247,8 @@ def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
     for path in links:
         if os.path.isdir(path) and not os.path.islink(path):
             os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
-            shutil.rmtree(OVERWRITTEN + path, ignore_errors=True)
-            machine.children.run(["mv", "-T", path, OVERWRITTEN + path], timeout=SCAN_TIMEOUT)
+            machine.children.run(["mv", "-T", "--backup=numbered", path, OVERWRITTEN + path],
+                                 timeout=SCAN_TIMEOUT)
 
 
 @remote
@@ -266,13 +265,15 @@ def copy(pair: Pair, site: Contents) -> str:
     """Copy the site's configuration and accounts to the standby. Return any warnings."""
     active, standby, listed = pair.active, pair.standby, site.to_json()
     selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
-    standby.run(f"mkdir -p -m 700 {OVERWRITTEN}")
+    # A later copy must not replace the standby's own files, which the first one has saved.
+    suffix = standby.run(f"[ ! -e {OVERWRITTEN} ] || date +.%FT%T; mkdir -p -m 700 {OVERWRITTEN}")
     standby.call(_remove_others, listed=listed, paths=selected["paths"], timeout=SCAN_TIMEOUT)
     standby.call(_make_way_for_links, timeout=SCAN_TIMEOUT,
                  links=[path for path in site.files if not path.endswith("/")])
     # Owners are copied by name, because operating system accounts keep their own ids.
     for paths, options in ((selected["paths"], ["--checksum", "--force", "--backup",
-                                                f"--backup-dir={OVERWRITTEN}"]),
+                                                f"--backup-dir={OVERWRITTEN}",
+                                                f"--suffix={suffix}"]),
                            (selected["skeleton"], ["--ignore-existing", "--keep-dirlinks"])):
         rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
                                 *options], "/", "/", stdin="\0".join(paths), timeout=COPY_TIMEOUT)
