@@ -24,6 +24,8 @@ Requires:       resource-agents
 Requires:       rsync
 Recommends:     openssh-clients
 Recommends:     python3-cryptography
+Recommends:     (python3-dns or python3-dnspython)
+Recommends:     python3-pyspf
 Recommends:     python3-lxml
 Recommends:     python3-pexpect
 

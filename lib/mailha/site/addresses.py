@@ -72,6 +72,12 @@ def corrected_texts(machine: Machine, ip: str, ip6: str, old: Collection[str]) -
     return {path: text for path, text in texts.items() if text != _read_text(machine, path)}
 
 
+def bound_sources(machine: Machine) -> list[str]:
+    """Return the addresses to which the MTA binds its outgoing mail. Raises errors.Failed."""
+    bound = set(_source_addresses("\n".join(_mta_files(machine).values())))
+    return sorted(bound - {"0.0.0.0", "::", "::1"})
+
+
 def _source_addresses(text: str) -> Iterator[str]:
     """Yield the source addresses for outgoing mail in an MTA's settings."""
     for pattern in (postfix.BIND_ADDRESS, postfix.BIND_ADDRESS6, _EXIM):

@@ -23,6 +23,7 @@ from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
+from mailha.site import senders
 from mailha.site.model import Pair
 from mailha.site.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.site.packages import PackageDatabase, matcher
@@ -147,10 +148,14 @@ def fixed_addresses(pair: Pair) -> list[str]:
 def configure(pair: Pair, rows: Sequence[Program]) -> str:
     """Apply the given rows of the program table on the active node; return their warnings."""
     node_addresses = fixed_addresses(pair)
-    return "\n".join(filter(None, (
+    warnings: list[str] = []
+    if programs.POSTFIX in rows or programs.EXIM in rows:
+        warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
+    warnings += [
         pair.active.run(programs.with_variables(row.configure, pair.site.ip, node_addresses),
                         timeout=SCAN_TIMEOUT)
-        for row in rows if row.configure)))
+        for row in rows if row.configure]
+    return "\n".join(filter(None, warnings))
 
 
 def files_of(rows: Sequence[Program]) -> str:

@@ -160,7 +160,7 @@ class AddPostfix(Step):
         cluster.require_harmless(self.node, self._patch)
         warning = CopyQueueMounts(self._pair).apply()
         try:
-            self._start_on_the_disk()
+            warning = "\n".join(filter(None, [warning, self._start_on_the_disk()]))
             self._load()
         except errors.Failed as error:
             if self.node.test("postfix status"):
@@ -171,20 +171,21 @@ class AddPostfix(Step):
         return f"Postfix is in the cluster, on {self.node.name}. The MX record must point to " \
             f"{self._pair.site.ip}." + (f"\n{warning}" if warning else "")
 
-    def _start_on_the_disk(self) -> None:
-        """Start Postfix with its queue on the mail disk. After a failure, start it as before."""
+    def _start_on_the_disk(self) -> str:
+        """Start Postfix on the mail disk, and return warnings. On failure, start it as before."""
         pair, rows = self._pair, [programs.POSTFIX]
         try:
             self._move_standby_queue()
             units.stop(self.node, PRODUCT.units)
             configuration.back_up(self.node, rows)
-            configuration.configure(pair, rows)
+            warnings = configuration.configure(pair, rows)
             rehearsal.call_agent(self.node, self._resource, "start")
             for node in pair.nodes:
                 configuration.RelayLocalMail(node, pair, rows).apply()
         except errors.Failed:
             self._roll_back()
             raise
+        return warnings
 
     def _move_standby_queue(self) -> None:
         """Stop Postfix on the standby, and move its queued messages to the active node.
