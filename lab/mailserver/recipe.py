@@ -37,6 +37,11 @@ rm -f /etc/systemd/system/*.wants/postfix* /etc/rc?.d/S*postfix
 """)
 """Postfix alone, for nodes with another mail server behind it."""
 
+NETWORK = Recipe("network", (
+    "postfix", "nftables", "iptables", "ipset", "ufw", "firewalld", "dnsmasq-base",
+    "python3-dnspython", "python3-spf"), before=_UNCONFIGURED)
+"""Firewalls, a name server and the DNS libraries, for machines that do not boot."""
+
 DOVECOT = Recipe("dovecot", (
     "postfix", "dovecot-imapd", "dovecot-pop3d", "dovecot-lmtpd", "dovecot-managesieved",
     "dovecot-mysql",

@@ -165,6 +165,7 @@ def test_mistake_in_the_answers_file_is_refused_before_any_change(
     monkeypatch.setattr(OtherNodeLogin, "ask", lambda self: SiteNode(machine, "MAILB"))
     monkeypatch.setattr(preflight, "require_tools", begin)
     options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
+                              load_ports=False,
                               put_back=False, join="", undo=False, debug=False, dry_run=False,
                               in_unit=False, change=False, yes=False, join_task=False,
                               succeed=False, guest=False)

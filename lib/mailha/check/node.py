@@ -7,6 +7,7 @@ no secrets, only digests of files and the number of passwords.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import re
@@ -15,12 +16,13 @@ from fnmatch import fnmatch
 from itertools import chain
 from typing import Any, Callable, Iterable
 
-from mailha.check import (certificates, companions, config_sync, logins, mailboxes, sbd, settings,
-                          site, watch_settings)
+from mailha.check import (certificates, companions, config_sync, logins, mailboxes, ports, sbd,
+                          settings, site, watch_settings)
 from mailha.check.companions import CompanionFacts
 from mailha.check.logins import Logins
 from mailha.check.needs import facts as needs
 from mailha.check.needs.facts import NeedsFacts
+from mailha.check.ports import PortFacts
 from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
 from mailha.check.space import LOCAL_DIRECTORIES
@@ -30,7 +32,7 @@ from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors, text_files
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
-from mailha.node import documents, drbd, mounts, space, systemd
+from mailha.node import documents, drbd, mounts, routes, space, systemd
 from mailha.node.disks import device_name, error_count
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
@@ -39,7 +41,8 @@ from mailha.products.catalog import PRODUCTS, in_cluster
 from mailha.products.cyrus import users as cyrus
 from mailha.products.postfix import block_lists
 from mailha.products.product import MailboxState, ManagedResource, Product
-from mailha.services import guards, records
+from mailha.services import contents, guards, records
+from mailha.services.contents import SERVICES
 from mailha.site import addresses, service
 from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
@@ -118,10 +121,11 @@ class Facts:
     files: two digests for each path, one with this node's names left in and one with them masked.
     mirrors: for each DRBD resource, why another node could not take it over, or "".
     addresses: all addresses of the node.
+    sources: the fixed addresses from which it reaches the Internet.
     neighbours: the services outside the cluster (see mailha.check.companions), None if unknown.
     one_node: the companion services that are meant to run on one node only.
     dangers: see mailha.check.settings.
-    certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
+    certificates, block_lists, logins, mailboxes, ports, site, watch: see the modules of that name.
     old_addresses: for each file, an address that setup wrote there and the cluster no longer uses.
     boot_delay: Corosync's start is delayed after a boot; None if the release has no such delay.
     boot_cycle: see mailha.cluster.boot_order.
@@ -147,6 +151,7 @@ class Facts:
     passwords: Passwords | None = None
     mirrors: dict[str, str] = field(default_factory=dict)
     addresses: list[str] = field(default_factory=list)
+    sources: list[str] = field(default_factory=list)
     certificates: dict[str, float] = field(default_factory=dict)
     block_lists: list[str] = field(default_factory=list)
     neighbours: dict[str, CompanionFacts] | None = None
@@ -155,6 +160,7 @@ class Facts:
     mailboxes: dict[str, MailboxState] = field(default_factory=dict)
     logins: Logins = field(default_factory=Logins)
     site: SiteFacts = field(default_factory=SiteFacts)
+    ports: PortFacts = field(default_factory=PortFacts)
     old_addresses: dict[str, str] = field(default_factory=dict)
     boot_delay: bool | None = None
     boot_cycle: list[str] = field(default_factory=list)
@@ -194,6 +200,7 @@ def parse(document: str) -> Facts:
             groups=dict(data.get("groups", {})), files=dict(data["files"]),
             passwords=Passwords(**_known_fields(Passwords, passwords)) if passwords else None,
             mirrors=dict(data.get("mirrors", {})), addresses=list(data.get("addresses", [])),
+            sources=list(data.get("sources", [])),
             certificates=dict(data.get("certificates", {})),
             block_lists=list(data.get("block_lists", [])),
             neighbours=None if services is None else {
@@ -205,6 +212,7 @@ def parse(document: str) -> Facts:
                        for name, values in data.get("mailboxes", {}).items()},
             logins=Logins(**_known_fields(Logins, data.get("logins", {}))),
             site=SiteFacts(**_known_fields(SiteFacts, data.get("site", {}))),
+            ports=PortFacts(**_known_fields(PortFacts, data.get("ports", {}))),
             old_addresses=dict(data.get("old_addresses", {})),
             boot_cycle=list(data.get("boot_cycle", [])),
             boot_delay=data.get("boot_delay"), has_timer=data.get("has_timer"),
@@ -258,6 +266,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
                       machine, cluster, facts),
                   lambda: _add_needs(machine, cluster, facts),
                   lambda: _add_old_addresses(machine, cluster, facts),
+                  lambda: _add_sources(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]
     return _run_collectors(facts, parts)
@@ -398,8 +407,12 @@ def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 
 def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Add the parts of the site that do not move with the mail."""
+    """Add the parts of the site that do not move with the mail, and its closed ports."""
     facts.site = site.collect(machine, cib, facts.node)
+    if facts.site.digest:
+        listed = contents.read(machine)
+        facts.ports = ports.collect(
+            machine, listed, is_active=records.is_active(machine, listed.resource(SERVICES)))
 
 
 def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
@@ -407,6 +420,12 @@ def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
     units = [unit.name for unit in chain.from_iterable(facts.units.values())]
     units += companions.started_by_agents(cib)
     facts.needs = needs.collect(machine, cib, units, facts.files)
+
+
+def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the source addresses. They serve only a note, so an error is ignored."""
+    with contextlib.suppress(errors.MailhaError):
+        facts.sources = routes.own_sources(machine, list(map(canonical, floating_addresses(cib))))
 
 
 def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:

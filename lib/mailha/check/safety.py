@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha.check import (addresses, cluster, config_sync, disks, fencing, flow, mailboxes, nodes,
-                          power, reboot, services, space, watchdog)
+                          ports, power, reboot, services, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.node import Facts, collect, collect_quickly, parse, read_text
 from mailha.cluster import cib as cibs
@@ -221,6 +221,8 @@ def _apply_rules(situation: Situation, answer_times: dict[str, float],
                         for reason in situation.facts[node].unknown)]
     report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, answer_times),
                        *addresses.find_problems(situation),
+                       *ports.find_problems({node: facts.ports
+                                             for node, facts in situation.facts.items()}),
                        *power.find_problems(situation.power, situation.here, situation.status),
                        *reboot.find_problems(situation), *watchdog.node_findings(situation),
                        *mailboxes.find_problems({node: facts.mailboxes

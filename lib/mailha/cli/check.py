@@ -7,7 +7,7 @@ import argparse
 import json
 from typing import Sequence
 
-from mailha.check import faults, node, safety
+from mailha.check import faults, node, safety, senders
 from mailha.check.node import Facts
 from mailha.check.safety import SafetyReport
 from mailha.common import errors, text_files
@@ -80,6 +80,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         report = safety.run_checks(machine, other_nodes_facts, login=not options.nagios)
         if not options.nagios:
             faults.add_to(machine, report)
+            report.findings += senders.find_problems(machine, report.situation)
     except errors.MailhaError as error:
         if options.json:
             terminal.line(json.dumps({"format": FORMAT, "safe": None, "error": str(error)}))

@@ -12,8 +12,9 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import move, task, unit
 from mailha.setup import answers_file, lock, session, undo_pair
-from mailha.site import access
+from mailha.site import access, closed_ports
 from mailha.site.node import LOG, authorize_key
+from mailha.steps import ports
 from mailha.sync import peers
 
 DESCRIPTION = """\
@@ -48,6 +49,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--undo", action="store_true",
                         help="go back to one machine; after a finished setup, the active node "
                              "keeps the mail disk and the address")
+    parser.add_argument("--load-ports", action="store_true",
+                        help=f"apply a changed {closed_ports.FILE} on this node")
     arguments.add_task_options(parser)
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
@@ -80,6 +83,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
                        terminal.line)
     elif options.succeed:       # the other node hands its task over to this node
         unit.start(machine, ["setup"])
+    elif options.load_ports:
+        terminal.say("Nothing was changed." if options.dry_run else ports.reload(machine))
     elif options.join:
         fingerprints = authorize_key(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. Check that the "

@@ -13,7 +13,7 @@ from mailha.services.contents import FILE
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
 from mailha.site.node import BACKUP_SUFFIX, WATCH_BEFORE, SiteNode
-from mailha.steps import corosync, drbd, watchdog
+from mailha.steps import corosync, drbd, ports, watchdog
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 
@@ -42,6 +42,7 @@ def undo(hosts: Sequence[SiteNode]) -> None:
                                            "--undo' then goes back to one machine")
     for host in hosts:
         watchdog.remove(host)
+        host.call(ports.remove)
     for host, other in zip(hosts, hosts[::-1]):
         host.run(f"""ours() {{ grep -qs "{MARKER}" "$1"; }}
 mailha sync pair {other.name} --remove >/dev/null 2>&1 || :

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Sequence
 
 from mailha.node.machine import Machine
+from mailha.services.contents import Contents
 from mailha.site import handshake, units
 from mailha.site.handshake import PROTOCOLS, SMTP, TLS_FIRST
 from mailha.site.node import remote
@@ -28,6 +29,15 @@ CONNECT_TIMEOUT = 3.0
 
 REPLY_TIMEOUT = 30.0
 """Timeout for a reply, in seconds. It allows for postscreen, which sends its banner after 6 s."""
+
+
+def public_ports(site: Contents) -> set[int]:
+    """Return the ports on which the site accepts connections from other machines."""
+    ports = set()
+    for unit in site.units:
+        ports |= units.ports_of(listener for listener in unit.listens
+                                if not listener.startswith(("127.", "[::1]")))
+    return ports
 
 
 @remote

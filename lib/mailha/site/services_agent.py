@@ -65,6 +65,7 @@ def start(call: Call, machine: Machine) -> None:
                 call.log.warning(warning)
         except errors.MailhaError as error:
             call.log.warning(f"the accounts may be out of date: {error}")
+        _close_ports(call, machine, site.floating)
     units = _units_to_run(machine, site, part)
     # Reload systemd for the services even if no drop-in has changed: generators, such as
     # PostgreSQL's, read files that config-sync may have changed.
@@ -81,6 +82,15 @@ def start(call: Call, machine: Machine) -> None:
         raise errors.Failed(_describe(late), remedy=_journal_hint(late))
     if late:
         call.log.warning(f"{_describe(late)}; {_journal_hint(late)}")
+
+
+def _close_ports(call: Call, machine: Machine, floating: Sequence[str]) -> None:
+    """Close the listed ports at these addresses, and at no others. A failure stops nothing."""
+    from mailha.site import closed_ports        # the monitor does not need it
+    try:
+        closed_ports.load(machine, floating)
+    except errors.MailhaError as error:
+        call.log.warning(f"cannot apply {closed_ports.FILE}: {error}")
 
 
 def _wait_until_up(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: float
@@ -137,6 +147,8 @@ def stop(call: Call, machine: Machine) -> None:
         machine.clock.sleep(health.poll_interval(machine.clock.monotonic() - begin))
     for name in patterns:
         _downtime(call, machine, name).reset()
+    if call.resource.endswith(SERVICES):
+        _close_ports(call, machine, [])
 
 
 def _is_cluster_stopping(call: Call, machine: Machine) -> bool:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import json
 import os
@@ -17,7 +18,7 @@ from mailha.node.sockets import canonical
 from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.product import Primitive
-from mailha.site import addresses, model, render, survey
+from mailha.site import addresses, closed_ports, model, render, survey
 from mailha.site.model import Pair
 from mailha.site.node import DIRECTORY, SiteNode, remote
 from mailha.site.render import Patch
@@ -156,6 +157,9 @@ def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
         before = os.stat(real)
         machine.files.write_atomic(real, os.fsencode(text), before.st_mode & 0o7777)
         os.chown(real, before.st_uid, before.st_gid)
+    if machine.files.exists(closed_ports.LOADED):
+        with contextlib.suppress(errors.MailhaError):       # `mailha check` reports the open ports
+            closed_ports.load(machine, [*old, *filter(None, (ip, ip6))])
     return list(texts)
 
 

@@ -22,7 +22,7 @@ from mailha.services.contents import SINGLE_UNIT
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
 from mailha.site.node import SiteNode, wait_until
-from mailha.steps import corosync, drbd, units, watchdog
+from mailha.steps import corosync, drbd, ports, units, watchdog
 from mailha.steps.step import Step
 
 SCRIPT = "/usr/local/sbin/mail-site"
@@ -183,7 +183,7 @@ class LeaveCluster(Step):
         """Return True if the node has no corosync.conf."""
         return not self.node.exists(corosync.FILE)
 
-    def apply(self) -> None:
+    def apply(self) -> str | None:
         """Stop the cluster and archive its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
             # Remove the relay for local mail first. Otherwise stopping the MTA resource would
@@ -197,6 +197,7 @@ class LeaveCluster(Step):
         if self._single.has_watchdog:
             self.node.run(watchdog.DISABLE)
         watchdog.remove(self.node)
+        had_list = self.node.call(ports.remove)
         remove_secrets(self.node)
         self.node.run(f"""\
 for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
@@ -207,6 +208,9 @@ mkdir -p -m 700 {BACKUP_DIRECTORY}
 [ ! -e {corosync.CIB}/cib.xml ] || cp --backup=numbered {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
 rm -f {corosync.CIB}/cib* {corosync.KEY} {TESTED_DEVICES}
 mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.RELOAD_TIMEOUT)
+        if had_list and self._is_active:
+            return f"warning: mailha no longer closes ports; check the firewall of {self.node.name}"
+        return None
 
 
 class RemoveMirror(Step):

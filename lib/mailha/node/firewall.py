@@ -1,0 +1,225 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Find out which TCP connections this machine's firewall admits, by trying them.
+
+A test from the other node would mislead: a firewall may trust that node or ban it for a port scan,
+and the standby has neither the floating address nor a listener. So the kernel's current rules are
+loaded into a temporary network namespace, and clients connect from a second one. It does not matter
+which program wrote the rules. No packet reaches a real interface, and the real rules are only read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import ipaddress
+import os
+import re
+import select
+import socket
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Iterator, NamedTuple, Sequence
+
+from mailha.common import errors
+from mailha.node import routes
+from mailha.node.commands import ChildMissing
+from mailha.node.machine import Machine
+
+EVERYONE = {4: "0.0.0.0/0", 6: "::/0"}
+
+TIMEOUT = 4.0
+"""Timeout for reading or loading the rules, in seconds."""
+
+HANDSHAKE_TIME = 0.1
+"""Seconds to wait for connections. The kernel normally completes them within connect()."""
+
+MAX_NETWORKS = 1000
+MAX_SOCKETS = 500
+
+_CLONE_NEWNET, _IP_FREEBIND = 0x40000000, 15
+_ROUTER = {4: "169.254.0.1", 6: "fe80::1"}
+_LINK = "address 02:00:00:00:00:01 arp off up"
+"""Both ends have one MAC address, so they need no neighbor discovery, which rules could block."""
+
+_BAN_TABLES = ("f2b-", "crowdsec")
+"""These tables close no port, and can be very large."""
+
+
+class Rules(NamedTuple):
+    """A part of the firewall: a text, and the command that loads it."""
+
+    command: Sequence[str]
+    text: str
+
+
+def nft_rules(text: str) -> Rules:
+    """Return rules in the language of nft."""
+    return Rules(["nft", "-f", "-"], text)
+
+
+def read(machine: Machine) -> list[Rules]:
+    """Return the rules in the kernel; none if there is no firewall. Raises errors.Failed."""
+    def output(*argv: str, accept: Sequence[int] = (0,)) -> str:
+        try:
+            return os.fsdecode(machine.children.run(argv, timeout=TIMEOUT, accept=accept).stdout)
+        except ChildMissing:
+            return ""
+
+    parts = []
+    of_iptables: set[tuple[str, str]] = set()
+    for family in ("ip", "ip6"):
+        programs = [f"{family}tables-nft"]
+        if machine.files.exists(f"/proc/net/{family}_tables_names"):
+            programs.append(f"{family}tables-legacy")
+        for program in programs:
+            # iptables skips a table that only nft can express; nft cannot load those of iptables.
+            tables = dict(re.findall(r"(?ms)^\*(\w+)\n([^*].*?^COMMIT\n)",
+                                     output(f"{program}-save", accept=(0, 1))))
+            parts.append(Rules([f"{program}-restore"],
+                               "".join(f"*{name}\n{body}" for name, body in tables.items())))
+            of_iptables.update((family, name) for name in tables if program.endswith("nft"))
+    if any("--match-set" in part.text for part in parts):
+        parts.insert(0, Rules(["ipset", "restore"], output("ipset", "save")))
+    native = ""
+    for family, name in re.findall(r"(?m)^table (\w+) (\S+)", output("nft", "list", "tables")):
+        if (family, name) not in of_iptables and not name.startswith(_BAN_TABLES):
+            native += output("nft", "--stateless", "list", "table", family, name)
+    # A table with an owner, such as firewalld's, would vanish when nft exits.
+    parts.append(nft_rules(re.sub(r"(?m)^\tflags owner.*$", "", native)))
+    return [part for part in parts if part.text]
+
+
+def closed_ports(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequence[int],
+                 networks: Sequence[str] = ()) -> dict[int, list[str]]:
+    """Return the ports that strangers cannot reach, each with those of the networks that can.
+
+    Raises errors.Failed if the result is unknown.
+    """
+    if not rules:
+        return {}
+    stranger = routes.STRANGER[ipaddress.ip_address(address).version]
+    try:
+        with _replica(machine, rules, address, ports) as clients:
+            def admitted(attempts: list[tuple[str, int]]) -> list[tuple[str, int]]:
+                passed = []
+                for first in range(0, len(attempts), MAX_SOCKETS):
+                    batch = attempts[first:first + MAX_SOCKETS]
+                    passed += clients.submit(_connect, address, batch).result()
+                return passed
+
+            public = admitted([(stranger, port) for port in ports])
+            closed = [port for port in ports if (stranger, port) not in public]
+            attempts = {}
+            for network in networks:
+                attempts.update({(network, port): (_member(network), port) for port in closed})
+            # A rate limit makes an open port look closed. So try the closed ports again, and then
+            # one that is known to be open.
+            again = [(stranger, port) for port in closed] + public[:1]
+            passed = set(admitted([*attempts.values(), *again])) if closed else set(again)
+    except OSError as error:
+        raise errors.Failed(f"cannot test in a network namespace: {error.strerror}") from None
+    if passed.intersection(again) != set(public[:1]):
+        raise errors.Failed("the rules limit the rate of connections")
+    return {port: [network for network in networks if attempts[network, port] in passed]
+            for port in closed}
+
+
+def named_networks(rules: Sequence[Rules], version: int) -> list[str]:
+    """Return each network that occurs in the rules, and so may be treated specially.
+
+    Raises errors.Failed if those cannot stand for all clients.
+    """
+    text = "\n".join(part.text for part in rules)
+    if re.search(r"-m (geoip|asn|mac|time)\b|\b(ether saddr|meta (hour|day))\b", text):
+        raise errors.Failed("the rules select clients by country, MAC address or time")
+    address = r"\d+(?:\.\d+){3}" if version == 4 else r"[\da-f]*:[\da-f]*:[\da-f:]*"
+    networks: set[ipaddress.IPv4Network | ipaddress.IPv6Network] = set()
+    for first, prefix, last in re.findall(rf"({address})(?:(/\d+)|-({address}))?", text):
+        with contextlib.suppress(ValueError):
+            if last:
+                networks.update(ipaddress.summarize_address_range(ipaddress.ip_address(first),
+                                                                  ipaddress.ip_address(last)))
+            else:
+                networks.add(ipaddress.ip_network(first + prefix, strict=False))
+    if len(networks) > MAX_NETWORKS:
+        raise errors.Failed(f"the rules name more than {MAX_NETWORKS} networks")
+    return sorted(str(network) for network in networks if int(network.network_address) and not (
+        network.is_loopback or network.is_multicast or network.is_link_local
+        or network.is_reserved))
+
+
+def _member(network: str) -> str:
+    """Return an address of a network. Those at its ends often have rules of their own."""
+    parsed = ipaddress.ip_network(network)
+    return str(parsed[parsed.num_addresses * 5 // 7])
+
+
+@contextlib.contextmanager
+def _replica(machine: Machine, rules: Sequence[Rules], address: str, ports: Sequence[int]
+             ) -> Iterator[ThreadPoolExecutor]:
+    """Listen behind a copy of the rules, and yield the thread of the clients.
+
+    Each namespace belongs to one thread and its children, and ends with that thread.
+    """
+    version = ipaddress.ip_address(address).version
+    interface = routes.interface_for(machine, address)
+    # nft refuses some rules unless their interface exists.
+    others = [name for _, name in socket.if_nameindex() if name not in ("lo", interface)
+              and any(name in part.text for part in rules)]
+
+    def ip(*commands: str) -> None:
+        machine.children.run(["ip", f"-{version}", "-batch", "-"], timeout=TIMEOUT,
+                             stdin="\n".join(["link set lo up", *commands, ""]).encode())
+
+    def serve(client_thread: int) -> None:
+        _leave_network()
+        ip(f"link add name {interface} type veth peer name client netns {client_thread}",
+           *(f"link add name {name} type veth peer name unused{number}"
+             for number, name in enumerate(others)),
+           f"link set dev {interface} {_LINK}",
+           f"address add {address} dev {interface}{' nodad' if version == 6 else ''}",
+           f"route add default via {_ROUTER[version]} dev {interface} onlink")
+        for part in rules:
+            machine.children.run(part.command, stdin=os.fsencode(part.text), timeout=TIMEOUT)
+        for port in ports:
+            listeners.enter_context(socket.create_server(("", port), family=_family(address),
+                                                         backlog=2 * MAX_NETWORKS))
+
+    with ThreadPoolExecutor(1) as server, ThreadPoolExecutor(1) as clients, \
+            contextlib.ExitStack() as listeners:
+        server.submit(serve, clients.submit(_leave_network).result()).result()
+        clients.submit(ip, f"link set dev client {_LINK}", f"route add {address} dev client",
+                       "route add local default dev lo table main").result()
+        # Reading the state of a link makes the kernel finish bringing it up.
+        server.submit(ip, f"link show dev {interface}").result()
+        yield clients
+
+
+def _leave_network() -> int:
+    """Move this thread to a new network namespace, and return its id. Raises OSError."""
+    if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return threading.get_native_id()
+
+
+def _family(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def _connect(address: str, attempts: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
+    """Connect from each source address to its port, and return the attempts that succeed."""
+    with contextlib.ExitStack() as stack:
+        poll, by_descriptor = select.poll(), {}
+        for source, port in attempts:
+            client = stack.enter_context(socket.socket(_family(address)))
+            client.setblocking(False)
+            client.setsockopt(socket.SOL_IP, _IP_FREEBIND, 1)
+            client.bind((source, 0))
+            client.connect_ex((address, port))
+            poll.register(client, select.POLLOUT)
+            by_descriptor[client.fileno()] = (source, port)
+        if len(poll.poll(0)) < len(attempts):
+            time.sleep(HANDSHAKE_TIME)
+        ready = poll.poll(0)
+    return [by_descriptor[descriptor] for descriptor, events in ready if events == select.POLLOUT]

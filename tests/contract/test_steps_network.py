@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Closed ports and the DNS records of outgoing mail, with real firewalls and a real name server."""
+
+import os
+
+import pytest
+from two_machines import ADDRESS, AGENTS, LIBRARY
+
+from mailha.products import programs
+from mailha.services import contents
+from mailha.site import closed_ports, observation, senders
+from mailha.steps import configuration, ports
+from mailserver import recipe
+from twonode import layer
+from twonode.pair import INTERFACE, NETWORK
+
+pytestmark = pytest.mark.extended
+
+OFFICE = "203.0.113.0/25"
+PORTS = (25, 143, 993, 4190)
+SERVICES = f"OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=mail_site_services {AGENTS}/site-services"
+
+
+def nft(*rules):
+    return "nft -f - <<END\ntable inet own { chain in {\n" + "\n".join([
+        "type filter hook input priority 0; policy drop;", "iif lo accept",
+        "ct state established accept", *rules, "}", "}", "END"])
+
+
+def iptables(program):
+    return f"""ipset -exist create office hash:net; ipset -exist add office {OFFICE}
+{program} -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
+{program} -A INPUT -p tcp -m multiport --dports 25,993 -j ACCEPT
+{program} -A INPUT -p tcp --dport 4190 -m set --match-set office src -j ACCEPT
+{program} -A INPUT -p tcp -j REJECT --reject-with tcp-reset"""
+
+
+FIREWALLS = {
+    "nftables": nft(f"iif {INTERFACE} tcp dport {{ 25, 993 }} accept",
+                    f"ip saddr {OFFICE} tcp dport 4190 accept"),
+    "iptables": iptables("iptables-nft"),
+    "legacy": iptables("iptables-legacy"),
+    "ufw": f"echo IPT_SYSCTL=/dev/null >>/etc/default/ufw; ufw allow 25,993/tcp\n"
+           f"ufw allow from {OFFICE} to any port 4190; ufw --force enable",
+    "firewalld": f"""firewall-offline-cmd --add-service=smtp --add-service=imaps
+firewall-offline-cmd --add-rich-rule \\
+    'rule family=ipv4 source address={OFFICE} service name=managesieve accept'
+mkdir -p /run/dbus; dbus-daemon --system >/dev/null 2>&1; firewalld >/dev/null 2>&1
+until firewall-cmd --state; do :; done"""}
+
+
+@pytest.fixture(scope="module")
+def machine_layers():
+    return [layer.ensure(os.environ.get("LAB_SUITE", "bookworm"), recipe.NETWORK, print)]
+
+
+@pytest.fixture
+def pair(machines):
+    planned = machines.plan(directories=[])
+    planned.site.contents = planned.site.contents._replace(units=[contents.SiteUnit(
+        "imap.service", "", listens=[f"0.0.0.0:{port}" for port in PORTS])])
+    return planned
+
+
+def listen(host):
+    host.sh(f"""python3 -c "import os, signal, socket
+servers = [socket.create_server(('', port)) for port in {PORTS}]
+os.fork() or signal.pause()" >/dev/null 2>&1""")
+
+
+@pytest.mark.parametrize("name", ["iptables", *(
+    pytest.param(name, marks=pytest.mark.matrix) for name in ("legacy", "ufw", "firewalld"))])
+def test_closed_ports_are_found_with_any_firewall(machines, pair, name):
+    machines.alice.sh(FIREWALLS[name])
+    assert ports.exposed(pair) == {pair.standby: {"143": [], "4190": [OFFICE]}}
+
+
+def test_standby_does_not_open_a_port_that_the_single_server_closes(machines, pair):
+    alice, bob = machines.hosts
+    alice.sh(FIREWALLS["nftables"])
+    rules = alice.sh("nft list ruleset")
+    for host in machines.hosts:
+        listen(host)
+    assert f"alice closes ports 143, 4190 at {ADDRESS}, but bob does not" \
+        in ports.CompareFirewalls(pair, may_close=False).apply()
+    assert bob.read(closed_ports.FILE) is None
+
+    assert ports.CompareFirewalls(pair, may_close=True).apply() \
+        == f"bob closes ports 143, 4190 at the floating address: see {closed_ports.FILE} there"
+    assert (alice.sh("nft list ruleset"), alice.read(closed_ports.FILE)) == (rules, None)
+    bob.write(contents.FILE, pair.site.contents.to_json())
+    bob.sh(f"ip address add {ADDRESS}/24 dev {INTERFACE}; {SERVICES} start")
+
+    def reached():
+        return alice.node.call(observation.reachable, address=ADDRESS, ports=[143, 993])
+
+    assert reached() == [143, 993]
+    alice.sh(f"ip address add {NETWORK}.77/24 dev {INTERFACE}\n"
+             f"ip route add {ADDRESS} dev {INTERFACE} src {NETWORK}.77")
+    assert reached() == [993]
+    assert bob.node.call(ports._open_ports, ip=bob.address, ports=[143]) == [143]
+
+    bob.write(closed_ports.FILE, closed_ports.file_text({"143": [f"{NETWORK}.64/26"]}))
+    assert "is in effect" in bob.sh("mailha setup --load-ports")
+    assert reached() == [143, 993]
+
+    bob.write(closed_ports.FILE, closed_ports.file_text({"imap": []}))
+    assert "line 4 of" in bob.sh(f"{SERVICES} start 2>&1")
+    assert bob.sh(f"{SERVICES} stop; nft list ruleset") == ""
+    assert bob.node.call(ports.remove) and bob.read(closed_ports.FILE) is None
+
+
+def test_no_client_of_today_is_locked_out(machines, pair):
+    alice, bob = machines.hosts
+    alice.sh(f"ip address add 2001:db8::11/64 dev {INTERFACE} nodad\n" + nft(
+        f"ip saddr {bob.address} accept", "tcp dport 993 accept",
+        "ip saddr 192.0.2.4-192.0.2.6 tcp dport { 25, 143 } accept",
+        "ip6 saddr 2001:db8:7::/48 tcp dport 143 accept", "ip6 version 6 tcp dport 4190 accept"))
+    found = ports.exposed(pair)[pair.standby]
+    assert {port: set(networks) for port, networks in found.items()} == {
+        "143": {"192.0.2.4/31", "192.0.2.6/32", f"{bob.address}/32", "2001:db8:7::/48"},
+        "4190": {f"{bob.address}/32", "::/0"}}
+
+    alice.sh("nft flush ruleset\n" + nft("limit rate 1/minute burst 2 packets accept"))
+    assert "limit the rate" in ports.CompareFirewalls(pair, may_close=True).apply()
+    assert bob.read(closed_ports.FILE) is None
+
+
+def test_mail_does_not_leave_from_an_unchecked_address(machines, pair):
+    alice, old, new = machines.alice, "192.0.2.11", "192.0.2.100"
+    pair.site.address.parameters["ip"] = new
+    alice.sh(f"ip address add {old}/24 dev {INTERFACE}; ip route add default via 192.0.2.1")
+    alice.write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
+    alice.write("/etc/hosts", f"127.0.0.1 localhost\n{new} mx.shop.example\n")
+    alice.write("/etc/postfix/main.cf", "myhostname = mx.shop.example\ninet_protocols = all\n")
+    alice.sh(f"ip address add 2001:db8::11/64 dev {INTERFACE} nodad")
+
+    def remarks(*sources):
+        return alice.node.call(senders.remarks_before_binding, sources=sources)
+
+    assert remarks(new) == ["note: the DNS records for outgoing mail were not fully checked: "
+                            "the name server gives no answer"]
+    alice.sh(f"""dnsmasq --no-resolv --no-hosts --local=/#/ --listen-address=127.0.0.1 \\
+        --user=root --host-record=mx.shop.example,{old},2001:db8::11 \\
+        --host-record=mx.shop.example,192.0.2.80 \\
+        --ptr-record=81.2.0.192.in-addr.arpa,mx.shop.example \\
+        --txt-record='shop.example,v=spf1 a:mx.shop.example -all'""")
+    assert remarks("192.0.2.80", "2001:db8::11") == []
+    forward, ipv6, private = remarks("192.0.2.81", "2001:db8::12", "10.0.0.5")
+    assert "192.0.2.81 is not in the forward record" in forward
+    assert "unlike 2001:db8::11, the source address 2001:db8::12 has no PTR record" in ipv6
+    assert private.startswith("note:") and "10.0.0.5 is a private address" in private
+
+    loss = f"{new} has no PTR record and is not permitted by the SPF record of shop.example"
+    assert loss in configuration.configure(pair, [programs.POSTFIX])
+    check = f"""cd {LIBRARY}/..; python3 $options -c "from mailha.check import senders
+for finding in senders.notes(senders.Machine(), ['{old}']):
+    print(finding.level, finding.check, finding.found)" """
+    assert alice.sh(f"options=; {check}") \
+        == f"note sender-dns unlike {old}, the source address {loss}"
+    without_libraries = alice.sh(f"options=-S; {check}")
+    assert "has no PTR record\nnote sender-dns-unknown" in without_libraries
+    assert alice.sh(f"postconf -e relayhost=relay.example; options=; {check}") == ""
