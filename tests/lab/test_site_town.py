@@ -138,7 +138,7 @@ def test_filter_that_fails_on_standby_rolls_back(lab):
        f">{drop_in}/broken.conf")
     output = refused(lab)
     sh(lab, "bob", f"rm -r {drop_in}")
-    assert "postsrsd.service is not listening on port 10001 on bob" in output
+    assert "postsrsd.service has failed on bob" in output
 
 
 @pytest.mark.matrix

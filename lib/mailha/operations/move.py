@@ -29,8 +29,8 @@ from mailha.services import contents
 from mailha.services.contents import PARTS
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, NodeUnreachable, SiteNode, local, wait_until
-from mailha.steps import (cluster, configuration, data, drbd, postfix, rehearsal, runner, units,
-                          watch_timer)
+from mailha.steps import (accepted_mail, cluster, configuration, data, drbd, ports, postfix,
+                          rehearsal, runner, units, watch_timer)
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Reporter
 from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
@@ -84,6 +84,7 @@ class MigrationPlan:
     other: the address of the standby.
     mark: the id of this setup, which the commit writes to the mail disk.
     network: the network mounts on the original node.
+    close_ports: True if ports that are closed today are to be closed at the floating address.
     """
 
     site: Site
@@ -91,6 +92,7 @@ class MigrationPlan:
     other: str
     mark: str
     network: Sequence[str] = ()
+    close_ports: bool = False
 
     def to_json(self) -> str:
         """Return the contents of the PLAN file."""
@@ -118,6 +120,7 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
         data.FirstCopy(pair, copy),
         *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
         rehearsal.Baseline(pair, rehearsal_results, plan.own, plan.network),
+        ports.CompareFirewalls(pair, may_close=plan.close_ports),
         # The first copy of the configuration is slow, so it runs while clients are still served.
         configuration.CopyConfiguration(standby, pair),
         *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in site_programs else []),
@@ -128,6 +131,7 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
         configuration.CopyConfiguration(standby, pair),
         units.StartOnBoth(standby, pair),
         *(rehearsal.Rehearse(node, pair, rehearsal_results, copy) for node in pair.nodes),
+        accepted_mail.SaveAcceptedMail(pair),
         data.DiscardRehearsal(pair, copy),
         data.Commit(pair, plan.mark),
         # From here until the site has started, no step needs the standby, so its failure cannot
@@ -248,6 +252,7 @@ def run(machine: Machine, say: Reporter) -> bool:
             # End any rehearsal that is left on the standby, which an earlier rollback might not
             # have reached.
             rehearsal.end(pair.standby, pair.site)
+            _search_copy(pair, say)
         runner.run(steps(pair, plan), say)
     except errors.MailhaError as error:
         pair.active.write(CAUSE, f"{error}\n", 0o600)
@@ -265,7 +270,18 @@ def _protect_copy(pair: Pair) -> None:
     """
     for node in pair.nodes:
         if node.exists(contents.REHEARSAL):
-            node.write(f"{pair.site.volumes[0].place}/{data.MOVED}", "rehearsal\n")
+            for volume in pair.site.volumes:
+                node.write(f"{volume.place}/{data.MOVED}", "rehearsal\n")
+            accepted_mail.forget(pair.active)
+
+
+def _search_copy(pair: Pair, say: Reporter) -> None:
+    """Save what an unfinished rehearsal has accepted, if there was one. Raises errors.Failed."""
+    if pair.active.exists(accepted_mail.RECORD):
+        try:
+            runner.run([accepted_mail.SaveAcceptedMail(pair)], say)
+        finally:
+            data.unmount(pair.site, pair.active)
 
 
 def roll_back(machine: Machine, say: Reporter) -> None:
@@ -275,7 +291,7 @@ def roll_back(machine: Machine, say: Reporter) -> None:
     """
     if not machine.files.exists(PLAN) or machine.files.exists(COMMITTED):
         return
-    site, active, standby = MigrationPlan.read(machine).pair(machine)
+    site, active, standby = pair = MigrationPlan.read(machine).pair(machine)
     say(f"{active.name}: go back to the single server")
     rehearsal.end(active, site)
     if machine.files.exists(STOPPED):
@@ -296,10 +312,17 @@ def roll_back(machine: Machine, say: Reporter) -> None:
         return False
 
     try:
-        if not wait_until(STANDBY_TIMEOUT, is_standby_stopped):
+        active.call(ports.remove)
+        if wait_until(STANDBY_TIMEOUT, is_standby_stopped):
+            _search_copy(pair, say)
+            standby.call(ports.remove)
+        else:
             say(f"  warning: {standby.name} is not responding; if it is still running the "
                 "rehearsal, restart it")
     finally:
+        if machine.files.exists(accepted_mail.RECORD):
+            say(f"  warning: it is unknown whether the rehearsal has accepted a message; keep "
+                f"{site.volumes[0].device} until the next 'mailha setup' has searched it")
         _remove_unit(active)
 
 

@@ -11,7 +11,8 @@ from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import move, next_steps, setup, watchdog
-from mailha.setup import address_questions, alert_questions, inventory_screen, running_pair
+from mailha.setup import (address_questions, alert_questions, inventory_screen, network_questions,
+                          running_pair)
 from mailha.setup.address_questions import ADDRESS6
 from mailha.setup.change_questions import ChangeQuestions
 from mailha.setup.consent import Consent
@@ -75,7 +76,8 @@ class NewPairSetup:
         fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)
         disk_steps = setup.disk_steps(pair, nodes, setup_id, answers.disks.resource)
         plan = move.MigrationPlan(pair.site, *_migration_addresses(pair, nodes, links), setup_id,
-                                  answers.inventory.network)
+                                  answers.inventory.network,
+                                  network_questions.may_close(self._questions))
         if dry_run:
             self._terminal.items(standby_changes)
             runner.show([

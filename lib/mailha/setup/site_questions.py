@@ -16,7 +16,8 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
-from mailha.setup import address_questions, alert_questions, inventory_screen, timeout_question
+from mailha.setup import (address_questions, alert_questions, inventory_screen, network_questions,
+                          timeout_question)
 from mailha.setup.disk_questions import DiskQuestions
 from mailha.setup.fencing_questions import FencingQuestions
 from mailha.setup.watchdog_questions import WatchdogQuestions
@@ -104,6 +105,10 @@ class SiteQuestions:
         for number, node in enumerate(self._nodes):
             peer_address = self._links[0].cards[1 - number].interface.ip
             rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
+        network_questions.ask(self._terminal, self._questions, pair, reuse=self._reuse)
+        if not self._reuse:
+            network_questions.warn_of_dns(self._terminal, pair,
+                                          address_questions.address6(self._questions))
         watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
         watch.ask(is_brief=True)
         alert_questions.warn_of_undeliverable_alerts(self._terminal, self._questions, active,

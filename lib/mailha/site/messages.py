@@ -72,8 +72,8 @@ def count_queued(machine: Machine, queues: Sequence[str]) -> int:
     """Return how many queued messages are not test messages."""
     files = _queue_files(machine, queues)
     # Count queue ids, not files: Exim and Courier keep one message in two files.
-    tests = {_queue_id(path) for path in files if _contains(path, SUBJECT)}
-    return len({_queue_id(path) for path in files} - tests)
+    tests = {queue_id(path) for path in files if _contains(path, SUBJECT)}
+    return len({queue_id(path) for path in files} - tests)
 
 
 @remote
@@ -172,7 +172,8 @@ def _queue_files(machine: Machine, queues: Sequence[str]) -> list[str]:
     return [f"{directory}/{name}" for directory, names in walk(machine, tops) for name in names]
 
 
-def _queue_id(path: str) -> str:
+def queue_id(path: str) -> str:
+    """Return the id that the queue files of one message share."""
     return re.sub(r"-[HDJK]$|^[CD](?=\d)|^[qd]f", "", os.path.basename(path))
 
 

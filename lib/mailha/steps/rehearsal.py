@@ -12,6 +12,7 @@ can leave either. SSH, Corosync and the firewall are not affected.
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shlex
 from dataclasses import dataclass, field
@@ -21,11 +22,11 @@ from mailha.common import errors
 from mailha.products import programs
 from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
-from mailha.site import messages, observation, render
+from mailha.site import messages, observation, render, unit_failures
 from mailha.site.model import Pair, Site
-from mailha.site.node import CommandFailed, SiteNode, wait_until
+from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode, wait_until
 from mailha.site.units import ports_of
-from mailha.steps import configuration, data, units
+from mailha.steps import accepted_mail, configuration, data, units
 from mailha.steps.data import CopyState
 from mailha.steps.state import Uncommitted
 
@@ -48,6 +49,8 @@ class RehearsalResults:
     single: the banners and certificates of the single server.
     observed: the values to compare, by node.
     counts: each user's message count at the end of the last rehearsal.
+    starts: when each rehearsal began.
+    tests: the periods in which only a test message has arrived.
     """
 
     reached: list[int] = field(default_factory=list)
@@ -56,6 +59,8 @@ class RehearsalResults:
     single: dict[str, str] = field(default_factory=dict)
     observed: dict[str, dict[str, Any]] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
+    starts: list[int] = field(default_factory=list)
+    tests: list[tuple[int, int]] = field(default_factory=list)
 
 
 def queues(site: Site) -> list[str]:
@@ -103,7 +108,7 @@ class Baseline(Uncommitted):
         site.contents = listed = site.contents._replace(units=[
             unit._replace(listens=listening.get(unit.name, unit.listens)) if unit.daemon else unit
             for unit in site.contents.units])
-        ports = sorted(_ports(site).intersection(observation.STANDARD_PORTS))
+        ports = sorted(observation.public_ports(listed).intersection(observation.STANDARD_PORTS))
         findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
                                                   ports=ports)
         findings.single = self.node.call(observation.banners, address=self._address, ports=ports,
@@ -156,18 +161,30 @@ class Rehearse(Uncommitted):
         """Run the rehearsal. After an error the rollback stops the resources."""
         data.claim(self.pair, self.node)
         begin = data.clock(self.node)
+        self._findings.starts.append(begin)
+        self._record()
         self._lock_out()
         for resource in render.start_order(self.site):
-            call_agent(self.node, resource, "start")
-        require_listeners(self.node, self.site.contents)
+            self._start(resource, begin)
+        require_listeners(self.node, self.site.contents, begin)
         self._require_ports()
         observed = self._findings.observed[self.node.name] = self.node.call(
-            observation.banners, address=self.site.ip, ports=sorted(_ports(self.site)),
-            nodes=self.site.nodes, timeout=4 * observation.REPLY_TIMEOUT)
+            observation.banners, address=self.site.ip, nodes=self.site.nodes,
+            ports=sorted(observation.public_ports(self.site.contents)),
+            timeout=4 * observation.REPLY_TIMEOUT)
         before = self._count_messages()
-        self._compare_counts(before)
-        result = self._send_test(observed)
+        counted_at = data.clock(self.node)
+        try:
+            self._compare_counts(before)
+            result = self._send_test(observed)
+        except errors.Failed:
+            # The server may be unable to count now. The rollback searches the files in any case.
+            with contextlib.suppress(CommandFailed, NodeUnreachable):
+                self._require_no_new_mail(before)
+            raise
+        self._findings.tests.append((counted_at, data.clock(self.node)))
         self._findings.counts = self._require_no_new_mail(before)
+        self._record()
         end(self.node, self.site)
         self._copy.rehearsals.append((begin, data.clock(self.node)))
         self._compare_nodes()
@@ -177,6 +194,25 @@ class Rehearse(Uncommitted):
         if before and result and self.node is self.pair.standby:
             counted += " after the first test"
         return f"ports: {listeners}, {counted}{result}"
+
+    def _record(self) -> None:
+        accepted_mail.record(self.pair, queues(self.site), min(self._findings.starts),
+                             self._findings.tests)
+
+    def _start(self, resource: Primitive, since: int) -> None:
+        """Start a resource. Raises errors.Failed, which quotes the log of a failed unit."""
+        listed = self.site.contents
+        try:
+            call_agent(self.node, resource, "start")
+        except NodeUnreachable:
+            raise
+        except errors.Failed as error:
+            # The cause may be a unit of an earlier resource, such as a database.
+            names = [unit.name for unit in listed.units if unit.listens]
+            for name in self.node.call(unit_failures.failed, names=names):
+                raise unit_failures.explain(self.node, name, f"{error}. {name} has failed",
+                                            since) from None
+            raise
 
     def _lock_out(self) -> None:
         allowed = " ".join(["localhost", *dict.fromkeys(self._findings.allowed)])
@@ -297,16 +333,17 @@ def _is_generated(item: str, *values: str | None) -> bool:
         and len(set(filter(None, values))) == len(values)
 
 
-def require_listeners(node: SiteNode, listed: Contents) -> None:
-    """Raise errors.Failed unless each unit is installed, and listens as it did before."""
+def require_listeners(node: SiteNode, listed: Contents, since: int = 0) -> None:
+    """Raise errors.Failed unless each unit is installed, and listens as it did before.
+
+    since: the time before the units were started. With it, a failed unit ends the wait.
+    """
     missing: dict[str, str] = {}
     names = [unit.name for unit in listed.units]
-    states = node.run(f"systemctl show --property=LoadState --value -- {shlex.join(names)}").split()
-    for name, state in zip(names, states):
-        if state != "loaded":
-            raise errors.Failed(f"{name} is {state} on {node.name}",
-                                remedy="install or unmask it there, or answer that it belongs to "
-                                       "the machine")
+    for name, state in node.call(unit_failures.not_loaded, names=names).items():
+        raise errors.Failed(f"{name} is {state} on {node.name}",
+                            remedy="install or unmask it there, or answer that it belongs to the "
+                                   "machine")
 
     def all_listen() -> bool:
         listening = {socket for sockets in node.call(observation.listeners).values()
@@ -320,13 +357,15 @@ def require_listeners(node: SiteNode, listed: Contents) -> None:
                 absent = list(unit.listens[:1])
             if absent and unit.part != JOBS:
                 missing[unit.name] = absent[0]
+        if missing and since:
+            for name in node.call(unit_failures.failed, names=list(missing)):
+                raise unit_failures.explain(node, name, f"{name} has failed on {node.name}", since)
         return not missing
 
     if not wait_until(LISTEN_TIMEOUT, all_listen):
         name, socket = next(iter(missing.items()))
-        raise errors.Failed(f"{name} is not listening on {socket} on {node.name}, although it "
-                            f"was before{_last_error(node, name)}",
-                            remedy=f"see 'journalctl -u {shlex.quote(name)}' there")
+        raise unit_failures.explain(node, name, f"{name} is not listening on {socket} on "
+                                    f"{node.name}, although it was before", since)
 
 
 def end(node: SiteNode, site: Site) -> None:
@@ -362,21 +401,8 @@ def call_agent(node: SiteNode, resource: Primitive, action: str) -> None:
         raise errors.Failed(f"{resource.name} failed to {action} {error.reason}") from None
 
 
-def _ports(site: Site) -> set[int]:
-    """Return the ports on which the site accepts connections from other machines."""
-    return ports_of(socket for unit in site.contents.units for socket in unit.listens
-                    if not socket.startswith(("127.", "[::1]")))
-
-
 def _is_local_only(pair: Pair, name: str) -> bool:
     """Return True if a user is a system account of the original node, which is not copied."""
     uid = pair.active.query(f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' "
                             "/etc/passwd")
     return uid.isdigit() and not 1000 <= int(uid) < 60000
-
-
-def _last_error(node: SiteNode, unit: str) -> str:
-    """Return the last line that a unit itself has logged, for appending to an error message."""
-    line = node.query("journalctl --quiet --no-pager --lines=1 --output=cat --since=-10min "
-                      f"_SYSTEMD_UNIT={shlex.quote(unit)}")
-    return f"; its last log line: {line[:200]}" if line else ""
