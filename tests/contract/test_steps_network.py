@@ -39,6 +39,8 @@ FIREWALLS = {
     "nftables": nft(f"iif {INTERFACE} tcp dport {{ 25, 993 }} accept",
                     f"ip saddr {OFFICE} tcp dport 4190 accept"),
     "iptables": iptables("iptables-nft"),
+    "mixed": "iptables -A INPUT -p tcp -m multiport --dports 110,143 -j DROP\n" + nft(
+        "tcp dport != 4190 accept", f"ip saddr {OFFICE} accept").replace("inet own", "ip filter"),
     "legacy": iptables("iptables-legacy"),
     "ufw": f"echo IPT_SYSCTL=/dev/null >>/etc/default/ufw; ufw allow 25,993/tcp\n"
            f"ufw allow from {OFFICE} to any port 4190; ufw --force enable",
@@ -69,7 +71,8 @@ os.fork() or signal.pause()" >/dev/null 2>&1""")
 
 
 @pytest.mark.parametrize("name", ["iptables", *(
-    pytest.param(name, marks=pytest.mark.matrix) for name in ("legacy", "ufw", "firewalld"))])
+    pytest.param(name, marks=pytest.mark.matrix)
+    for name in ("mixed", "legacy", "ufw", "firewalld"))])
 def test_closed_ports_are_found_with_any_firewall(machines, pair, name):
     machines.alice.sh(FIREWALLS[name])
     assert ports.exposed(pair) == {pair.standby: {"143": [], "4190": [OFFICE]}}

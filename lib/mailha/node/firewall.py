@@ -67,24 +67,28 @@ def read(machine: Machine) -> list[Rules]:
             return ""
 
     parts = []
-    of_iptables: set[tuple[str, str]] = set()
+    iptables_chains = {}
     for family in ("ip", "ip6"):
         programs = [f"{family}tables-nft"]
         if machine.files.exists(f"/proc/net/{family}_tables_names"):
             programs.append(f"{family}tables-legacy")
         for program in programs:
-            # iptables skips a table that only nft can express; nft cannot load those of iptables.
+            # iptables skips what only nft can express, and nft cannot load the chains of iptables.
             tables = dict(re.findall(r"(?ms)^\*(\w+)\n([^*].*?^COMMIT\n)",
                                      output(f"{program}-save", accept=(0, 1))))
             parts.append(Rules([f"{program}-restore"],
                                "".join(f"*{name}\n{body}" for name, body in tables.items())))
-            of_iptables.update((family, name) for name in tables if program.endswith("nft"))
+            for name, body in tables.items() if program.endswith("nft") else ():
+                iptables_chains[family, name] = re.findall(r"(?m)^:(\S+)", body)
     if any("--match-set" in part.text for part in parts):
         parts.insert(0, Rules(["ipset", "restore"], output("ipset", "save")))
     native = ""
     for family, name in re.findall(r"(?m)^table (\w+) (\S+)", output("nft", "list", "tables")):
-        if (family, name) not in of_iptables and not name.startswith(_BAN_TABLES):
-            native += output("nft", "--stateless", "list", "table", family, name)
+        if not name.startswith(_BAN_TABLES):
+            table = output("nft", "--stateless", "list", "table", family, name)
+            for chain in iptables_chains.get((family, name), ()):
+                table = re.sub(rf"(?ms)^\tchain {re.escape(chain)} {{.*?^\t}}\n", "", table)
+            native += table
     # A table with an owner, such as firewalld's, would vanish when nft exits.
     parts.append(nft_rules(re.sub(r"(?m)^\tflags owner.*$", "", native)))
     return [part for part in parts if part.text]

@@ -28,7 +28,8 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
     """Return the next steps, each with a heading."""
     site, server = pair.site, survey.product(pair.site.contents.server)
     outgoing_note = (
-        " Outgoing mail also uses this address, so its PTR record and your SPF record must match."
+        " Outgoing mail also uses this address, so its PTR record and your SPF record must match; "
+        "'mailha check' compares them."
         if site.mta and site.mta.agent != SERVICES_AGENT
         or programs.EXIM in programs.rows_for_site(site.contents) else "")
     user_advice = server.new_user if server else "as before, on the active node."
