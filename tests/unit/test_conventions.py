@@ -44,3 +44,15 @@ def test_class_names_are_unique():
 def test_vocabulary(pattern, better):
     assert [f"{path}: {match[0]}" for path, source in SOURCES.items()
             for match in re.finditer(pattern, source)] == [], f"write: {better}"
+
+
+def test_only_the_editor_edits_the_files_of_the_administrator():
+    """>> joins two lines if the final newline is missing, and sed -i replaces a symbolic link."""
+    pattern = re.compile(r"""\s>>(?! \d)|\btee +-a|\b(sed|perl)\b[^|;]*[ "]-(\w*i\b|-in-place)""")
+    # Two logs of mailha's own, and advice that mailha does not run.
+    allowed = (">>{TRIAL}", '>>"$0"', "remedy=")
+    edits = []
+    for path, source in SOURCES.items():
+        edits += [f"{path}: {line}" for line in source.splitlines()
+                  if pattern.search(line) and not any(text in line for text in allowed)]
+    assert edits == [], "use mailha.node.editing, or `edit` in SiteNode.run_editor()"

@@ -16,8 +16,9 @@ PACKAGES = ("steps", "operations", "setup", "site", "drill", "flow", "cli")
 
 CALL = re.compile(r"""
     (.*\.)?(unlink|rmdir|rmtree|rename|f?truncate|write_atomic|write_text|write_bytes|expunge|rsync|erase
-            |make_file_system|create_metadata|is_same_disk|allow_erasing)
+            |make_file_system|create_metadata|is_same_disk|allow_erasing|rewrite|run_editor)
     | (os|.*files)\.(remove|replace) | shutil\.(copy.*|move) | data\.copy | proofs\.record
+    | editing\.(edit|replace_lines)
     | (?!.*(stdout|stderr|stream)).*\.write""", re.VERBOSE)
 
 COMMAND = re.compile(r"""

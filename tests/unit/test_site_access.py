@@ -11,6 +11,7 @@ from test_cli_check import node, proof_result  # noqa: F401
 
 from mailha.cluster import pacemaker
 from mailha.common import errors
+from mailha.node.files import Files
 from mailha.site import access
 from mailha.sync.peers import AUTHORIZED_KEYS
 
@@ -31,7 +32,8 @@ def test_pairing_key_alone_gains_no_login(node, digest, seconds):  # noqa: F811
     assert not node.files.exists(AUTHORIZED_KEYS)
 
 
-def test_announced_key_expires_and_replaces_only_expired_ones(node):  # noqa: F811
+def test_announced_key_expires_and_replaces_only_expired_ones(node, tmp_path):  # noqa: F811
+    node.files = Files(str(tmp_path))
     kept = ["ssh-rsa AAAA admin", 'expiry-time="299901010000" ssh-rsa BBBB mailha-task']
     node.files.make_directory("/root/.ssh")
     node.files.write_atomic(AUTHORIZED_KEYS, "\n".join(

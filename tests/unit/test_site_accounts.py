@@ -186,11 +186,11 @@ def test_merge_on_the_active_node_keeps_a_new_password(alice: Node, bob: Node) -
 @pytest.mark.parametrize("failing", ["group", "gshadow", "shadow", "passwd"])
 def test_interrupted_merge_is_completed(alice: Node, bob: Node, failing: str) -> None:
     alice.useradd("anna", 1001, sudo=True)
-    bob.path(f"/etc/{failing}+").mkdir()
+    bob.path(f"/etc/.{failing}.{os.getpid()}.new").mkdir()
     with pytest.raises(errors.Failed):
         follow(alice, bob)
     assert "anna" not in bob.read("/etc/passwd")
-    bob.path(f"/etc/{failing}+").rmdir()
+    bob.path(f"/etc/.{failing}.{os.getpid()}.new").rmdir()
     assert accounts.merge(bob.machine, CONTENTS) == []
     assert all("anna" in text for text in bob.files()[:4])
 
@@ -217,19 +217,39 @@ def test_hosts_lines_are_synced_except_those_of_a_node(alice: Node, bob: Node) -
     assert alice.read("/etc/hosts") == before.replace("10.0.0.5 ldap\n", "")
 
 
+def test_second_name_of_the_standby_is_not_redirected_by_a_failover(alice: Node, bob: Node) -> None:
+    alice.append("/etc/hosts", "198.51.100.12 mx2-int")
+    for active, standby in 2 * [(alice, bob), (bob, alice)]:
+        follow(active, standby)
+        assert standby.read("/etc/hosts").splitlines()[2:] == ["198.51.100.12 mx2-int"]
+
+
+@pytest.mark.parametrize("path, text", [
+    ("/etc/mailha/sync/peers/bob", '{"format": 1, "node": "bob", "address": "HA2", "port": 22}'),
+    ("/etc/corosync/corosync.conf", "node {\n\tring1_addr: ha2\n}\n")])
+def test_name_that_reaches_the_peer_is_never_rewritten(alice: Node, bob: Node, path: str,
+                                                       text: str) -> None:
+    alice.write(path, text)
+    for node in (alice, bob):
+        node.append("/etc/hosts", "198.51.100.12 ha2")
+    for active, standby in 2 * [(bob, alice), (alice, bob)]:
+        follow(active, standby)
+        assert standby.read("/etc/hosts").splitlines()[2:] == ["198.51.100.12 ha2"]
+
+
 def test_bind_mounted_hosts_file_is_written_in_place(
         alice: Node, bob: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     rename = os.rename
 
-    def busy(source: str, target: str) -> None:
-        if target.endswith("/etc/hosts"):
+    def busy(source: str, target: str, **directories: int) -> None:
+        if target == "hosts":
             raise OSError(errno.EBUSY, "busy")
-        rename(source, target)
+        rename(source, target, **directories)
 
     monkeypatch.setattr(os, "rename", busy)
     alice.append("/etc/hosts", "10.0.0.5 ldap")
     follow(alice, bob)
-    assert "ldap" in bob.read("/etc/hosts") and not bob.path("/etc/hosts+").exists()
+    assert "ldap" in bob.read("/etc/hosts") and not list(bob.path("/etc").glob(".hosts*"))
 
 
 @pytest.mark.parametrize("local_home", ["", "2 1 8:2 / /home rw - ext4 /dev/sda2 rw\n"])

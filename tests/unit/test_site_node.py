@@ -72,11 +72,12 @@ def test_only_a_setup_key_is_authorized():
             node.authorize_key(FakeMachine(), key)
 
 
-def test_key_wrapped_by_a_terminal_is_authorized():
+def test_key_wrapped_by_a_terminal_is_authorized(tmp_path):
     machine = FakeMachine()
+    machine.files = Machine(str(tmp_path)).files
     machine.children.answer(["sh"], stdout=b"SHA256:x")
     assert node.authorize_key(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
-    assert "ssh-ed25519 AAAABBBB mailha-setup" in str(machine.children.ran)
+    assert "ssh-ed25519 AAAABBBB mailha-setup" in machine.files.read(peers.AUTHORIZED_KEYS).decode()
 
 
 @pytest.mark.parametrize("fips, kind", [(False, "ssh-ed25519"), (True, "ecdsa-sha2-nistp256")])
@@ -91,13 +92,13 @@ def test_setup_uses_ecdsa_if_fips_forbids_ed25519(tmp_path, monkeypatch, fips, k
     monkeypatch.setattr(node, "KEY", f"{tmp_path}/setup/key")
     monkeypatch.setattr(devices, "KEY", f"{tmp_path}/etc/key")
     alice, bob = SiteNode(Machine(), "alice"), FakeMachine()
+    bob.files = Machine(str(tmp_path)).files
     bob.children.answer(["sh"])
     node.authorize_peer(alice, SiteNode(bob, "bob"))
     key = node.public_key(Machine())
     assert key.startswith(f"{kind} ") and key in bob.children.ran[-1].argv[-1]
-    bob.children.ran.clear()
     node.authorize_key(bob, key)
-    assert key in bob.children.ran[0].argv[-1]
+    assert key in bob.files.read(peers.AUTHORIZED_KEYS).decode()
     assert devices.share_key([alice]).startswith(f"{kind} ")
 
 

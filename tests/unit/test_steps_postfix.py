@@ -96,7 +96,7 @@ def test_the_standby_gets_the_mounts_of_the_chroot():
     pair.standby.outputs = {"source=": "", **pair.standby.outputs}
     add(pair)
     assert "install -d -o root -g sasl -m 710" in pair.standby.log
-    assert "bind,nofail >>/etc/fstab" in pair.standby.log
+    assert 'edit /etc/fstab append "$source $target none "bind,nofail' in pair.standby.log
     pair.standby.outputs["-v queue="] = f"{SASLAUTHD},nofail"
     assert CopyQueueMounts(pair).done()
 

@@ -13,6 +13,7 @@ from fake_machine import FakeMachine
 
 from mailha.cli import sync_pair
 from mailha.common import errors
+from mailha.node import editing
 from mailha.sync import link, pairing, peers, protocol, ssh
 from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, PairingOffer, Peer
 
@@ -49,6 +50,19 @@ def offer_of(name: str) -> PairingOffer:
 def authorized(machine: FakeMachine) -> List[str]:
     """Return the lines of root's authorized_keys."""
     return machine.files.content.get(AUTHORIZED_KEYS, b"").decode().splitlines()
+
+
+@pytest.fixture(autouse=True)
+def editor_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stand-in for the editor's file access, which test_node_editor tests."""
+    def edit(machine, path, change, mode):
+        old = machine.files.content.get(path, b"").decode(errors="surrogateescape")
+        new = editing.editor.changed(old, change)
+        if new != old:
+            machine.files.write_atomic(path, new.encode(errors="surrogateescape"), mode)
+        return new != old
+
+    monkeypatch.setattr(editing, "edit", edit)
 
 
 def accept(machine: FakeMachine, offer: PairingOffer, own: str = "alice") -> bool:

@@ -30,6 +30,10 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
                              "floating address")
     parser.add_argument("--port", type=int, default=peers.SSH_PORT, metavar="N",
                         help="SSH port on both nodes (default %(default)s)")
+    parser.add_argument("--own-port", type=int, default=0, metavar="N",
+                        help="SSH port of this node, if it differs")
+    parser.add_argument("--login", default="", metavar="HOST",
+                        help="name of the other node in ssh_config(5) (default: its address)")
     parser.add_argument("--own-address", default="", metavar="HOST",
                         help="address at which the other node reaches this node (default: this "
                              "node's name, or the source address of the login)")
@@ -70,7 +74,7 @@ def _pair(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
     terminal.say(f"Logging in to {address} as root, once, to pair {own_offer.node} with it.")
     offer, was_paired, failures = pairing.pair_by_login(
         machine, own_offer, options.node, address, options.port, own_address=options.own_address,
-        ssh_options=options.ssh_option)
+        own_port=options.own_port, alias=options.login, ssh_options=options.ssh_option)
     terminal.items([(f"{side.node}:", f"key {peers.fingerprint(side.key)}, mailha "
                      f"{side.release or '(unknown release)'}") for side in (own_offer, offer)])
     if failures:

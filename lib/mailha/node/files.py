@@ -23,6 +23,7 @@ _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.EPERM: "run as root, and check whether the file is immutable (lsattr)",
              errno.EIO: "check the kernel log for disk errors",
              errno.EMFILE: "raise the open file limit",
+             errno.ELOOP: "check where the link leads, and replace it with its target",
              errno.ENOENT: "create its directory"}
 
 _FLOCK = struct.Struct("hhqqi")     # struct flock with 64-bit offsets
@@ -35,6 +36,11 @@ class Files:
 
     def __init__(self, root: str = "") -> None:
         self._root = root
+
+    @property
+    def root(self) -> str:
+        """The directory that stands for "/". A fake has none, so a test cannot edit real files."""
+        return self._root
 
     def read(self, path: str, limit: int = 1 << 20) -> bytes:
         """Return the content of the file.

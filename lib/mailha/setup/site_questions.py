@@ -27,8 +27,8 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import SiteSurvey
-from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, postfix, progress,
-                          rehearsal, units)
+from mailha.steps import (cluster, configuration, corosync, drbd, host_names, node_timeout, postfix,
+                          progress, rehearsal, units)
 from mailha.steps.corosync import CommonNetwork
 
 DEFAULT_GROUP = "mail"
@@ -98,6 +98,8 @@ class SiteQuestions:
         inventory_screen.show_notes(self._terminal, pair.site)
         inventory_screen.show_own_files(self._terminal,
                                         configuration.exclude_node_specific_files(pair))
+        for sentence in host_names.describe(pair):
+            self._terminal.say(sentence)
         preflight.require_no_fixed_address(pair, site_survey.inventory)
         preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
         if POSTFIX.agent.name in site_survey.products:

@@ -20,8 +20,8 @@ from typing import Iterator, Sequence
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.node import (AUTHORIZED, DIRECTORY, KNOWN_HOSTS, NodeUnreachable, SiteNode, local,
-                              make_key, public_key, task_key)
+from mailha.site.node import (DIRECTORY, KNOWN_HOSTS, NodeUnreachable, SiteNode, local, make_key,
+                              public_key, revocation, task_key)
 from mailha.sync import peers, ssh
 
 ATTRIBUTE = "mailha-join"
@@ -85,8 +85,7 @@ def temporary_key(machine: Machine, address: str) -> Iterator[None]:
     finally:
         if accepted_key:
             with contextlib.suppress(errors.Failed):
-                SiteNode(machine, address, address).run(
-                    f"sed -i --follow-symlinks '\\|{accepted_key}|d' {AUTHORIZED}")
+                SiteNode(machine, address, address).run_editor(revocation(COMMENT, accepted_key))
         machine.files.remove(key)
         machine.files.remove(f"{key}.pub")
 
@@ -99,8 +98,8 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
     local(machine).run(
         f"umask 077; mkdir -p {DIRECTORY}; touch {KNOWN_HOSTS}\n"
         f"ssh-keygen -q -R {shlex.quote(address)} -f {KNOWN_HOSTS} >/dev/null 2>&1 || :\n"
-        f"rm -f {KNOWN_HOSTS}.old; cat >>{KNOWN_HOSTS}",
-        stdin="".join(f"{address} {key}\n" for key in keys))
+        f"rm -f {KNOWN_HOSTS}.old")
+    peers.set_host_keys(machine, KNOWN_HOSTS, address, keys)
 
 
 def scan(machine: Machine, address: str) -> list[str]:

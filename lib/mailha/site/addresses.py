@@ -96,7 +96,7 @@ def _mta_files(machine: Machine) -> dict[str, str]:
 def _read_text(machine: Machine, path: str) -> str:
     """Return the text of a file, "" if it is missing. Raises errors.Failed."""
     try:
-        return os.fsdecode(machine.files.read(path, contents.MAX_FILE_SIZE))
+        return os.fsdecode(machine.files.read(path, contents.MAX_FILE_SIZE)).replace("\r\n", "\n")
     except (FileNotFoundError, NotADirectoryError):
         return ""
     except OSError as error:

@@ -13,11 +13,11 @@ import time
 from typing import Any, Callable, Sequence, TypeVar
 
 from mailha.common import errors
-from mailha.node import login_text
+from mailha.node import editing, login_text
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildResult, exit_error
 from mailha.node.machine import Machine
 from mailha.sync import ssh
-from mailha.sync.peers import KEY_TYPES
+from mailha.sync.peers import AUTHORIZED_KEYS, KEY_TYPES, authorize
 
 DIRECTORY = "/var/lib/mailha/setup"
 KEY = f"{DIRECTORY}/key"
@@ -27,7 +27,6 @@ MIRRORED = f"{DIRECTORY}/drbd"
 WATCH_BEFORE = f"{DIRECTORY}/watch.conf"
 """The settings of mailha-watch.timer from before this setup; empty if there were none."""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
-AUTHORIZED = "/root/.ssh/authorized_keys"
 
 COMMENT = "mailha-setup"
 """The comment on setup's key in authorized_keys. It identifies the key for removal."""
@@ -152,11 +151,19 @@ class SiteNode:
         return result
 
     def write(self, path: str, text: str, mode: int = 0o644) -> None:
-        """Write a file atomically, creating its directory if needed. Raises errors.Failed."""
+        """Write one of mailha's own files atomically, with its directory. Raises errors.Failed."""
         quoted, directory = shlex.quote(path), shlex.quote(os.path.dirname(path))
         self.run(f"umask 022; mkdir -p {directory}; umask 077\n"
                  f"cat >{quoted}.new; chmod {mode:o} {quoted}.new; sync {quoted}.new\n"
                  f"mv {quoted}.new {quoted}; sync {directory}", stdin=text)
+
+    def run_editor(self, script: str, *, timeout: float = TIMEOUT) -> str:
+        """Run a shell script that may call `edit`; see mailha.node.editor.main()."""
+        return self.run(f'eval "$(cat)"\n{script}', stdin=editing.shell_function(), timeout=timeout)
+
+    def rewrite(self, path: str, text: str) -> None:
+        """Give a file of the administrator a new text. Raises errors.Failed."""
+        self.call(_rewrite, path=path, text=text)
 
     def back_up(self, path: str) -> None:
         """Back up a file before its first change, for a rollback."""
@@ -172,6 +179,11 @@ def remote(function: Function) -> Function:
     """Mark a function that SiteNode.call() may run. Its first parameter is the Machine."""
     _REMOTE.add(function)
     return function
+
+
+@remote
+def _rewrite(machine: Machine, path: str, text: str) -> None:
+    editing.rewrite(machine, path, text)
 
 
 def serve_request(machine: Machine, request: str) -> str:
@@ -291,10 +303,7 @@ def authorize_key(machine: Machine, key: str) -> str:
         raise errors.Failed("this is not a key from 'mailha setup'",
                             remedy="copy the whole line that 'mailha setup' shows, with its quotes")
     key = f"{match[1]} {match[2]} {COMMENT}"
-    node = SiteNode(machine, "this machine")
-    node.run(f"umask 077; mkdir -p /root/.ssh; touch {AUTHORIZED}\n"
-             f"grep -qxF {shlex.quote(key)} {AUTHORIZED} || printf '%s\\n' {shlex.quote(key)} "
-             f">>{AUTHORIZED}")
+    authorize(machine, lambda line: line == key, [key])
     return host_fingerprints(machine)
 
 
@@ -313,9 +322,19 @@ def authorize_peer(guest: SiteNode, host: SiteNode) -> None:
     host.run(f"mailha setup --join {shlex.quote(_setup_public_key(guest))}")
 
 
+def revocation(comment: str, key: str = "") -> str:
+    """Return the `edit` command that removes root's keys with this comment, or one of them.
+
+    The whole line must match. An earlier release may have joined its key to the administrator's.
+    """
+    pattern = re.escape(key) or r"[\w-]+ [A-Za-z0-9+/=]+"
+    return shlex.join(["edit", AUTHORIZED_KEYS, "replace",
+                       rf'(expiry-time="\d+" )?{pattern} {comment}'])
+
+
 def remove_keys(hosts: Sequence[SiteNode]) -> None:
     """Remove setup's keys from both machines, in reverse order. No login is needed any more."""
     for host in hosts[::-1]:
-        host.run(f"[ ! -e {AUTHORIZED} ] || sed -i '/ {COMMENT}$/d' {AUTHORIZED}\n"
-                 f"rm -f {KEY} {KEY}.pub {MIRRORED} {WATCH_BEFORE}\n"
-                 f"[ -e {DIRECTORY}/answers ] || rm -rf {DIRECTORY}")
+        host.run_editor(f"{revocation(COMMENT)}\n"
+                        f"rm -f {KEY} {KEY}.pub {MIRRORED} {WATCH_BEFORE}\n"
+                        f"[ -e {DIRECTORY}/answers ] || rm -rf {DIRECTORY}")

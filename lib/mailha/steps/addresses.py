@@ -6,13 +6,13 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import json
-import os
 import shlex
 from typing import Collection, NamedTuple, Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
+from mailha.node import editing
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.products import programs
@@ -124,8 +124,8 @@ def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
     pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
     paths = shlex.join(["/etc", "/usr/local", *pair.site.contents.files])
     return sorted({path for node in pair.nodes for path in node.run(
-        f"grep -rIlsE --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
-        timeout=units.RELOAD_TIMEOUT).splitlines()})
+        f"grep -rIlsEZ --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
+        timeout=units.RELOAD_TIMEOUT).split("\0")[:-1]})
 
 
 def ipv4_only_ports(node: SiteNode) -> list[int]:
@@ -153,10 +153,7 @@ def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> lis
 def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     texts = addresses.corrected_texts(machine, ip, ip6, old)
     for path, text in texts.items():
-        real = os.path.realpath(path)
-        before = os.stat(real)
-        machine.files.write_atomic(real, os.fsencode(text), before.st_mode & 0o7777)
-        os.chown(real, before.st_uid, before.st_gid)
+        editing.rewrite(machine, path, text)
     if machine.files.exists(closed_ports.LOADED):
         with contextlib.suppress(errors.MailhaError):       # `mailha check` reports the open ports
             closed_ports.load(machine, [*old, *filter(None, (ip, ip6))])

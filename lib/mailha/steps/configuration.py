@@ -19,7 +19,6 @@ from typing import Iterator, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products import programs
-from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
@@ -28,7 +27,7 @@ from mailha.site.model import Pair
 from mailha.site.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
-from mailha.steps import corosync, units
+from mailha.steps import corosync, host_names, skeleton, units
 from mailha.steps.data import COPY_TIMEOUT
 from mailha.steps.state import REPLACED, Uncommitted
 from mailha.steps.step import Step
@@ -43,12 +42,6 @@ SENDER_TIMEOUT = 20.0
 
 SCAN_TIMEOUT = 600.0
 MAX_SIZE = 1 << 20
-
-_SKELETON_DIRECTORIES = ("/var/log", "/var/cache", DEFAULT_QUEUE)
-"""Directories whose empty subdirectories are created on the standby.
-
-Their files do not move, but a service may need a subdirectory that was created by hand.
-"""
 
 _COMMENT = re.compile(rb"(^|\s)#.*$|^\s*(;|//).*$", re.MULTILINE)
 _is_unused = matcher(("*.bak", "*.orig", "*.old", "*.save", "*.dist", "*.sample", "*.example",
@@ -152,8 +145,8 @@ def configure(pair: Pair, rows: Sequence[Program]) -> str:
     if programs.POSTFIX in rows or programs.EXIM in rows:
         warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
     warnings += [
-        pair.active.run(programs.with_variables(row.configure, pair.site.ip, node_addresses),
-                        timeout=SCAN_TIMEOUT)
+        pair.active.run_editor(programs.with_variables(row.configure, pair.site.ip, node_addresses),
+                               timeout=SCAN_TIMEOUT)
         for row in rows if row.configure]
     return "\n".join(filter(None, warnings))
 
@@ -217,21 +210,11 @@ done <{REPLACED}/list; rm -r {REPLACED}""")
 
 
 @remote
-def _selected(machine: Machine, listed: str) -> dict[str, list[str]]:
-    """Return the paths that are copied, and the directories and logs that must only exist."""
+def _selected(machine: Machine, listed: str) -> list[str]:
+    """Return the paths that are copied."""
     scan = Scanner(machine, selection.select_site(machine, contents.parse(listed))).scan()
     large = [path for path, reason in scan.left_out.items() if reason.endswith("MiB")]
-    skeleton, logs = [], []
-    for top in _SKELETON_DIRECTORIES:
-        for directory, subdirectories, names in os.walk(top):
-            # The services create the deeper directories: hashed queues, caches, the journal.
-            if directory.count("/") > top.count("/") + 2 or directory == "/var/log/journal":
-                subdirectories.clear()
-            skeleton.append(directory)
-            logs += [path for name in names for path in [f"{directory}/{name}"]
-                     if top == "/var/log" and not re.search(r"\d$|\.(gz|xz|bz2|zst)$", name)
-                     and os.path.isfile(path) and os.stat(path).st_uid]
-    return {"paths": [*scan.entries, *large], "skeleton": skeleton, "logs": logs}
+    return [*scan.entries, *large]
 
 
 @remote
@@ -272,26 +255,25 @@ def copy(pair: Pair, site: Contents) -> str:
     selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
     # A later copy must not replace the standby's own files, which the first one has saved.
     suffix = standby.run(f"[ ! -e {OVERWRITTEN} ] || date +.%FT%T; mkdir -p -m 700 {OVERWRITTEN}")
-    standby.call(_remove_others, listed=listed, paths=selected["paths"], timeout=SCAN_TIMEOUT)
+    standby.call(_remove_others, listed=listed, paths=selected, timeout=SCAN_TIMEOUT)
     standby.call(_make_way_for_links, timeout=SCAN_TIMEOUT,
                  links=[path for path in site.files if not path.endswith("/")])
     # Owners are copied by name, because operating system accounts keep their own ids.
-    for paths, options in ((selected["paths"], ["--checksum", "--force", "--backup",
-                                                f"--backup-dir={OVERWRITTEN}",
-                                                f"--suffix={suffix}"]),
-                           (selected["skeleton"], ["--ignore-existing", "--keep-dirlinks"])):
-        rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
-                                *options], "/", "/", stdin="\0".join(paths), timeout=COPY_TIMEOUT)
-    if selected["logs"]:
-        owners = active.query(f"stat -c '%U %G %a %n' -- {shlex.join(selected['logs'])}")
-        standby.run('while read -r user group mode path; do [ -e "$path" ] || install -o "$user" '
-                    '-g "$group" -m "$mode" /dev/null "$path" || :; done', stdin=f"{owners}\n")
+    rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
+                            "--checksum", "--force", "--backup", f"--backup-dir={OVERWRITTEN}",
+                            f"--suffix={suffix}"],
+          "/", "/", stdin="\0".join(selected), timeout=COPY_TIMEOUT)
+    failures = standby.call(skeleton.create, timeout=SCAN_TIMEOUT,
+                            copies=active.call(skeleton.collect, timeout=SCAN_TIMEOUT))
+    host_names.record(pair)
     warnings = standby.call(_receive_accounts, listed=listed,
                             text=active.call(_accounts, listed=listed))
+    if failures:
+        warnings.append(f"warning: cannot create {errors.join_names(failures)}")
     standby.call(units.repair_guards)
     standby.run("systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
                 "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
-                " || :", timeout=SCAN_TIMEOUT)
+                " || :; sync", timeout=SCAN_TIMEOUT)
     return "\n".join(warnings)
 
 
@@ -327,9 +309,28 @@ class PairNodes(Step):
         """Pair the nodes, using setup's SSH login."""
         options = ("BatchMode=yes", f"IdentityFile={KEY}", "StrictHostKeyChecking=accept-new",
                    f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts")
-        self.node.run(shlex.join(["mailha", "sync", "pair", self._peer.name, "--address",
-                                  self._peer.address,
+        # config-sync does not read ssh_config, where the login may have its address and port.
+        address, port = _ssh_destination(self.node, self._peer.address)
+        self.node.run(shlex.join(["mailha", "sync", "pair", self._peer.name, "--address", address,
+                                  "--port", port, "--own-port", _sshd_port(self.node, port),
+                                  "--login", self._peer.address,
                                   *(f"--ssh-option={option}" for option in options)]))
+
+
+def _ssh_destination(node: SiteNode, address: str) -> tuple[str, str]:
+    """Return the host and the port to which ssh connects for an address."""
+    output = node.query(shlex.join(["ssh", "-G", "-l", "root", "--", address]))
+    settings = dict(re.findall(r"(?m)^(hostname|port) (\S+)$", output))
+    return settings.get("hostname", address), settings.get("port", str(peers.SSH_PORT))
+
+
+def _sshd_port(node: SiteNode, preferred: str) -> str:
+    """Return a port of a node's SSH server, for which systemd may listen."""
+    output = node.query("if systemctl is-active --quiet ssh.socket; then "
+                        "systemctl show --property=Listen ssh.socket; else sshd -T; fi")
+    ports: list[str] = re.findall(r"(?m)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b",
+                                  output)
+    return ports[0] if ports and preferred not in ports else preferred
 
 
 class RelayLocalMail(Step):

@@ -166,7 +166,7 @@ def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
     """Change corosync.conf on both nodes, and reload Corosync. Raises errors.Failed."""
     texts = [change(node.run(f"cat {FILE}") + "\n") for node in nodes]
     for node, changed in zip(nodes, texts):
-        node.write(FILE, changed)
+        node.rewrite(FILE, changed)
     nodes[0].run("corosync-cfgtool -R >&2")
 
 

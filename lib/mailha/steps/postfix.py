@@ -114,10 +114,10 @@ class CopyQueueMounts(Step):
         if "nofail" not in options.split(","):
             options += ",nofail"
         self.node.back_up(FSTAB)
-        self.node.run(f"""{paths}{make}
+        self.node.run_editor(f"""{paths}{make}
 mountpoint -q "$target" || mount -o {shlex.quote(options)} "$source" "$target"
-printf '\\n%s %s none %s 0 0\\n' "$source" "$target" {shlex.quote(options)} >>{FSTAB}
-sync {FSTAB}; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
+edit {FSTAB} append "$source $target none "{shlex.quote(options)}" 0 0"
+systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
 
 class AddPostfix(Step):

@@ -18,7 +18,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Iterator, NamedTuple
 
 from mailha.common import errors
-from mailha.node import mounts
+from mailha.node import editing, editor, mounts
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, remote
@@ -113,7 +113,7 @@ def _run(machine: Machine, journal: RenumberingJournal) -> list[str]:
         _set_columns(machine, GROUP, {2: journal.gids})
         _set_columns(machine, PASSWD, {2: journal.uids, 3: journal.primary})
         if journal.statoverride:
-            machine.files.write_atomic(STATOVERRIDE, os.fsencode(journal.statoverride))
+            editing.rewrite(machine, STATOVERRIDE, journal.statoverride)
         for entry in journal.files or ():
             _set_owner(machine, FileOwner(*entry))
     finally:
@@ -130,7 +130,7 @@ def _run(machine: Machine, journal: RenumberingJournal) -> list[str]:
 
 def _rows(machine: Machine, path: str) -> list[list[str]]:
     text = os.fsdecode(machine.files.read(path, 1 << 28))
-    return [line.split(":") for line in text.splitlines()]
+    return [line.split(":") for line in editor.split(text)]
 
 
 def _set_columns(machine: Machine, path: str, columns: dict[int, dict[str, int]]) -> None:
@@ -140,7 +140,7 @@ def _set_columns(machine: Machine, path: str, columns: dict[int, dict[str, int]]
         for row in rows:
             if row[0] in ids:
                 row[column] = str(ids[row[0]])
-    machine.files.write_atomic(path, os.fsencode("".join(f"{':'.join(row)}\n" for row in rows)))
+    editing.rewrite(machine, path, editor.join([":".join(row) for row in rows]))
 
 
 def _old_to_new_ids(machine: Machine, path: str, ids: dict[str, int]) -> dict[int, int]:
@@ -162,7 +162,7 @@ def _processes(machine: Machine, uids: dict[str, int],
             text = os.fsdecode(machine.files.read(f"/proc/{pid}/status"))
         except OSError:
             continue
-        status = {line.partition(":")[0]: line.split()[1:] for line in text.splitlines()}
+        status = {line.partition(":")[0]: line.split()[1:] for line in editor.split(text)}
         is_owner = any(int(uid) in old_uids for uid in status["Uid"])
         is_member = any(int(gid) in old_gids for gid in status["Gid"] + status["Groups"])
         if not (is_owner or is_member) or status["State"][0] == "Z":

@@ -13,7 +13,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import access, devices
 from mailha.site.model import Pair
-from mailha.site.node import (AUTHORIZED, BACKUP_SUFFIX, COMMENT, TIMEOUT, SiteNode, rsync,
+from mailha.site.node import (BACKUP_SUFFIX, COMMENT, TIMEOUT, SiteNode, revocation, rsync,
                               wait_until)
 from mailha.steps import configuration, corosync, disk, drbd, fencing_changes, homes, units
 from mailha.steps.roles import ClusterStep, SetService
@@ -52,10 +52,10 @@ class RevokeSecrets(Step):
             name = self._pair.site.standby
             # Remove the old machine's keys. Forget its fencing test, too, which proves nothing
             # about the new machine.
-            self.node.run(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
-[ ! -e {AUTHORIZED} ] ||
-    sed -i --follow-symlinks '/ {COMMENT}$/d; / {access.COMMENT}$/d' {AUTHORIZED}
-[ ! -e {TESTED_DEVICES} ] || sed -i '/^{name} /d' {TESTED_DEVICES}""")
+            self.node.run_editor(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
+{revocation(COMMENT)}
+{revocation(access.COMMENT)}
+edit {TESTED_DEVICES} replace '{re.escape(name)} .*'""")
             self.node.write(corosync.KEY, secrets.token_hex(128), 0o400)
         self.node.run("corosync-cfgtool -R >&2")
         if secret and secret == self._old[1]:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Callable, Mapping, NamedTuple
 
 from mailha.common import errors
+from mailha.node import editing
 from mailha.products.postfix.agent import STANDBY
 from mailha.services.updating import ANNOUNCEMENT
 from mailha.site.node import BACKUP_SUFFIX, SiteNode
@@ -67,8 +68,12 @@ grep -qs {apt.INSTALLING} {apt.POLICY} || mv {apt.POLICY} {apt.POLICY}{BACKUP_SU
 install -m 755 {DIRECTORY}/policy {apt.POLICY} && touch {apt.INSTALLING} || exit
 if [ -d /etc/dbconfig-common ]; then
     [ -d {DIRECTORY}/dbconfig ] || cp -a /etc/dbconfig-common {DIRECTORY}/dbconfig || exit
-    find /etc/dbconfig-common -name '*.conf' -exec \\
-        sed -i "s/^dbc_upgrade=.*/dbc_upgrade='false'/" {{}} + || exit
+    for file in /etc/dbconfig-common/*.conf; do
+        # finish() must restore the text, also behind a symbolic link.
+        [ ! -L "{DIRECTORY}/dbconfig/${{file##*/}}" ] || [ ! -e "$file" ] ||
+            cp -pL --remove-destination "$file" {DIRECTORY}/dbconfig/ || exit
+        edit "$file" change 'dbc_upgrade=.*' "dbc_upgrade='false'" || exit
+    done
 fi"""
 """Installs the policy-rc.d, and disables database upgrades until finish() runs.
 
@@ -254,7 +259,8 @@ class Install(Step):
         return "\n".join([
             f"exec >{LOG} 2>&1 </dev/null",
             f"export {shlex.join(f'{name}={value}' for name, value in apt.UNATTENDED.items())}",
-            _PREPARE_ACTIVE_NODE if self._in_place else _PREPARE_STANDBY,
+            _PREPARE_ACTIVE_NODE if self._in_place
+            else editing.shell_function() + _PREPARE_STANDBY,
             # apt marks a package as manual if it is named with a version, so restore the marks.
             "automatic=$(apt-mark showauto)",
             "trap 'code=$?; finish; apt-mark auto $automatic >/dev/null; sync; exit $code' EXIT",

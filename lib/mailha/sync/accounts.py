@@ -16,16 +16,15 @@ pending entry unchanged. Otherwise the other node would take the user for delete
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import json
 import os
 import re
-import stat
 from contextlib import contextmanager, suppress
 from typing import Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
+from mailha.node import editing
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
@@ -134,7 +133,7 @@ class _AccountFile:
             elif self._names[index] in self.rows:
                 lines.append(":".join(self.rows[self._names[index]]))
         if self._text is not None and lines + new != self._lines:
-            _replace(machine, self.path, "".join(f"{line}\n" for line in lines + new))
+            editing.rewrite(machine, self.path, "".join(f"{line}\n" for line in lines + new))
 
 
 def read_rows(machine: Machine, tables: Iterable[str]) -> Rows:
@@ -235,10 +234,8 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
         with _locked(machine, SHADOW_LOCK):
             merger = _Merger(machine, base, incoming)
             merger.run([account for account in system if account.key not in base.exported])
-            old = _read(machine, hosts.FILE) or ""
-            new = hosts.merged(machine, contents, old, base.tables["hosts"], incoming["hosts"])
-            if new != old:
-                _replace(machine, hosts.FILE, new)
+            editing.edit(machine, hosts.FILE, lambda old: hosts.merged(
+                machine, contents, old, base.tables["hosts"], incoming["hosts"]))
         tables = {table: {key: value for key, value in incoming[table].items()
                           if key not in merger.pending[table]} for table in TABLES}
         homes = {user: home for user, home in _homes(machine).items() if user in tables["passwd"]}
@@ -409,7 +406,7 @@ def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[st
         if name in rows["passwd"] and _is_system(rows["passwd"][name]) and len(row[1]) >= 13:
             tables["passwords"][name] = row[1]          # "*", "!" and "!*" are not hashes
     tables["hosts"] = dict.fromkeys(
-        hosts.shared(machine, contents, _read(machine, hosts.FILE) or ""), "")
+        hosts.shared(machine, contents, _read(machine, hosts.FILE) or "", base.tables["hosts"]), "")
     tables["keys"] = {user: text for user, text in {**base.tables["keys"], **keys}.items()
                       if text and user in tables["passwd"]}
 
@@ -537,55 +534,6 @@ def _read(machine: Machine, path: str) -> str | None:
         return None
     except OSError as error:
         raise failure("read", path, error) from None
-
-
-def _replace(machine: Machine, path: str, text: str) -> None:
-    """Replace a file in /etc atomically, and keep its owner, mode and extended attributes."""
-    target, data = os.path.realpath(machine.root + path), os.fsencode(text)
-    temporary = target + "+"            # the name that the shadow tools use
-    try:
-        if not os.path.exists(target):
-            machine.files.write_atomic(path, data)
-            return
-        status = os.stat(target)
-        with suppress(FileNotFoundError):
-            os.unlink(temporary)
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            file.write(data)
-            file.flush()
-            os.chown(temporary, status.st_uid, status.st_gid)
-            os.chmod(temporary, stat.S_IMODE(status.st_mode))
-            _copy_attributes(target, temporary)
-            os.fsync(file.fileno())
-        try:
-            os.rename(temporary, target)
-        except OSError as error:
-            if error.errno != errno.EBUSY:
-                raise
-            with open(target, "r+b") as mounted:        # a bind mount, as in a container
-                mounted.write(data)
-                mounted.truncate()
-                os.fsync(mounted.fileno())
-        directory = os.open(os.path.dirname(target), os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
-    except OSError as error:
-        raise failure("write", path, error) from None
-    finally:
-        with suppress(OSError):
-            os.unlink(temporary)
-
-
-def _copy_attributes(source: str, target: str) -> None:
-    try:
-        for name in os.listxattr(source):
-            if name not in ("security.ima", "security.evm"):        # signatures of the old content
-                os.setxattr(target, name, os.getxattr(source, name))
-    except OSError as error:
-        if error.errno != errno.ENOTSUP:
-            raise
 
 
 @contextmanager

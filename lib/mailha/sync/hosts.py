@@ -1,25 +1,78 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Replicate the entries in /etc/hosts, except those that describe a cluster node."""
+"""Replicate the entries in /etc/hosts, except those that describe a cluster node.
+
+A name for the active node's address usually means the site, so the standby gets it with the
+floating address. But a name that the other node has for this address means this machine.
+"""
 
 from __future__ import annotations
 
-from typing import Collection
+import os
+import re
+from contextlib import suppress
+from typing import Collection, Iterable
 
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.services.contents import Contents
+from mailha.sync import peers
 
 FILE = "/etc/hosts"
+OF_PEER = "/var/lib/mailha/site/hosts-of-peer"
+"""The other node's FILE, as setup has found it."""
+COROSYNC = "/etc/corosync/corosync.conf"
 
 _LOCAL_LABELS = ("localhost", "localhost4", "localhost6")
 _MULTICAST = ("ff", *(f"{first}." for first in range(224, 240)))
 
 
-def shared(machine: Machine, contents: Contents, text: str) -> list[str]:
-    """Return the lines to replicate, with the floating address in place of this node's address."""
-    fixed_addresses = _fixed_addresses(machine)
+def read(machine: Machine, path: str = FILE) -> str:
+    """Return the text of a file, or "" if it cannot be read."""
+    with suppress(OSError):
+        return os.fsdecode(machine.files.read(path, 64 << 20))
+    return ""
+
+
+def shared(machine: Machine, contents: Contents, text: str, base: Collection[str]) -> list[str]:
+    """Return the lines to replicate. base: the lines that were last merged or exported."""
+    redirection = _Redirection(machine, contents, base)
     lines = (_shared_fields(line, contents) for line in text.split("\n"))
-    return [_exported(fields, fixed_addresses, contents) for fields in lines if fields]
+    return [redirection.exported(fields) for fields in lines if fields]
+
+
+def own_names(machine: Machine, contents: Contents, of_peer: str) -> dict[str, str]:
+    """Return the further names of this node's addresses, each with its address on the standby."""
+    redirection, names = _Redirection(machine, contents, of_peer.split("\n")), {}
+    for line in read(machine).split("\n"):
+        fields = _shared_fields(line, contents)
+        if fields and canonical(fields[0]) in redirection.addresses:
+            names.update(dict.fromkeys(fields[1:], redirection.exported(fields).split()[0]))
+    return names
+
+
+class _Redirection:
+    """Decides in which lines the floating address replaces this node's own address."""
+
+    def __init__(self, machine: Machine, contents: Contents, of_peer: Iterable[str]) -> None:
+        self.addresses = _fixed_addresses(machine)
+        self._contents = contents
+        self._link_names = _link_names(machine)
+        self._of_peer: set[tuple[str, str]] = set()
+        for line in (*of_peer, *read(machine, OF_PEER).split("\n")):
+            self._of_peer.update(_entries(line.partition("#")[0].split()))
+
+    def is_link(self, fields: list[str]) -> bool:
+        """Return True if a line has a name by which the nodes reach each other."""
+        return any(name in self._link_names for _, name in _entries(fields))
+
+    def exported(self, fields: list[str]) -> str:
+        """Return a line as the other node gets it."""
+        floating = ":" in fields[0] and self._contents.address6 or self._contents.address
+        if floating and canonical(fields[0]) in self.addresses and not self.is_link(fields) \
+                and self._of_peer.isdisjoint(_entries(fields)):
+            return " ".join([floating, *fields[1:]])
+        return " ".join(fields)
 
 
 def merged(machine: Machine, contents: Contents, text: str, base: Collection[str],
@@ -29,7 +82,8 @@ def merged(machine: Machine, contents: Contents, text: str, base: Collection[str
     removed = {line for line in base if line not in incoming}
     if not added and not removed:
         return text
-    fixed_addresses = _fixed_addresses(machine)
+    redirection = _Redirection(machine, contents, base)
+    added = [line for line in added if not redirection.is_link(line.split())]
     # A name may have one line for IPv4 and one for IPv6, so an added line replaces the name only
     # in lines of the same address family. The pairs are (is IPv6, name).
     replaced = {(":" in line.split()[0], name.lower())
@@ -37,8 +91,8 @@ def merged(machine: Machine, contents: Contents, text: str, base: Collection[str
     lines, present = [], set()
     for line in text.removesuffix("\n").split("\n") if text else []:
         fields = _shared_fields(line, contents)
-        if fields:
-            exported = _exported(fields, fixed_addresses, contents)
+        if fields and not redirection.is_link(fields):
+            exported = redirection.exported(fields)
             if " ".join(fields) in incoming or (exported in incoming and exported in base):
                 present.add(" ".join(fields))
             else:
@@ -67,11 +121,16 @@ def _shared_fields(line: str, contents: Contents) -> list[str]:
     return fields
 
 
-def _exported(fields: list[str], fixed_addresses: Collection[str], contents: Contents) -> str:
-    """Return a line as it is exported: the floating address replaces this node's own address."""
-    floating = ":" in fields[0] and contents.address6 or contents.address
-    address = floating if floating and canonical(fields[0]) in fixed_addresses else fields[0]
-    return " ".join([address, *fields[1:]])
+def _entries(fields: list[str]) -> list[tuple[str, str]]:
+    return [(canonical(fields[0]), name.lower().rstrip(".")) for name in fields[1:]]
+
+
+def _link_names(machine: Machine) -> set[str]:
+    """Return the names by which config-sync and Corosync reach the nodes."""
+    names = re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", read(machine, COROSYNC))
+    with suppress(errors.Failed):           # the sender reports a damaged file
+        names += [peer.address for peer in peers.peers(machine)]
+    return {name.lower().rstrip(".") for name in names}
 
 
 def _fixed_addresses(machine: Machine) -> set[str]:

@@ -33,7 +33,7 @@ from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
-from mailha.sync import protocol
+from mailha.sync import peers, protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
 from mailha.sync.protocol import COMMAND_PREFIX, OLD_REQUEST, PREAMBLE, REPLY_PREFIX, Members
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
@@ -260,7 +260,13 @@ class PeerLink:
         """Return the error for a call that has ended without a reply."""
         if result.code == 0:
             return login_text.no_reply(self.peer.node, result.stdout + result.stderr)
-        return ssh_error(self.peer, (result.stdout + result.stderr).decode("utf-8", "replace"))
+        output = (result.stdout + result.stderr).decode("utf-8", "replace")
+        if peers.shows_own_host_key(self._machine, output):
+            return errors.Failed(
+                f"{self.peer.address} leads to this node itself, not to {self.peer.node}",
+                remedy=f"give that name the fixed address of {self.peer.node} in /etc/hosts on "
+                       "this node, and run 'mailha sync push'")
+        return ssh_error(self.peer, output)
 
 
 def request_file(places: SyncPlaces, node: str) -> str:

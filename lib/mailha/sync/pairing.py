@@ -50,11 +50,14 @@ class PairingResult(NamedTuple):
 
 
 def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, port: int, *,
-                  own_address: str = "", ssh_options: Sequence[str] = ()) -> PairingResult:
+                  own_address: str = "", own_port: int = 0, alias: str = "",
+                  ssh_options: Sequence[str] = ()) -> PairingResult:
     """Exchange the offers over an SSH login, and test both directions.
 
     own: this node's offer.
     own_address: the address at which the other node reaches this node, or "" to detect it.
+    own_port: this node's SSH port, if it is not `port`.
+    alias: the host for the login, if it is not `address`.
     Raises errors.Failed.
     """
     program = _program()
@@ -62,7 +65,7 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
     control_path = f"{machine.root}{RUN_DIRECTORY}/.login-{os.getpid()}"
     login = ["ssh", "-T", "-l", "root", "-p", str(port), "-oControlMaster=auto",
              f"-oControlPath={control_path}", "-oControlPersist=60",
-             *(f"-o{option}" for option in ssh_options), "--", address]
+             *(f"-o{option}" for option in ssh_options), "--", alias or address]
     try:
         output = _run_remote(login, f"echo {CLIENT_ADDRESS_PREFIX} $SSH_CONNECTION; "
                              f"timeout 5 getent ahosts {own.node}; "
@@ -73,7 +76,7 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
             _require_same_node(node, offer.node)
         was_paired = peers.accept(machine, own.node, offer, address, port, program)
         own_address = own_address or _return_address(own.node, output)
-        _run_remote(login, f"{program} sync pair {own.node} --accept - --port {port} "
+        _run_remote(login, f"{program} sync pair {own.node} --accept - --port {own_port or port} "
                     f"--address {shlex.quote(own_address)}", own.to_line())
         failures = {}
         if (failure := probe(machine, offer.node)) is not None:
@@ -84,7 +87,7 @@ def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, 
             failures[f"{offer.node} to {own.node}"] = error
     finally:
         if os.path.lexists(control_path):
-            subprocess.run([*login[:-2], "-Oexit", "--", address], stderr=subprocess.DEVNULL,
+            subprocess.run([*login[:-2], "-Oexit", *login[-2:]], stderr=subprocess.DEVNULL,
                            check=False)
     return PairingResult(offer, was_paired, failures)
 

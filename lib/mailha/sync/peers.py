@@ -21,10 +21,11 @@ import hashlib
 import json
 import os
 import shlex
-from typing import Any, Callable, NamedTuple
+from typing import Any, Callable, NamedTuple, Sequence
 
 from mailha.agent.values import Host, Invalid
 from mailha.common import errors
+from mailha.node import editing
 from mailha.node.machine import Machine
 
 DIRECTORY = "/etc/mailha/sync"
@@ -205,8 +206,7 @@ def accept(machine: Machine, node: str, peer_offer: PairingOffer, address: str, 
     peer = Peer(peer_offer.node, address, port).checked()
     was_paired = peer_offer.node in [paired.node for paired in peers(machine)]
     machine.files.make_directory(DIRECTORY, 0o700)
-    _replace_lines(machine, KNOWN_HOSTS, lambda line: line.partition(" ")[0] == peer.node,
-                   [f"{peer.node} {key}" for key in peer_offer.host_keys])
+    set_host_keys(machine, KNOWN_HOSTS, peer.node, peer_offer.host_keys)
     _authorize_peer(machine, peer.node, peer_offer.key, program)
     write(machine, peer)
     return was_paired
@@ -216,7 +216,7 @@ def forget(machine: Machine, node: str) -> bool:
     """Undo accept(). Return False if the node was not paired. Raises errors.Failed."""
     check_node(node)
     was_paired = machine.files.remove(_path(node))
-    _replace_lines(machine, KNOWN_HOSTS, lambda line: line.partition(" ")[0] == node, [])
+    set_host_keys(machine, KNOWN_HOSTS, node, [])
     return _authorize_peer(machine, node, "", "") or was_paired
 
 
@@ -224,6 +224,14 @@ def fingerprint(key: str) -> str:
     """Return the fingerprint of a key as ssh-keygen -l shows it."""
     digest = hashlib.sha256(base64.b64decode(key.split()[1])).digest()
     return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
+
+
+def shows_own_host_key(machine: Machine, output: str) -> bool:
+    """Return True if ssh has refused a host key that is this node's own."""
+    try:
+        return any(fingerprint(key) in output for key in _own_host_keys(machine))
+    except (errors.Failed, OSError):
+        return False
 
 
 def _own_key(machine: Machine) -> str:
@@ -279,7 +287,7 @@ def _own_host_keys(machine: Machine) -> list[str]:
 def _authorize_peer(machine: Machine, node: str, key: str, program: str) -> bool:
     """Replace a node's key in root's authorized_keys, or remove it if `key` is "".
 
-    Returns True if the node had a key. The other lines are not changed.
+    Returns True if the file has changed. The other lines are not changed.
     """
     comment = f"mailha-sync@{node}"
     lines = [] if not key else [f'restrict,command="{program} sync receive" {key} {comment}']
@@ -287,31 +295,16 @@ def _authorize_peer(machine: Machine, node: str, key: str, program: str) -> bool
 
 
 def authorize(machine: Machine, is_ours: Callable[[str], bool], lines: list[str]) -> bool:
-    """Replace the matching lines in root's authorized_keys. Return True if any line matched."""
-    # If the file is a symbolic link, write to its target, so that the link itself survives.
-    path = os.path.join(os.path.dirname(AUTHORIZED_KEYS), machine.files.link(AUTHORIZED_KEYS)
-                        or AUTHORIZED_KEYS)
+    """Replace the matching lines in root's authorized_keys. Return True if it has changed."""
     if lines:
-        machine.files.make_directory(os.path.dirname(path), 0o700)
-    return _replace_lines(machine, path, is_ours, lines)
+        machine.files.make_directory(os.path.dirname(AUTHORIZED_KEYS), 0o700)
+    return editing.replace_lines(machine, AUTHORIZED_KEYS, is_ours, lines, 0o600)
 
 
-def _replace_lines(machine: Machine, path: str, is_ours: Callable[[str], bool],
-                   lines: list[str]) -> bool:
-    """Replace the lines of a file that match is_ours. Return True if any line matched."""
-    try:
-        text = machine.files.read(path, LARGEST_FILE).decode("utf-8", "surrogateescape")
-    except FileNotFoundError:
-        text = ""
-    except OSError as error:
-        raise errors.Failed(f"cannot read {path}: {error.strerror}", remedy="use sudo") from None
-    # splitlines() would also split at other characters, which a key's comment may contain.
-    old = text.removesuffix("\n").split("\n") if text else []
-    kept = [line for line in old if not is_ours(line)]
-    if kept + lines != old:
-        machine.files.write_atomic(path, "".join(f"{line}\n" for line in kept + lines).encode(
-            "utf-8", "surrogateescape"), 0o600)
-    return len(kept) != len(old)
+def set_host_keys(machine: Machine, path: str, host: str, keys: Sequence[str]) -> None:
+    """Replace the keys of a host in a known_hosts file. Raises errors.Failed."""
+    editing.replace_lines(machine, path, lambda line: line.partition(" ")[0] == host,
+                          [f"{host} {key}" for key in keys], 0o600)
 
 
 def checked_key(key: Any) -> str:
