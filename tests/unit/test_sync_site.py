@@ -58,8 +58,8 @@ def send(source: SyncNode, target: SyncNode, generation: int = 1) -> dict[str, A
     return {name: reply[name] for name in ("differing", "problems", "waiting") if reply[name]}
 
 
-def start_sender(node: SyncNode) -> SyncSource:
-    SyncSettings(RESOURCE, node.root.name, 1, profile="site").write(node.machine)
+def start_sender(node: SyncNode, generation: int = 1) -> SyncSource:
+    SyncSettings(RESOURCE, node.root.name, generation, profile="site").write(node.machine)
     return SyncSource(node.machine, RESOURCE)
 
 
@@ -207,3 +207,62 @@ def test_new_user_reaches_the_standby(alice: SyncNode, bob: SyncNode) -> None:
     assert send(alice, bob) == {}
     assert hooks.run_pending(bob.machine, RESOURCE, source.selection, [], sysctl=False) == {}
     assert line in bob.read("/etc/passwd")
+
+
+OWN = "/etc/keys/own.key"
+
+
+@pytest.mark.parametrize("referrer, text", [
+    ("/etc/crypttab", f"var UUID=1 {OWN} luks"), ("/etc/crypttab", "var UUID=1 /etc/link\r\n"),
+    ("/etc/fstab", f"//nas/a /mnt cifs ro,credentials={OWN},nofail 0 0"),
+    ("/etc/ssh/sshd_config", "AuthorizedKeysFile /etc/keys/%u.key"),
+    ("/etc/ssh/sshd_config", "Include /etc/more/*.conf"),
+    ("/etc/network/interfaces", f"\tpre-up wg set wg0 private-key <(cat {OWN})"),
+    ("/etc/openvpn/client/office.conf", f'key "{OWN}"')])
+def test_key_of_the_standby_is_neither_replaced_nor_sent(alice: SyncNode, bob: SyncNode,
+                                                         referrer: str, text: str) -> None:
+    for node in (alice, bob):
+        node.write(OWN, node.root.name)
+        node.path("/etc/link").symlink_to("keys/own.key")
+    bob.write(referrer, text)
+    if "Include" in text:
+        bob.write("/etc/more/a.conf", f"HostKey {OWN}")
+    alice.write("/etc/keys/dkim.pem", "site")
+    assert send(alice, bob) == {}
+    assert (bob.read(OWN), bob.read("/etc/keys/dkim.pem")) == ("bob", "site")
+    assert OWN not in start_sender(bob, 2).make_request([EVERYTHING], 0).entries
+
+
+def test_key_is_not_deleted_once_the_standby_uses_it(alice: SyncNode, bob: SyncNode) -> None:
+    alice.write(OWN, "key")
+    send(alice, bob)
+    bob.write("/etc/crypttab", f"var UUID=1 {OWN}")
+    shutil.rmtree(alice.path("/etc/keys"))
+    assert send(alice, bob) == {} and bob.read(OWN) == "key"
+
+
+@pytest.mark.parametrize("referrer, text", [
+    ("/etc/crypttab", f"# var UUID=1 {OWN}"), ("/etc/fstab", f"{OWN} /jail/key none bind"),
+    ("/etc/ssh/sshd_config", "ChrootDirectory /etc/keys"), ("/etc/sudoers", f"anna ALL = {OWN}"),
+    ("/etc/network/if-up.d/postfix", f"cat {OWN}")])
+def test_mere_mention_withholds_no_file(alice: SyncNode, referrer: str, text: str) -> None:
+    alice.write(OWN, "site")
+    alice.write(referrer, text)
+    assert OWN in start_sender(alice).make_request([EVERYTHING], 0).entries
+
+
+def test_file_of_both_the_machine_and_the_site_is_reported(alice: SyncNode, bob: SyncNode) -> None:
+    for node in (alice, bob):
+        node.write(OWN, node.root.name)
+        node.write("/etc/openvpn/server.conf", f"key {OWN}")
+        node.write("/etc/postfix/main.cf", f"smtpd_tls_key_file = {OWN}")
+    problem, = replicate(alice, bob, selection=start_sender(alice).selection)["problems"]
+    assert "/etc/postfix/main.cf uses" in problem["reason"] and bob.read(OWN) == "bob"
+    replicate(alice, bob, selection=select(alice.machine, SyncSettings(
+        RESOURCE, "alice", 1, profile="site", include=[OWN])))
+    assert bob.read(OWN) == "alice"
+
+
+def test_apparmor_is_reloaded_after_a_profile_arrives(alice: SyncNode, bob: SyncNode) -> None:
+    alice.write("/etc/apparmor.d/local/usr.sbin.clamd", "/srv/** r,")
+    assert hooks.APPARMOR in replicate(alice, bob, selection=start_sender(alice).selection)["due"]

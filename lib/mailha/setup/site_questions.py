@@ -98,7 +98,7 @@ class SiteQuestions:
         inventory_screen.show_notes(self._terminal, pair.site)
         inventory_screen.show_own_files(self._terminal,
                                         configuration.exclude_node_specific_files(pair))
-        for sentence in host_names.describe(pair):
+        for sentence in (*configuration.describe_own_files(pair), *host_names.describe(pair)):
             self._terminal.say(sentence)
         preflight.require_no_fixed_address(pair, site_survey.inventory)
         preflight.require_network_mounts(pair, site_survey.inventory, self._stays)

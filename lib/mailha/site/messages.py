@@ -183,7 +183,7 @@ def _contains(path: str, text: str) -> bool:
 
 def _read_beginning(path: str) -> str:
     try:
-        with open(path, "rb") as file:
-            return file.read(1 << 16).decode("latin-1")
+        with open(os.open(path, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            return os.read(file.fileno(), 1 << 16).decode("latin-1")
     except OSError:
         return ""

@@ -119,11 +119,15 @@ def _copy_skeleton(database: PackageDatabase, directory: str, new: str, paths: I
                     in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
                 safe_paths.clone(f"/proc/self/fd/{source}/{name}", target, name)
     status = os.stat(directory)
-    # Leave a mail directory that the administrator created owned by root. A delivery to the bare
-    # mount point then fails, instead of storing mail on the local disk.
-    if directory in database.owners or directory.startswith("/var/lib/"):
-        os.chown(new, status.st_uid, status.st_gid)
-    os.chmod(new, stat.S_IMODE(status.st_mode))
+    descriptor = os.open(new, safe_paths.OPEN_DIRECTORY)
+    try:
+        # Leave a mail directory that the administrator created owned by root. A delivery to the
+        # bare mount point then fails, instead of storing mail on the local disk.
+        if directory in database.owners or directory.startswith("/var/lib/"):
+            os.fchown(descriptor, status.st_uid, status.st_gid)
+        os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
+    finally:
+        os.close(descriptor)
 
 
 def written_later(machine: Machine, directories: Iterable[str]) -> Iterator[str]:

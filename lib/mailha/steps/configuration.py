@@ -11,12 +11,16 @@ mailha.products.programs, which says how to adjust each program.
 from __future__ import annotations
 
 import glob
+import itertools
 import os
 import re
 import shlex
+from contextlib import suppress
 from typing import Iterator, Sequence
 
 from mailha.common import errors
+from mailha.node import editor
+from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.products import programs
 from mailha.products.programs import Program
@@ -27,11 +31,11 @@ from mailha.site.model import Pair
 from mailha.site.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
-from mailha.steps import corosync, host_names, skeleton, units
+from mailha.steps import corosync, edited_files, host_names, skeleton, units
 from mailha.steps.data import COPY_TIMEOUT
-from mailha.steps.state import REPLACED, Uncommitted
+from mailha.steps.state import Uncommitted
 from mailha.steps.step import Step
-from mailha.sync import accounts, node_identity, peers, selection
+from mailha.sync import accounts, node_identity, own_files, peers, safe_paths, selection
 from mailha.sync.scanning import FILE, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
@@ -49,10 +53,13 @@ _is_unused = matcher(("*.bak", "*.orig", "*.old", "*.save", "*.dist", "*.sample"
 _SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\w.-]+)")
 
 
+def _select(machine: Machine, listed: str) -> selection.Selection:
+    return own_files.for_sender(machine, selection.select_site(machine, contents.parse(listed)))
+
+
 def _copied_text_files(machine: Machine, listed: str) -> Iterator[tuple[str, bytes]]:
     """Yield each text file that is copied to the standby, without its comments."""
-    selected = selection.select_site(machine, contents.parse(listed))
-    for path, entry in Scanner(machine, selected).scan().entries.items():
+    for path, entry in Scanner(machine, _select(machine, listed)).scan().entries.items():
         if entry.kind == FILE and entry.size <= MAX_SIZE and not _is_unused(path):
             text = machine.files.read(path, MAX_SIZE)
             if b"\0" not in text:
@@ -112,6 +119,37 @@ def exclude_node_specific_files(pair: Pair) -> list[str]:
 
 
 @remote
+def _own_files(machine: Machine, listed: str) -> dict[str, str]:
+    return own_files.find(machine, selection.select_site(machine, contents.parse(listed)))
+
+
+@remote
+def _used_by_site(machine: Machine, listed: str, paths: Sequence[str]) -> dict[str, str]:
+    return own_files.used_by_site(machine, selection.select_site(machine, contents.parse(listed)),
+                                  [path for path in paths if os.path.lexists(path)])
+
+
+def describe_own_files(pair: Pair) -> list[str]:
+    """Return sentences about the files that each machine's own configuration names."""
+    sentences, listed = [], pair.site.contents.to_json()
+    for node in pair.nodes:
+        if own := node.call(_own_files, listed=listed):
+            files = ", ".join(f"{path} (named in {referrer})" for path, referrer in own.items())
+            sentences += [f"{node.name} keeps its own {files}.", *_conflicts(pair, listed, own)]
+    return list(dict.fromkeys(sentences))
+
+
+def _conflicts(pair: Pair, listed: str, own: dict[str, str]) -> list[str]:
+    """Return a warning for each of a machine's own files that the site uses too."""
+    if not own:
+        return []
+    users = pair.active.call(_used_by_site, listed=listed, paths=list(own), timeout=SCAN_TIMEOUT)
+    return [f"warning: both {own[path]} and {user} use {path}. A machine keeps its version, so the "
+            "site may find a different one after a failover; give each its own file"
+            for path, user in users.items()]
+
+
+@remote
 def remote_servers(machine: Machine, listed: str) -> list[str]:
     """Return the addresses of the remote LDAP and SQL servers that the site uses.
 
@@ -144,24 +182,21 @@ def configure(pair: Pair, rows: Sequence[Program]) -> str:
     warnings: list[str] = []
     if programs.POSTFIX in rows or programs.EXIM in rows:
         warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
-    warnings += [
-        pair.active.run_editor(programs.with_variables(row.configure, pair.site.ip, node_addresses),
-                               timeout=SCAN_TIMEOUT)
-        for row in rows if row.configure]
+    with edited_files.preserved(pair.active, files_of(rows)):
+        for script in [row.configure for row in rows if row.configure]:
+            warnings.append(pair.active.run_editor(programs.with_variables(
+                script, pair.site.ip, node_addresses), timeout=SCAN_TIMEOUT))
     return "\n".join(filter(None, warnings))
 
 
-def files_of(rows: Sequence[Program]) -> str:
-    """Return the patterns of the files that these rows change, as shell words."""
-    return " ".join(dict.fromkeys(pattern for row in rows for pattern in row.files))
+def files_of(rows: Sequence[Program]) -> list[str]:
+    """Return the patterns of the files that these rows change."""
+    return list(dict.fromkeys(itertools.chain.from_iterable(row.files for row in rows)))
 
 
 def back_up(node: SiteNode, rows: Sequence[Program]) -> None:
     """Back up the files that these rows change, unless an earlier setup has done so."""
-    node.run(f"""for file in {files_of(rows)}; do
-    case $file in */*.d/*) continue ;; esac
-    [ ! -e "$file" ] || [ -e "$file{BACKUP_SUFFIX}" ] || cp -a "$file" "$file{BACKUP_SUFFIX}"
-done""")
+    node.call(edited_files.back_up, patterns=files_of(rows))
 
 
 class Configure(Uncommitted):
@@ -173,22 +208,13 @@ class Configure(Uncommitted):
         """Back up the files for a rollback, and change them."""
         rows = programs.rows_for_site(self.site.contents)
         units.record_running(self.node, self.site.contents)
-        # Write the list of backups last: restore() acts only if it exists, and so never uses an
-        # incomplete backup.
-        self.node.run(f"""rm -rf {REPLACED}; mkdir -p {REPLACED}
-for file in {files_of(rows)}; do
-    [ ! -e "$file" ] || cp -a --parents "$file" {REPLACED}
-    echo "$file"
-done >{REPLACED}/new; sync -f {REPLACED}; mv {REPLACED}/new {REPLACED}/list; sync {REPLACED}""")
+        self.node.call(edited_files.save, patterns=files_of(rows))
         return configure(self.pair, rows)
 
 
 def restore(node: SiteNode) -> None:
     """Undo the changes made by Configure. Raises errors.Failed."""
-    node.run(f"""[ -e {REPLACED}/list ] || exit 0
-while read -r file; do
-    if [ -e "{REPLACED}$file" ]; then cp -a "{REPLACED}$file" "$file"; else rm -f "$file"; fi
-done <{REPLACED}/list; sync; rm -r {REPLACED}""")
+    node.call(edited_files.restore)
 
 
 class KeepReplaced(Step):
@@ -198,21 +224,17 @@ class KeepReplaced(Step):
 
     def done(self) -> bool:
         """Return True if the backups are no longer in setup's directory."""
-        return not self.node.exists(f"{REPLACED}/list")
+        return not self.node.exists(edited_files.LIST)
 
     def apply(self) -> None:
-        """Copy the files, except into *.d directories, where a program would read the copy."""
-        self.node.run(f"""while read -r file; do
-    case $file in */*.d/*) continue ;; esac
-    [ ! -e "{REPLACED}$file" ] || cmp -s "{REPLACED}$file" "$file" ||
-        cp -a "{REPLACED}$file" "$file{BACKUP_SUFFIX}"
-done <{REPLACED}/list; rm -r {REPLACED}""")
+        """Copy the files."""
+        self.node.call(edited_files.keep)
 
 
 @remote
 def _selected(machine: Machine, listed: str) -> list[str]:
     """Return the paths that are copied."""
-    scan = Scanner(machine, selection.select_site(machine, contents.parse(listed))).scan()
+    scan = Scanner(machine, _select(machine, listed)).scan()
     large = [path for path, reason in scan.left_out.items() if reason.endswith("MiB")]
     return [*scan.entries, *large]
 
@@ -224,9 +246,7 @@ def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
     present = Scanner(machine, selection.select_site(machine, site)).scan().entries
     for path in sorted(present):
         if path not in selected and is_within(path, site.owned) and os.path.lexists(path):
-            os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
-            machine.children.run(["mv", "-T", "--backup=numbered", path, OVERWRITTEN + path],
-                                 timeout=SCAN_TIMEOUT)
+            _move_away(machine, path)
 
 
 @remote
@@ -234,9 +254,23 @@ def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
     """Move away each local directory whose path is a symbolic link on the other node."""
     for path in links:
         if os.path.isdir(path) and not os.path.islink(path):
-            os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
-            machine.children.run(["mv", "-T", "--backup=numbered", path, OVERWRITTEN + path],
-                                 timeout=SCAN_TIMEOUT)
+            _move_away(machine, path)
+
+
+def _move_away(machine: Machine, path: str) -> None:
+    """Move a path to OVERWRITTEN, where an earlier copy may have put a user's link."""
+    try:
+        for parent in sorted(selection.ancestors([path]))[1:]:
+            with safe_paths.parent(OVERWRITTEN, parent) as (directory, name), \
+                    suppress(FileExistsError):
+                os.mkdir(name, dir_fd=directory)
+        with editor.locate("", f"{os.path.dirname(path)}/") as (source, _), \
+                safe_paths.parent(OVERWRITTEN, path) as (target, name):
+            opened = f"/proc/{os.getpid()}/fd"
+            machine.children.run(["mv", "-T", "--backup=numbered", f"{opened}/{source}/{name}",
+                                  f"{opened}/{target}/{name}"], timeout=SCAN_TIMEOUT)
+    except OSError as error:
+        raise failure("move", f"{path} to {OVERWRITTEN}", error) from None
 
 
 @remote
@@ -255,9 +289,13 @@ def copy(pair: Pair, site: Contents) -> str:
     selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
     # A later copy must not replace the standby's own files, which the first one has saved.
     suffix = standby.run(f"[ ! -e {OVERWRITTEN} ] || date +.%FT%T; mkdir -p -m 700 {OVERWRITTEN}")
-    standby.call(_remove_others, listed=listed, paths=selected, timeout=SCAN_TIMEOUT)
+    own = standby.call(_own_files, listed=listed)
+    kept = {*own, *selection.ancestors(own)}
+    # rsync still copies the attributes of a directory in which it has a file to copy.
+    selected = [path for path in selected if path not in kept and not is_within(path, own)]
+    standby.call(_remove_others, listed=listed, paths=[*selected, *kept], timeout=SCAN_TIMEOUT)
     standby.call(_make_way_for_links, timeout=SCAN_TIMEOUT,
-                 links=[path for path in site.files if not path.endswith("/")])
+                 links=[path for path in site.files if not path.endswith("/") and path not in kept])
     # Owners are copied by name, because operating system accounts keep their own ids.
     rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
                             "--checksum", "--force", "--backup", f"--backup-dir={OVERWRITTEN}",
@@ -268,6 +306,7 @@ def copy(pair: Pair, site: Contents) -> str:
     host_names.record(pair)
     warnings = standby.call(_receive_accounts, listed=listed,
                             text=active.call(_accounts, listed=listed))
+    warnings += _conflicts(pair, listed, own)
     if failures:
         warnings.append(f"warning: cannot create {errors.join_names(failures)}")
     standby.call(units.repair_guards)

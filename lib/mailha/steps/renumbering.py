@@ -23,6 +23,7 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, remote
 from mailha.site.packages import SITE, PackageDatabase, matcher
+from mailha.sync import safe_paths
 
 JOURNAL = f"{DIRECTORY}/renumbering"
 PASSWD, GROUP, STATOVERRIDE = "/etc/passwd", "/etc/group", "/var/lib/dpkg/statoverride"
@@ -263,7 +264,8 @@ def _scan(machine: Machine, journal: RenumberingJournal) -> None:
 def _set_owner(machine: Machine, entry: FileOwner) -> None:
     """Apply one entry of the journal, unless the file was removed or replaced since the scan."""
     try:
-        descriptor = os.open(machine.root + entry.path, os.O_PATH | os.O_NOFOLLOW)
+        with safe_paths.parent(machine.root, entry.path) as (directory, name):
+            descriptor = os.open(name or ".", os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
         try:
             status = os.fstat(descriptor)
             if (status.st_ino, stat.S_IFMT(status.st_mode)) \

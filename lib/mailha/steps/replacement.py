@@ -59,9 +59,9 @@ edit {TESTED_DEVICES} replace '{re.escape(name)} .*'""")
             self.node.write(corosync.KEY, secrets.token_hex(128), 0o400)
         self.node.run("corosync-cfgtool -R >&2")
         if secret and secret == self._old[1]:
-            self.node.write(drbd.FILE, re.sub(
+            self.node.rewrite(drbd.FILE, re.sub(
                 r'shared-secret *"[^"]*"', f'shared-secret "{secrets.token_hex(16)}"',
-                self.node.run(f"cat {drbd.FILE}")) + "\n", 0o600)
+                self.node.run(f"cat {drbd.FILE}")) + "\n")
         if self._pair.site.mirror:
             # "drbdadm adjust" is not used, because it may detach the disk of the running site.
             self.node.run(f"drbdadm cstate {drbd.NAME} | grep -q StandAlone "
@@ -159,7 +159,7 @@ class CreateEmptyCopy(Step):
             require_other_disk(self._pair, device)
             disk.require_free([self.node], device)
             disk.erase(self.node, device)
-        active.write(drbd.FILE, resource, 0o600)
+        active.rewrite(drbd.FILE, resource)
         rsync(active, self.node, ["--archive", "--backup", f"--suffix={BACKUP_SUFFIX}"],
               "/etc/drbd.d/", "/etc/drbd.d/")
         drbd.create_metadata(self.node, resource)

@@ -8,6 +8,7 @@ already runs the site, is never changed.
 from __future__ import annotations
 
 import itertools
+import re
 import shlex
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -51,7 +52,7 @@ class AccountFiles:
 
 
 def _rows(text: str, width: int) -> list[list[str]]:
-    rows = [line.split(":") for line in text.splitlines() if not line.startswith(("#", "+", "-"))]
+    rows = [line.split(":") for line in text.split("\n") if not line.startswith(("#", "+", "-"))]
     return [row for row in rows if len(row) == width and row[2].isdigit()]
 
 
@@ -162,6 +163,11 @@ class CreateUsers(Step):
             remarks += self.node.call(renumbering.renumber, timeout=TIMEOUT,
                                       uids=changes.uids, gids=changes.gids)
         if changes.commands:
+            # Some releases of useradd refuse a name such as anna@example.org without this option.
+            options = re.findall(r"--badnames?", self.node.query("useradd --help"))[:1]
+            for argv in changes.commands:
+                if argv[0] == "useradd" and not re.fullmatch(r"[a-z_][a-z0-9_-]*", argv[-1]):
+                    argv[1:1] = options
             # Use stdin, because the commands for thousands of users exceed the argument size limit.
             self.node.run("sh -eu; sync", timeout=TIMEOUT,
                           stdin="".join(f"{shlex.join(argv)}\n" for argv in changes.commands))

@@ -22,6 +22,7 @@ Modules:
 agent, settings, cluster      the resource agent, and the settings that it passes to the sender
 selection, profile, profiles  which paths are replicated
 node_identity, withheld       which files are node-specific
+own_files                     the files that a node's own configuration names
 inotify, scanning, digests    find and read the changed files
 sending, source, replica      the sender, its local files, and one thread for each peer
 link, ssh, protocol           the connection to a peer, which may run a different release

@@ -27,13 +27,13 @@ from typing import Iterable
 from mailha.common import errors
 from mailha.node import files
 from mailha.node.machine import Machine
-from mailha.sync import accounts, ownership, settings
+from mailha.sync import accounts, own_files, ownership, settings
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
 from mailha.sync.link import SyncRequest, within
 from mailha.sync.manifest import DELETION_WINDOW, Manifest
 from mailha.sync.node_identity import TEMPORARY_PATTERN
-from mailha.sync.scanning import SYMLINK, Scanner, SyncEntry, account_names
+from mailha.sync.scanning import DIRECTORY, SYMLINK, Scanner, SyncEntry, account_names
 from mailha.sync.selection import ETC_PREFIX, Selection, ancestors, select, with_local_rules
 from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 from mailha.sync.withheld import identifying_files
@@ -128,6 +128,7 @@ class TreeComparison:
             if path not in request.entries and path not in untouched and request.covers(path) \
                     and not selection.why_not(path):
                 self._compare_absent(path)
+        self._protect_own_files(selection)
         self._protect_withheld(selection)
         if not request.force:
             self._limit_deletions()
@@ -199,6 +200,28 @@ class TreeComparison:
         else:
             self.local_state[path] = state
             self.gone.append(path)
+
+    def _protect_own_files(self, selection: Selection) -> None:
+        """Keep the files that this node's own configuration names. Report those the site uses."""
+        if not (self.changed or self.gone or self.foreign):
+            return
+        own = own_files.find(self._machine, selection)
+        parents = set(ancestors(own))
+        self.gone = [path for path in self.gone if path not in own and path not in parents]
+        self.foreign = [path for path in self.foreign if path not in own and path not in parents]
+        refused = [path for path, entry in self.changed.items()
+                   if path in own or path in parents and entry.kind != DIRECTORY]
+        users = own_files.used_by_site(self._machine, selection, own) if refused else {}
+        for path in [path for path in self.changed if within(set(refused), path)]:
+            del self.changed[path]
+            if path in own and path not in users:
+                self.skipped.add(path)
+            else:
+                self.withheld[path] = DIFFERS
+                self.problems[path] = WITHHELD, (
+                    f"the peer's {own.get(path, 'own configuration')} needs the peer's version, "
+                    f"but {users.get(path, 'the site')} uses this path too; give each its own "
+                    "file, or add it to 'include' or 'exclude'")
 
     def _protect_withheld(self, selection: Selection) -> None:
         """Report a problem instead of changing a file that contains this node's name or address."""

@@ -15,7 +15,7 @@ from mailha.agent.values import Paths, Words
 from mailha.cluster import cib
 from mailha.common.errors import printable
 from mailha.node.machine import Machine
-from mailha.sync import cluster, node_identity, peers, restoring
+from mailha.sync import cluster, node_identity, own_files, peers, restoring
 from mailha.sync.comparing import DIFFERS, FOREIGN, ONLY_HERE, ONLY_THERE, WITHHELD
 from mailha.sync.link import PeerLink, SyncRequest
 from mailha.sync.scanning import DIRECTORY, FILE, Scanner, SyncEntry
@@ -39,7 +39,7 @@ class SyncDiff:
         self.path = path
         self._machine = machine
         self._settings = settings
-        self._selection = selection = select(machine, settings)
+        self._selection = selection = own_files.for_sender(machine, select(machine, settings))
         identity = (None if selection.site
                     else node_identity.read_identity(machine, settings.floating))
         self.scan = Scanner(machine, selection, identity).scan([path])

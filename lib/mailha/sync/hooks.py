@@ -30,6 +30,7 @@ TIMEOUT = 60.0
 """Timeout for one command, in seconds."""
 
 DAEMON_RELOAD, SYSCTL, ACCOUNTS, RELOAD = "daemon-reload", "sysctl", "accounts", "reload "
+APPARMOR = "apparmor"
 """The hook names. RELOAD is a prefix and is followed by the service name."""
 
 _UNIT_DIRECTORIES = ("/etc/systemd/system/", "/usr/local/lib/systemd/system/",
@@ -73,6 +74,8 @@ class Hooks:
             elif path.startswith(_SYSCTL_PATHS):
                 if self._sysctl:
                     names.add(SYSCTL)
+            elif path.startswith("/etc/apparmor.d/"):
+                names.add(APPARMOR)
             elif path == accounts.FILE:
                 names.add(ACCOUNTS)
             else:
@@ -106,6 +109,8 @@ class Hooks:
                 self._machine.systemd.reload(timeout=max(0.1, self._time_left()))
         elif name == SYSCTL:
             self._command("sysctl", "--system")
+        elif name == APPARMOR:
+            self._reload(ReloadedService(("apparmor.service",), ()))
         elif name == ACCOUNTS:
             warnings = accounts.merge(self._machine, contents.read(self._machine))
             if warnings:
@@ -183,6 +188,6 @@ def run_on_sender(machine: Machine, settings: SyncSettings, timeout: float) -> d
 
 def _rank(name: str) -> tuple[int, str]:
     """Return the sort key of a hook: system hooks first, then tables, then reloads."""
-    if name in (ACCOUNTS, DAEMON_RELOAD, SYSCTL):
+    if name in (ACCOUNTS, APPARMOR, DAEMON_RELOAD, SYSCTL):
         return 0, name
     return (2 if name.startswith(RELOAD) else 1), name

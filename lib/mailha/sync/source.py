@@ -9,7 +9,7 @@ from typing import Callable, Collection, Iterable
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync import node_identity, pause, selection, settings, withheld
+from mailha.sync import node_identity, own_files, pause, selection, settings, withheld
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.inotify import DirectoryWatcher
@@ -82,7 +82,7 @@ class SyncSource:
 
     def _select(self, new_settings: SyncSettings) -> None:
         """Recompute the selection, because the configuration may now refer to different files."""
-        selected = selection.select(self.machine, new_settings)
+        selected = own_files.for_sender(self.machine, selection.select(self.machine, new_settings))
         identity = (None if selected.site
                     else node_identity.read_identity(self.machine, new_settings.floating))
         scanner = Scanner(self.machine, selected, identity, sending=True)

@@ -16,7 +16,7 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Iterable, Iterator, Mapping, NamedTuple
 
-from mailha.node import mounts
+from mailha.node import editor, mounts
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 
@@ -89,12 +89,13 @@ def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
             continue
         try:
             with _ssh_directory(machine, home, directory, create=bool(incoming)) as descriptor:
-                old = _read_keys(descriptor, home).splitlines()
+                text = _read_keys(descriptor, home)
+                old = editor.split(text)
                 new = [line for line in old
                        if line in incoming or line not in known_keys.get(user, ())]
                 new += [line for line in incoming if line not in old]
                 if new != old:
-                    _write_keys(descriptor, home, "".join(f"{line}\n" for line in new))
+                    _write_keys(descriptor, home, editor.changed(text, lambda _: editor.join(new)))
             new_keys[user] = incoming
         except OSError as error:
             if incoming:

@@ -277,6 +277,8 @@ def _copy_directory(local: str, shared: str, part: str) -> None:
     for name in filter(None, part.split("/")):
         path = os.path.join(path, name)
         status = os.stat(f"{local}/{path}")
+        if path != name and os.path.islink(f"{shared}/{path}"):
+            os.unlink(f"{shared}/{path}")       # the owner of its directory could have made it
         os.makedirs(f"{shared}/{path}", exist_ok=True)
         os.chown(f"{shared}/{path}", status.st_uid, status.st_gid)
         os.chmod(f"{shared}/{path}", status.st_mode & 0o7777)
@@ -287,10 +289,12 @@ def _move_message(old: str, new: str) -> None:
 
     A message that cannot be moved stays in place, and is sent when this node is the standby again.
     """
-    status = os.stat(old)
+    status = os.lstat(old)
+    if not stat.S_ISREG(status.st_mode):
+        return
     if not status.st_mode & stat.S_IXUSR or os.path.exists(new):
         return      # it is being written, or another message has the same name
-    with open(old, "rb") as source:
+    with open(os.open(old, os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as source:
         descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             with open(descriptor, "wb") as target:

@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The steps that edit and copy the administrator's files, on two machines."""
+
+import pytest
+from two_machines import ADDRESS
+
+from mailha.common import errors
+from mailha.products import programs
+from mailha.site import node
+from mailha.steps import configuration, edited_files, host_names, users
+from mailha.sync.peers import AUTHORIZED_KEYS
+
+pytestmark = pytest.mark.extended
+
+REDIS = "/etc/redis/redis.conf"
+
+
+def test_key_of_root_survives_setup(machines):
+    own = "ssh-rsa AAAA joinedssh-ed25519 BBBB mailha-setup\nssh-rsa CCCC no-newline"
+    machines.bob.write(AUTHORIZED_KEYS, own, 0o600)
+    machines.bob.sh("mailha setup --join 'ssh-ed25519 DDDD mailha-setup'")
+    assert machines.bob.read(AUTHORIZED_KEYS) == f"{own}\nssh-ed25519 DDDD mailha-setup\n"
+    node.remove_keys(machines.nodes)
+    assert machines.bob.read(AUTHORIZED_KEYS) == f"{own}\n"
+
+
+def test_settings_keep_lines_owners_and_links_and_are_rolled_back(machines):
+    alice, pair = machines.alice, machines.plan(directories=[])
+    rows = [programs.REDIS, programs.POSTFIX_NAME, programs.FAIL2BAN]
+    old = {REDIS: "appendonly no\r\nrequirepass secret", "/etc/site/main.cf": "biff = no",
+           "/etc/logrotate.d/fail2ban": "\tfail2ban-client flushlogs 1>/dev/null\n"}
+    for path, text in old.items():
+        alice.write(path, text, 0o640)
+    alice.write("/usr/local/bin/redis-cli", "#!/bin/sh\necho OK  # a stand-in\n", 0o755)
+    alice.sh("chown -R mail: /etc/redis; ln -sf ../site/main.cf /etc/postfix/main.cf")
+    alice.node.call(edited_files.save, patterns=configuration.files_of(rows))
+    configuration.configure(pair, rows)
+    assert alice.read(REDIS) == "requirepass secret\r\nappendonly yes\r\n"
+    assert alice.sh(f"stat -c '%U %a' {REDIS}") == "mail 640"
+    assert alice.read("/etc/site/main.cf").startswith("biff = no\nmyhostname = ")
+    assert alice.path("/etc/postfix/main.cf").is_symlink()
+    assert alice.read("/etc/logrotate.d/fail2ban").endswith("null || true\n")
+
+    alice.write("/etc/other", "root's")
+    alice.sh(f"ln -sf ../other {REDIS}; chown -h mail {REDIS}")
+    with pytest.raises(errors.Failed, match="link that a user can change"):
+        configuration.configure(pair, [programs.REDIS])
+    configuration.restore(alice.node)
+    assert {path: alice.read(path) for path in old} == old and alice.read("/etc/other") == "root's"
+
+
+def test_standby_gets_the_logs_and_keeps_its_keys_and_names(machines):
+    alice, bob = machines.hosts
+    pair = machines.plan(directories=[])
+    pair.site.contents = pair.site.contents._replace(owned=["/etc/filter"])
+    for host in machines.hosts:
+        host.write("/etc/crypttab", "a UUID=1 /etc/keys/disk\nb UUID=2 /etc/keys/both\n")
+        host.write("/etc/keys/disk", host.name)
+        host.write("/etc/keys/both", host.name)
+        host.sh(f"echo {alice.address} ha1 >>/etc/hosts")
+    alice.sh(f"echo {alice.address} imap >>/etc/hosts")
+    alice.write("/etc/filter/settings", "key = /etc/keys/both")
+    bob.write("/etc/filter/-a\nb", "unused")
+    logs = ["/var/log/imap/of-root.log", "/var/log/imap/a\nmail mail 644 /etc/nologin"]
+    for path in ("/etc/keys/dkim", *logs):
+        alice.write(path, "text")
+    redirected, fixed = host_names.describe(pair)
+    assert "address: imap." in redirected and "alice: ha1." in fixed
+    assert "/etc/keys/disk (named in /etc/crypttab)" in configuration.describe_own_files(pair)[0]
+
+    warning = configuration.CopyConfiguration(pair.standby, pair).apply()
+    assert "both /etc/crypttab and /etc/filter/settings use /etc/keys/both" in warning
+    assert bob.sh("cd /etc/keys; cat disk both dkim") == "bobbobtext"
+    assert [bob.read(path) for path in (*logs, "/etc/nologin")] == ["", "", None]
+    assert bob.read("/etc/hosts").endswith(f"{alice.address} ha1\n{ADDRESS} imap\n")
+    assert bob.read(f"{configuration.OVERWRITTEN}/etc/filter/-a\nb") == "unused"
+
+
+def test_pairing_uses_the_port_in_ssh_config_and_notices_a_redirected_name(machines):
+    alice, bob = machines.hosts
+    bob.sh("/usr/sbin/sshd -p 2222 -o PidFile=none")
+    alice.write("/root/.ssh/config", "Host second\nHostName ha2\nPort 2222\n")
+    alice.sh(f"echo {bob.address} ha2 >>/etc/hosts")
+    peer = node.SiteNode(alice.machine, "bob", "second")
+    configuration.PairNodes(alice.node, peer).apply()
+    assert '"address": "ha2", "port": 2222' in alice.read("/etc/mailha/sync/peers/bob")
+    assert '"port": 22}' in bob.read("/etc/mailha/sync/peers/alice")
+    bob.write("/etc/hosts", f"{bob.address} alice\n")
+    with pytest.raises(errors.Failed, match="alice leads to this node itself"):
+        bob.sh("mailha sync pair alice --list")
+
+
+def test_user_with_an_unusual_name_is_created(machines):
+    line = "Anna@example.org:x:4711:8:Anna\u2028B:/:/bin/false\n"
+    machines.alice.write("/etc/passwd", machines.alice.read("/etc/passwd") + line)
+    users.CreateUsers(*machines.nodes[::-1]).apply()
+    assert line in machines.bob.read("/etc/passwd")
