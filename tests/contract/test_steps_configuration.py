@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The steps that edit and copy the administrator's files, on two machines."""
 
+import os
+
 import pytest
 from two_machines import ADDRESS
 
@@ -9,10 +11,17 @@ from mailha.products import programs
 from mailha.site import node
 from mailha.steps import configuration, edited_files, host_names, users
 from mailha.sync.peers import AUTHORIZED_KEYS
+from mailserver import recipe
+from twonode import layer
 
 pytestmark = pytest.mark.extended
 
 REDIS = "/etc/redis/redis.conf"
+
+
+@pytest.fixture
+def machine_layers():
+    return [layer.ensure(os.environ.get("LAB_SUITE", "bookworm"), recipe.POSTFIX, print)]
 
 
 def test_key_of_root_survives_setup(machines):
@@ -37,7 +46,7 @@ def test_settings_keep_lines_owners_and_links_and_are_rolled_back(machines):
     configuration.configure(pair, rows)
     assert alice.read(REDIS) == "requirepass secret\r\nappendonly yes\r\n"
     assert alice.sh(f"stat -c '%U %a' {REDIS}") == "mail 640"
-    assert alice.read("/etc/site/main.cf").startswith("biff = no\nmyhostname = ")
+    assert alice.read("/etc/site/main.cf").startswith("biff = no\n\nmyhostname = ")
     assert alice.path("/etc/postfix/main.cf").is_symlink()
     assert alice.read("/etc/logrotate.d/fail2ban").endswith("null || true\n")
 

@@ -89,7 +89,7 @@ def edit(root: str, path: str, change: Callable[[str], str], mode: int = 0o644) 
         new = changed(text, change)
         if new != text:
             _replace(directory, name, new.encode("utf-8", "surrogateescape"), original, mode)
-        return new != text
+    return new != text
 
 
 def changed(text: str, change: Callable[[str], str]) -> str:

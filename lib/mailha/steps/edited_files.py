@@ -70,8 +70,11 @@ def back_up(machine: Machine, patterns: Sequence[str]) -> None:
 
 @contextmanager
 def preserved(node: SiteNode, patterns: Sequence[str]) -> Iterator[None]:
-    """Keep the links, owners and modes of files, which `postconf -e` replaces with new files."""
-    states = node.call(_read_states, patterns=patterns)
+    """Make `postconf -e` as careful as the editor.
+
+    It joins a new setting to a last line without a newline, and replaces a link with a file.
+    """
+    states = node.call(_prepare, patterns=patterns)
     try:
         yield
     finally:
@@ -79,9 +82,11 @@ def preserved(node: SiteNode, patterns: Sequence[str]) -> Iterator[None]:
 
 
 @remote
-def _read_states(machine: Machine, patterns: Sequence[str]) -> list[tuple[str, str, int, int, int]]:
+def _prepare(machine: Machine, patterns: Sequence[str]) -> list[tuple[str, str, int, int, int]]:
     states = []
     for path in filter(os.path.exists, _with_targets(patterns)):
+        if path.endswith(".cf") and not machine.files.read(path).endswith(b"\n"):
+            editing.edit(machine, path, lambda text: f"{text}\n")
         status = os.lstat(path)
         states.append((path, machine.files.link(path), status.st_uid, status.st_gid,
                        stat.S_IMODE(status.st_mode)))

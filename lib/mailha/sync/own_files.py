@@ -46,7 +46,7 @@ _PLACEHOLDER = re.compile(r"%[a-zA-Z]")
 
 def find(machine: Machine, selection: Selection) -> dict[str, str]:
     """Return this node's own files in a selection, each with the file that names it."""
-    pending = []
+    pending: list[str] = []
     for pattern in REFERRERS:
         pending += filter(selection.why_not, _files(machine, f"/etc/{pattern}"))
     seen = set(pending)
