@@ -7,21 +7,22 @@ floating address. But a name that the other node has for this address means this
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from contextlib import suppress
 from typing import Collection, Iterable
 
-from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.services.contents import Contents
-from mailha.sync import peers
 
 FILE = "/etc/hosts"
 OF_PEER = "/var/lib/mailha/site/hosts-of-peer"
 """The other node's FILE, as setup has found it."""
 COROSYNC = "/etc/corosync/corosync.conf"
+PEERS = "/etc/mailha/sync/peers"
+"""See mailha.sync.peers, which is too slow to import in each monitor."""
 
 _LOCAL_LABELS = ("localhost", "localhost4", "localhost6")
 _MULTICAST = ("ff", *(f"{first}." for first in range(224, 240)))
@@ -128,8 +129,9 @@ def _entries(fields: list[str]) -> list[tuple[str, str]]:
 def _link_names(machine: Machine) -> set[str]:
     """Return the names by which config-sync and Corosync reach the nodes."""
     names = re.findall(r"(?m)^\s*ring\d_addr\s*:\s*(\S+)", read(machine, COROSYNC))
-    with suppress(errors.Failed):           # the sender reports a damaged file
-        names += [peer.address for peer in peers.peers(machine)]
+    for peer in machine.files.names(PEERS):
+        with suppress(ValueError, KeyError, TypeError):         # the sender reports a damaged file
+            names.append(str(json.loads(read(machine, f"{PEERS}/{peer}"))["address"]))
     return {name.lower().rstrip(".") for name in names}
 
 
