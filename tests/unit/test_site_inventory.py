@@ -361,6 +361,14 @@ def test_standby_keeps_its_tunnel_firewall_and_ups(server):
     assert {"/usr/local/bin/rules", "/etc/nebula"} <= set(result.excluded)
 
 
+def test_key_of_a_local_disk_does_not_move_to_the_mail_disk(server):
+    for path in ("/srv/keys/var.key", "/srv/keys/dkim.key"):
+        server.put(path)
+    server.put("/etc/crypttab", "var /dev/sda2 /srv/keys/var.key luks")
+    result = server.inventory()
+    assert "/srv" in result.directories and result.kept == ["/srv/keys/var.key"]
+
+
 def test_login_records_stay_and_empty_directories_of_libraries_are_minor(server):
     server.install("rubygems", "/var/lib/gems/3.3/")
     for path in ("wtmpdb/wtmp.db", "lastlog/lastlog2.db", "python/python3.13_installed"):

@@ -25,7 +25,8 @@ from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
                                 matches, read_text, topmost)
 from mailha.site.units import InventoryUnit
-from mailha.sync import accounts
+from mailha.sync import accounts, own_files
+from mailha.sync.selection import Selection
 
 _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
             "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha")
@@ -175,6 +176,10 @@ def _follow_references(machine: Machine, database: PackageDatabase, result: Inve
     result.directories = sorted(topmost([*directories, *added.directories]))
     result.files = [path for path in (*result.files, *added.files) if path.rstrip("/") not in own]
     result.used, result.missing = added.directories, added.missing
+    # The machine needs a file such as a disk's key before the mail disk is mounted.
+    on_disk = Selection(path for path in result.directories if path != "/home")
+    result.kept += [path for path in own_files.find(machine, on_disk)
+                    if path not in used and not os.path.islink(machine.root + path)]
 
 
 def _minor_directories(machine: Machine, database: PackageDatabase, result: Inventory) -> list[str]:

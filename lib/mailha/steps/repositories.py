@@ -11,6 +11,7 @@ import os
 import re
 from typing import Any, Iterable, Iterator, NamedTuple
 
+from mailha.node import editing
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 
@@ -41,7 +42,10 @@ def write(machine: Machine, files: dict[str, Any], prefix: str = "") -> None:
     """Write files, in their order, below a directory."""
     for path, (mode, text) in files.items():
         machine.files.make_directory(os.path.dirname(prefix + path))
-        machine.files.write_atomic(prefix + path, text.encode("latin-1"), mode)
+        if machine.files.exists(prefix + path):
+            editing.rewrite(machine, prefix + path, os.fsdecode(text.encode("latin-1")))
+        else:
+            machine.files.write_atomic(prefix + path, text.encode("latin-1"), mode)
 
 
 def _is_source_list(path: str) -> bool:
