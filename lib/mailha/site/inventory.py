@@ -125,8 +125,8 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.directories = sorted(topmost([*places.directories, *written, *(
         path for path in moves if not is_within(path, taken))]))
     result.files = places.files
-    _follow_references(machine, database, result, programs, places.pinned,
-                       [*taken, *moves, *written])
+    pinned = [path for path in places.pinned if path != sys.prefix]
+    _follow_references(machine, database, result, programs, pinned, [*taken, *moves, *written])
     # The machine's own programs below a moving directory must stay visible and keep running.
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
                     for directory in ALWAYS_MOVING.intersection(result.directories)
@@ -140,7 +140,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
     result.kept += topmost(mount.mount_point for mount in nested_mounts if not is_volume(mount))
     _classify_configuration(database, result)
     _find_containers_and_strays(machine, result)
-    result.behind += [*places.pinned, *used_paths.left_behind(
+    result.behind += [*pinned, *used_paths.left_behind(
         machine, [*result.directories, *result.files, *taken, *result.missing])]
     result.minor = _minor_directories(machine, database, result)
     snaps = {f"/var/snap/{unit.family}" for unit in result.units if unit.name.startswith("snap.")}
