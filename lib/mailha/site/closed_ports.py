@@ -7,12 +7,12 @@ closes, and it does not affect the fixed addresses, which SSH, Corosync and DRBD
 
 from __future__ import annotations
 
-import ipaddress
 import os
 from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
 
 FILE = "/etc/mailha/closed-ports"
 
@@ -50,7 +50,7 @@ def table(machine: Machine, floating: Sequence[str]) -> str:
     for number, line in enumerate(lines, 1):
         port, *clients = line.partition("#")[0].split() or [EVERY_PORT]
         try:
-            networks = [str(ipaddress.ip_network(client, strict=False)) for client in clients]
+            networks = [_network(client) for client in clients]
             if port != EVERY_PORT and not 0 < int(port) < 65536:
                 raise ValueError(port)
         except ValueError:
@@ -70,6 +70,17 @@ def table(machine: Machine, floating: Sequence[str]) -> str:
     return "\n".join([f"table {TABLE} {{", "chain closed_ports {",
                       "type filter hook prerouting priority -140; policy accept;", "iif lo accept",
                       "tcp flags & (syn | ack) != syn accept", *rules, "}", "}", ""])
+
+
+def _network(text: str) -> str:
+    """Return ADDRESS/BITS. Raises ValueError. The ipaddress module would slow each monitor."""
+    host, slash, prefix = text.partition("/")
+    address = canonical(host)
+    width = 128 if ":" in host else 32
+    bits = int(prefix) if slash else width
+    if not address or not 0 <= bits <= width:
+        raise ValueError(text)
+    return f"{address}/{bits}"
 
 
 def _family(address: str) -> str:

@@ -27,7 +27,7 @@ from mailha.services import contents, health, records, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
 from mailha.services.grace_period import FaultTimer
 from mailha.services.service import SYSTEMD, Group, Service
-from mailha.site import mounts_agent, unit_guards
+from mailha.site import closed_ports, mounts_agent, unit_guards
 from mailha.sync import accounts
 
 READY_TIMEOUT = 60.0
@@ -86,7 +86,6 @@ def start(call: Call, machine: Machine) -> None:
 
 def _close_ports(call: Call, machine: Machine, floating: Sequence[str]) -> None:
     """Close the listed ports at these addresses, and at no others. A failure stops nothing."""
-    from mailha.site import closed_ports        # the monitor does not need it
     try:
         closed_ports.load(machine, floating)
     except errors.MailhaError as error:
