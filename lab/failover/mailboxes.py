@@ -28,7 +28,7 @@ class _Pop3(poplib.POP3):
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
-        super().__init__("the floating address", timeout=ANSWER_LIMIT)
+        super().__init__("mail.example", timeout=ANSWER_LIMIT)
 
     def _create_socket(self, timeout: object) -> socket.socket:
         return self._connect(ANSWER_LIMIT)
@@ -39,7 +39,7 @@ class _Imap(imaplib.IMAP4):
 
     def __init__(self, connect: Connect) -> None:
         self._dial = connect        # _connect is a method of imaplib's
-        super().__init__("the floating address", timeout=ANSWER_LIMIT)
+        super().__init__("mail.example", timeout=ANSWER_LIMIT)
 
     def _create_socket(self, timeout: object) -> socket.socket:
         return self._dial(ANSWER_LIMIT)
