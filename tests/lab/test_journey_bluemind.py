@@ -13,7 +13,7 @@ from bluemind.layout import USERS
 from journeys import back_up, healthy, messages_to, switch_over
 from mirrored import task
 from pip_install import ALL_START, INSTALL, PIP, VENV, install
-from whole_sites import check, sh
+from whole_sites import check, sh, words
 
 pytestmark = pytest.mark.journey
 
@@ -46,6 +46,10 @@ def test_setup_creates_a_working_pair(lab):
     check_result = check(lab, "alice")
     assert check_result.returncode == 0, check_result.stdout
     assert "/opt/mailha" not in sh(lab, "alice", "findmnt --list")
+
+
+def test_standby_knows_that_setup_has_fenced_both_nodes(lab):
+    assert "not been fenced" not in words(check(lab, "bob"))
 
 
 def test_drill_loses_no_message(lab, traffic):

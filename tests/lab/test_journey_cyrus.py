@@ -97,10 +97,6 @@ def test_typed_ipv6_address_floats(lab):
     assert sh(lab, "alice", f"ip address show to {ADDRESS6}")
 
 
-def test_standby_knows_that_setup_has_fenced_both_nodes(lab):
-    assert "not been fenced" not in " ".join(check(lab, "bob").stdout.split())
-
-
 def test_cyrus_disk_uses_data_journaling(lab):
     output = lab.execute("alice", ["tune2fs", "-l", "/dev/san-mail"], timeout=60).stdout
     assert re.search(r"^Default mount options:.* journal_data\b", output, re.M), output

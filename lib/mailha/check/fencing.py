@@ -12,11 +12,6 @@ from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, unkn
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, NOTE, WARNING, Finding
 
-TESTED_DEVICES = "/var/lib/mailha/setup/proved"
-"""The file that lists the devices with which `mailha setup` has power-cycled a node. Each line has
-the form "NODE ADDRESS PLUG".
-"""
-
 _DELAY_PARAMETERS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 

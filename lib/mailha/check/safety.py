@@ -22,6 +22,7 @@ from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers
+from mailha.site.node import TESTED_DEVICES
 from mailha.sync import link, peers, ssh
 
 PACEMAKER, COROSYNC = "pacemaker.service", "corosync.service"
@@ -183,7 +184,7 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool,
         else collect(machine, cib, here, mailha.__version__)
     situation = Situation(here, cib, status, {here: facts},
                           corosync=read_text(machine, stonith.COROSYNC),
-                          tested_devices=read_text(machine, fencing.TESTED_DEVICES))
+                          tested_devices=read_text(machine, TESTED_DEVICES))
     try:
         situation.links = cluster.links(machine, timeout)
         if situation.votes.device_votes or watchdog.sbd_devices(cib):

@@ -5,14 +5,13 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from mailha.check.fencing import TESTED_DEVICES
 from mailha.cluster import boot
 from mailha.common import errors
 from mailha.operations import move
 from mailha.services.contents import FILE
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
-from mailha.site.node import BACKUP_SUFFIX, WATCH_BEFORE, SiteNode
+from mailha.site.node import BACKUP_SUFFIX, TESTED_DEVICES, WATCH_BEFORE, SiteNode
 from mailha.steps import corosync, drbd, ports, watchdog
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED

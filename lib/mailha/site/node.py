@@ -26,6 +26,11 @@ MIRRORED = f"{DIRECTORY}/drbd"
 """A copy of the DRBD resource file, written when the machine's disks have their metadata."""
 WATCH_BEFORE = f"{DIRECTORY}/watch.conf"
 """The settings of mailha-watch.timer from before this setup; empty if there were none."""
+TESTED_DEVICES = f"{DIRECTORY}/proved"
+"""Lists the devices with which setup has power-cycled a node, as "NODE ADDRESS PLUG".
+
+It stays on both nodes, for `mailha check`.
+"""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 
 COMMENT = "mailha-setup"
@@ -337,4 +342,7 @@ def remove_keys(hosts: Sequence[SiteNode]) -> None:
     for host in hosts[::-1]:
         host.run_editor(f"{revocation(COMMENT)}\n"
                         f"rm -f {KEY} {KEY}.pub {MIRRORED} {WATCH_BEFORE}\n"
-                        f"[ -e {DIRECTORY}/answers ] || rm -rf {DIRECTORY}")
+                        f"[ -d {DIRECTORY} ] && [ ! -e {DIRECTORY}/answers ] || exit 0\n"
+                        f"find {DIRECTORY} -ignore_readdir_race -mindepth 1 "
+                        f"! -path {TESTED_DEVICES} -delete\n"
+                        f"rmdir --ignore-fail-on-non-empty {DIRECTORY}")

@@ -12,13 +12,13 @@ import contextlib
 import json
 from typing import Mapping, Sequence
 
-from mailha.check.fencing import TESTED_DEVICES
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site import devices
 from mailha.site.devices import FencingDevice
-from mailha.site.node import DIRECTORY, CommandFailed, NodeUnreachable, SiteNode, wait_until
+from mailha.site.node import (DIRECTORY, TESTED_DEVICES, CommandFailed, NodeUnreachable, SiteNode,
+                              wait_until)
 from mailha.steps import bmc, units
 from mailha.steps.step import Step
 

@@ -8,13 +8,12 @@ import secrets
 import shlex
 from typing import Sequence
 
-from mailha.check.fencing import TESTED_DEVICES
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import access, devices
 from mailha.site.model import Pair
-from mailha.site.node import (BACKUP_SUFFIX, COMMENT, TIMEOUT, SiteNode, revocation, rsync,
-                              wait_until)
+from mailha.site.node import (BACKUP_SUFFIX, COMMENT, TESTED_DEVICES, TIMEOUT, SiteNode, revocation,
+                              rsync, wait_until)
 from mailha.steps import configuration, corosync, disk, drbd, fencing_changes, homes, units
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step

@@ -13,7 +13,6 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Sequence
 
-from mailha.check.fencing import TESTED_DEVICES
 from mailha.cluster import boot
 from mailha.common import errors
 from mailha.products import programs
@@ -21,7 +20,7 @@ from mailha.services import contents, guards
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
-from mailha.site.node import SiteNode, wait_until
+from mailha.site.node import TESTED_DEVICES, SiteNode, wait_until
 from mailha.steps import corosync, drbd, ports, units, watchdog
 from mailha.steps.step import Step
 
