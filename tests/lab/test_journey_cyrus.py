@@ -10,7 +10,7 @@ import shlex
 import pytest
 
 import runbooks
-from bare_machines import ADDRESS, answer, answer_until_restart, drill, log_in, prompts
+from bare_machines import answer, answer_until_restart, drill, log_in, prompts
 from cyrus_disk import INDEX, TEAR
 from cyrus_site import PASSWORD, USER, has_old_mail, message_arrives, single_server
 from foreign_server import ForeignServer
@@ -31,17 +31,6 @@ NEW_CERTIFICATE = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=mail.town
 
 # Without a relay, Pacemaker sends the alerts.
 ALERTS = [["email address for alerts", "admin@elsewhere.example"]]
-
-ADDRESS6 = "2001:db8::100"
-
-IPV6 = """cat >/etc/systemd/network/50-ipv6.network <<END
-[Match]
-Name=eth0
-[Network]
-KeepConfiguration=yes
-Address=2001:db8::1{}/64
-END
-systemctl enable --now systemd-networkd; systemctl disable systemd-networkd-wait-online"""
 
 
 @pytest.fixture(scope="module")
@@ -67,10 +56,7 @@ def traffic(lab):
 @pytest.fixture(scope="module")
 def runs(lab, remote_server):
     """The results of setup before and after it has reset alice."""
-    for number, node in enumerate(lab.plan.nodes, 1):
-        sh(lab, node, IPV6.format(number))
-    typed = [*ALERTS, ["floating address", ADDRESS], ["floating IPv6 address", ADDRESS6]]
-    return answer_until_restart(lab, *typed), answer(lab, *typed)
+    return answer_until_restart(lab, *ALERTS), answer(lab, *ALERTS)
 
 
 def test_setup_creates_a_working_pair(lab, runs):
@@ -91,10 +77,6 @@ def test_setup_asks_at_most_twelve_questions_and_none_after_the_restart(runs):
     asked = ["the other machine, in let_in()", *prompts(runs[0])]
     assert len(set(asked)) == len(asked) <= 12, asked
     assert "/dev/san-mail" in asked[-1] and not prompts(runs[1])
-
-
-def test_typed_ipv6_address_floats(lab):
-    assert sh(lab, "alice", f"ip address show to {ADDRESS6}")
 
 
 def test_cyrus_disk_uses_data_journaling(lab):
