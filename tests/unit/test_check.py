@@ -13,8 +13,9 @@ from fake_machine import FakeMachine
 
 from mailha.check import addresses, disks, fencing, nodes, services
 from mailha.check.cluster import Situation
+from mailha.check.collecting import collect
 from mailha.check.logins import Logins
-from mailha.check.node import Disk, Facts, Passwords, UnitFacts, collect, parse
+from mailha.check.node import Disk, Facts, Passwords, UnitFacts, parse
 from mailha.cluster import cib, stonith
 from mailha.cluster.pacemaker import Status
 from mailha.common import errors

@@ -2,7 +2,7 @@
 """The rules of `mailha check`, which test whether the cluster is safe. They change nothing.
 
 safety          collects the facts and applies all rules
-node            the facts about one node: mounts, units, versions, files
+node, collecting                    the facts about one node: mounts, units, versions, files
 cluster         the state of Pacemaker and Corosync, with the facts of all nodes
 services, outages, maintenance      resources that are not running, and why
 fencing, power, reboot              fencing devices

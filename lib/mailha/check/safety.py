@@ -11,7 +11,8 @@ import mailha
 from mailha.check import (addresses, cluster, config_sync, disks, fencing, flow, mailboxes, nodes,
                           ports, power, reboot, services, space, watchdog)
 from mailha.check.cluster import Situation
-from mailha.check.node import Facts, collect, collect_quickly, parse, read_text
+from mailha.check.collecting import collect, collect_quickly, read_text
+from mailha.check.node import Facts, parse
 from mailha.cluster import cib as cibs
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
 from mailha.cluster.cib import Cib, CibUnreadable, read

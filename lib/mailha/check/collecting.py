@@ -1,0 +1,357 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Collect the facts about this node; see mailha.check.node."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import re
+from fnmatch import fnmatch
+from itertools import chain
+from typing import Callable, Iterable
+
+from mailha.check import (certificates, companions, config_sync, logins, mailboxes, ports, sbd,
+                          settings, site, watch_settings)
+from mailha.check.needs import facts as needs
+from mailha.check.node import (DEVICE_PREFIXES, UNKNOWN, Disk, Facts, Passwords, UnitFacts,
+                               local_disks)
+from mailha.check.space import LOCAL_DIRECTORIES
+from mailha.cluster import boot, boot_order, disks, mirrors, stonith
+from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.common import errors, text_files
+from mailha.flow import result
+from mailha.node import drbd, mounts, routes, space, systemd
+from mailha.node.disks import device_name, error_count
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+from mailha.products.catalog import PRODUCTS, in_cluster
+from mailha.products.cyrus import users as cyrus
+from mailha.products.postfix import block_lists
+from mailha.products.product import ManagedResource, Product
+from mailha.services import contents, guards, records
+from mailha.services.contents import SERVICES
+from mailha.site import addresses, service
+from mailha.site.watch_settings import LINK
+from mailha.sync.cluster import addresses as floating_addresses
+
+TIMEOUT = 5.0
+"""Timeout for each query, in seconds. An idle node needs a few hundredths of a second, and a very
+busy node several seconds.
+"""
+
+FSTAB = "/etc/fstab"
+
+_NEEDS_MOUNT = re.compile(rb"^(Assert|Condition)PathIsMountPoint=\s*/", re.MULTILINE)
+
+
+def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts:
+    """Return the facts about this node. The `unknown` field lists checks that could not be done.
+
+    cib: None if there is no cluster, in which case every known product is looked for.
+    name: the name of this node.
+    release: the version of mailha.
+    """
+    facts = Facts(name, machine.clock.wall()) if cib is None \
+        else collect_quickly(machine, cib, name)
+    facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
+    products = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
+    parts: list[Callable[[], None]] = [
+        lambda: _add_versions(machine, products, facts),
+        lambda: _add_users(machine, products, facts),
+        lambda: _add_file_digests(machine, products, facts),
+        lambda: _add_passwords(machine, cib, products, facts),
+        lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
+        lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
+        lambda: facts.block_lists.extend(block_lists.find_lists_rejecting_all(machine)),
+        lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
+        lambda: _add_logins(machine, cib, products, facts),
+        lambda: facts.boot_cycle.extend(boot_order.cycle(machine)),
+        lambda: _add_watch_settings(machine, facts),
+        lambda: _add_sbd(machine, facts)]
+    if cib is not None:
+        cluster = cib
+        parts += [lambda: _add_disks(machine, cluster, facts),
+                  lambda: _add_units(machine, cluster, facts),
+                  lambda: (_add_site if site.has_site(cluster) else _add_companions)(
+                      machine, cluster, facts),
+                  lambda: _add_needs(machine, cluster, facts),
+                  lambda: _add_old_addresses(machine, cluster, facts),
+                  lambda: _add_sources(machine, cluster, facts),
+                  lambda: facts.mailboxes.update(
+                      mailboxes.collect(machine, cluster, products, facts.unknown))]
+    return _run_collectors(facts, parts)
+
+
+def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
+    """Return the facts that change from minute to minute and are quick to read."""
+    facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
+                  probe=result.read(machine), sync=config_sync.collect(machine, cib))
+    parts: list[Callable[[], None]] = [lambda: _add_space(machine, cib, facts)]
+    if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
+        parts.append(lambda: _add_mirrors(machine, facts))
+    return _run_collectors(facts, parts)
+
+
+def _run_collectors(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
+    """Run each collector, record its error if it fails, and return the facts."""
+    for part in parts:
+        try:
+            part()
+        except (errors.MailhaError, OSError) as error:
+            facts.unknown.append(str(error))
+    return facts
+
+
+def _add_watch_settings(machine: Machine, facts: Facts) -> None:
+    """Add the facts about mailha-watch.timer, including any settings that cannot work."""
+    facts.watch = watch_settings.collect(machine)
+
+
+def _add_sbd(machine: Machine, facts: Facts) -> None:
+    facts.sbd = sbd.collect(machine)
+
+
+# Disks
+
+def _add_space(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the disk usage, if the cluster has a mail server."""
+    mail = service.find(cib)
+    if mail is None:
+        return
+    table = mounts.mounts(machine)
+    # Skip a disk that is not mounted: its directory would show the usage of the root file system.
+    mounted = [directory for directory in mail.directories if directory.startswith("/")
+               and table.find(directory).device != table.find("/").device]
+    for measured in space.measure(machine, [*mounted, *LOCAL_DIRECTORIES], TIMEOUT):
+        (facts.space if measured.path in mounted else facts.own_space).append(measured)
+
+
+def _add_disks(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the mount points of the cluster's disks, and any fstab lines that mount them at boot."""
+    device_numbers = {}
+    for resource in local_disks(cib):
+        device = resource.value("device")
+        number = disks.device_number(machine, device)
+        facts.disks[resource.identifier] = Disk(device, present=bool(number))
+        if number:
+            device_numbers[resource.identifier] = number
+    if not device_numbers:
+        return
+    holders = disks.mounts_of(machine, set(device_numbers.values()))
+    table = _fstab(machine)
+    for name, number in device_numbers.items():
+        disk = facts.disks[name]
+        for holder in holders:
+            # A service with its own mount namespace has a copy of this node's mounts. List such
+            # a mount point only once.
+            if (holder.mount.device == number or holder.mount.source == disk.device) \
+                    and holder.mount.mount_point not in disk.mounted:
+                suffix = "" if holder.process == "self" else f" (process {holder.process})"
+                disk.mounted.append(f"{holder.mount.mount_point}{suffix}")
+        disk.at_boot = next((line for device, line in table if device == disk.device
+                             or disks.device_number(machine, device) == number), "")
+        kernel_name = device_name(machine, number)
+        disk.errors = error_count(machine, kernel_name)
+
+
+def _add_mirrors(machine: Machine, facts: Facts) -> None:
+    """Add the sync state of each DRBD resource."""
+    facts.mirrors = {name: drbd.describe_problem(machine, mirror)
+                     for name, mirror in drbd.status(machine, TIMEOUT).items()}
+
+
+def _fstab(machine: Machine) -> list[tuple[str, str]]:
+    """Return the device and the line of each fstab entry that is mounted at boot."""
+    entries = []
+    for line in read_text(machine, FSTAB).splitlines():
+        fields = line.partition("#")[0].split()
+        if len(fields) >= 3 and fields[0].startswith(DEVICE_PREFIXES) and fields[2] != "swap" \
+                and fields[1] != "/" and "noauto" not in "".join(fields[3:4]).split(","):
+            entries.append((fields[0].replace('"', ""), " ".join(fields)))
+    return entries
+
+
+# Units
+
+def _add_units(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Record whether each managed unit is running, starts at boot, or can be started by hand."""
+    managed = in_cluster(cib)
+    for resource in all_resources(cib):
+        if resource.identifier not in managed:
+            continue
+        names = _unit_names(machine, cib, resource, managed[resource.identifier])
+        for unit in machine.systemd.units(names, timeout=TIMEOUT).values():
+            facts.units.setdefault(resource.identifier, []).append(
+                UnitFacts(unit.name, unit.load, unit.active, unit.enabled,
+                          _is_held(machine, unit, resource.identifier)))
+
+
+def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product) -> list[str]:
+    """Return the units of a resource."""
+    if resource.agent == product.type:
+        services = product.parse("services", resource.value("services"))
+        units = product.units_of(machine, services, TIMEOUT,
+                                 ManagedResource(resource.identifier, product, cib, resource))
+        return [unit.name for unit in units.values()]
+    name = resource.agent.partition(":")[2]
+    return [name if name.endswith(".service") else f"{name}.service"]
+
+
+def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
+    """Return True if a unit cannot be started, even by hand, on a node that lacks the data."""
+    return not guards.find_problem(machine, unit, resource) or any(
+        _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
+
+
+def _add_companions(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the companion services, and those that the administrator wants on one node only."""
+    facts.one_node = companions.read_one_node_list(machine)
+    facts.neighbours = companions.collect(machine, cib)
+
+
+def _add_site(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the parts of the site that do not move with the mail, and its closed ports."""
+    facts.site = site.collect(machine, cib, facts.node)
+    if facts.site.digest:
+        listed = contents.read(machine)
+        facts.ports = ports.collect(
+            machine, listed, is_active=records.is_active(machine, listed.resource(SERVICES)))
+
+
+def _add_needs(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the interfaces, accounts and programs. The units and files must be collected first."""
+    units = [unit.name for unit in chain.from_iterable(facts.units.values())]
+    units += companions.started_by_agents(cib)
+    facts.needs = needs.collect(machine, cib, units, facts.files)
+
+
+def _add_sources(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the source addresses. They serve only a note, so an error is ignored."""
+    with contextlib.suppress(errors.MailhaError):
+        facts.sources = routes.own_sources(machine, list(map(canonical, floating_addresses(cib))))
+
+
+def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the files that still contain a previous floating address."""
+    mail = service.find(cib)
+    if mail and mail.address and len(cib.members()) == 2:
+        facts.old_addresses = addresses.find_outdated_addresses(
+            machine, [canonical(address) for address in floating_addresses(cib)],
+            is_active=canonical(mail.address) in facts.addresses)
+
+
+# Facts that must be equal on all nodes
+
+def _add_versions(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+    """Add the installed version of each mail server and database."""
+    for product in products:
+        try:
+            facts.versions[product.name] = str(product.installed_version(machine, TIMEOUT))
+        except errors.NotInstalled:
+            pass
+        except (errors.MailhaError, OSError) as error:
+            facts.versions[product.name] = UNKNOWN
+            facts.unknown.append(str(error))
+
+
+def _add_users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+    """Add the uid, gid and groups of the users who own the data. The disk stores only the ids."""
+    owners = {user for product in products for user in product.users}
+    with_fixed_id = {user for product in products if not product.any_uid
+                     for user in product.users}
+    memberships: dict[str, list[str]] = {}
+    for line in machine.files.read("/etc/passwd").decode("utf-8", "replace").splitlines():
+        fields = line.split(":")
+        if fields[0] in owners and len(fields) > 3:
+            memberships[fields[0]] = []
+            if fields[0] in with_fixed_id:
+                facts.users[fields[0]] = f"{fields[2]}:{fields[3]}"
+    for line in read_text(machine, "/etc/group").splitlines():
+        fields = line.split(":")
+        for user in owners.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
+            memberships.setdefault(user, []).append(fields[0])
+    facts.groups = {user: " ".join(sorted(names)) for user, names in memberships.items()}
+
+
+def _add_file_digests(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+    """Add a digest of each configuration file."""
+    own_names = _own_names(machine, facts.node)
+    for pattern in (stonith.COROSYNC, *(file for product in products for file in product.files)):
+        directory, _, name = pattern.rpartition("/")
+        for entry in machine.files.names(directory) if "*" in name else [name]:
+            if fnmatch(entry, name):
+                path = f"{directory}/{entry}"
+                try:
+                    content = machine.files.read(path)
+                except OSError:
+                    continue
+                # A file may name its own node, or name the same node on both. The nodes' files
+                # therefore count as equal if either of these two digests matches.
+                facts.files[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
+
+
+def read_text(machine: Machine, path: str) -> str:
+    """Return the contents of a file, or "" if it cannot be read."""
+    try:
+        return text_files.decode(machine.files.read(path))
+    except OSError:
+        return ""
+
+
+def _own_names(machine: Machine, node: str) -> list[str]:
+    """Return this node's name and fixed addresses, which may legitimately differ in its files."""
+    corosync = read_text(machine, stonith.COROSYNC)
+    for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
+        values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
+        if values.get("name", "").lower() == node.lower():
+            return [node, *(value for key, value in values.items() if key.endswith("_addr"))]
+    return [node]
+
+
+def _digest(content: bytes, own_names: Iterable[str]) -> str:
+    """Return a digest of a file, ignoring comments, blank lines and this node's names."""
+    lines = []
+    for line in content.decode("utf-8", "replace").splitlines():
+        plain = " ".join(line.split())
+        if plain and plain[0] not in "#;":
+            for name in own_names:
+                plain = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", "NODE", plain)
+            lines.append(plain)
+    return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
+
+
+# Passwords
+
+def _add_logins(machine: Machine, cib: Cib | None, products: Iterable[Product],
+                facts: Facts) -> None:
+    """Add the facts that determine whether users can log in on this node."""
+    facts.logins = logins.collect(machine,
+                                  [product.accounts(machine, TIMEOUT) for product in products])
+    if cib is not None:
+        starting = [resource.identifier for resource in all_resources(cib) for product in products
+                    if product.starts and resource.agent == product.type]
+        facts.logins.on_demand = bool(starting) and not any(
+            records.is_active(machine, name) for name in starting)
+
+
+def _add_passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
+                   facts: Facts) -> None:
+    """Add a summary of the password file, if it is on a local disk instead of the mail disk."""
+    mail_disks = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
+    file = next(filter(None, (product.accounts(machine, TIMEOUT).sasldb for product in products)),
+                "")
+    if cib is not None and site.has_site(cib):
+        return          # config-sync copies the file, and setup has set a fixed realm
+    if not file or any(file.startswith(f"{directory.rstrip('/')}/")
+                       for directory in mail_disks if directory) \
+            or not machine.files.exists(file):
+        return
+    entries = cyrus.list_sasldb(machine, file, TIMEOUT)
+    if entries is None:
+        return
+    realms = cyrus.password_realms(entries)
+    host_realms = [realm
+                   for realm in realms if realm.partition(".")[0].lower() == facts.node.lower()]
+    facts.passwords = Passwords(file, len(realms), len(host_realms),
+                                hashlib.sha256("\n".join(sorted(entries)).encode())
+                                .hexdigest()[:16])
