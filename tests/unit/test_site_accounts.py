@@ -14,6 +14,7 @@ from sync_node import SyncNode
 from mailha.common import errors
 from mailha.services.contents import Contents
 from mailha.sync import accounts, exporting
+from mailha.sync.account_files import administrators
 
 CONTENTS = Contents(address="198.51.100.10", nodes=("alice", "bob"),
                     mounts={"/home": "/srv/disk/home"})
@@ -294,7 +295,7 @@ def test_administrators_are_found_in_groups_and_sudoers(alice: Node) -> None:
         alice.useradd(name, uid, sudo=name == "anna")
     alice.write("/etc/sudoers", "# emil ALL=ALL\nUser_Alias OPS = carl\n%dora ALL=(emil) ALL\n")
     alice.write("/etc/sudoers.d/local", "root, bert ALL=(ALL) NOPASSWD:ALL\n")
-    assert accounts.administrators(alice.machine) == ["anna", "bert", "carl", "dora"]
+    assert administrators(alice.machine) == ["anna", "bert", "carl", "dora"]
 
 
 def add_service_account(node: Node, name: str = "filter7", number: int = 777) -> None:

@@ -25,7 +25,8 @@ from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.places import (ALWAYS_MOVING, PARENTS, SitePaths, has_users, is_volume, is_within,
                                 matches, read_text, topmost)
 from mailha.site.units import InventoryUnit
-from mailha.sync import accounts, own_files
+from mailha.sync import own_files
+from mailha.sync.account_files import administrators
 from mailha.sync.selection import Selection
 
 _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
@@ -117,7 +118,7 @@ def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[Inv
         places = SitePaths(machine, database, taken=taken, kept=result.kept, programs=programs)
     except OSError as error:
         raise errors.Failed(f"cannot read {error.filename}: {error.strerror}") from None
-    if not system_users and not has_users(machine, accounts.administrators(machine)):
+    if not system_users and not has_users(machine, administrators(machine)):
         places.directories = [path for path in places.directories if path != "/home"]
     written = [path for path in _written_directories(machine, result.units)
                if not is_within(path, [*_NO_DATA, *taken, *result.kept])

@@ -22,7 +22,7 @@ from mailha.site import units
 from mailha.site.node import SiteNode, remote, wait_until
 from mailha.site.places import MAILBOXES, is_within
 from mailha.site.source_mounts import location, paths_to, trees
-from mailha.sync import accounts
+from mailha.sync.account_files import administrators
 
 GRACE = 10.0
 """Seconds to wait for a job or a delivery to end."""
@@ -68,7 +68,7 @@ def find(machine: Machine, directories: Sequence[str], kept: Sequence[str]
     """Describe each process that holds one of the directories, with True if it is tolerated."""
     own_table = mounts.mounts(machine)
     moving = trees(own_table, directories, kept)
-    homes = [f"/home/{name}" for name in accounts.administrators(machine)]
+    homes = [f"/home/{name}" for name in administrators(machine)]
     rows = []
     for pid, unit in units.processes(machine):
         proc = Path(f"{machine.root}/proc/{pid}")

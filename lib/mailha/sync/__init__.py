@@ -34,6 +34,7 @@ comparing, manifest           how the nodes differ, and the state they last agre
 kept, restoring               the copies of overwritten and deleted files
 hooks                         the commands that run after a change
 accounts, hosts, ssh_keys     profile=site: users, passwords, /etc/hosts and SSH keys
+account_files                 the account files in /etc, and who is an administrator
 system_accounts               profile=site: the system accounts that the standby lacks
 exporting, ownership          profile=site: the account export; files owned by system packages
 pause                         pauses by the administrator and during package updates

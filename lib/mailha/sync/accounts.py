@@ -19,17 +19,17 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import re
 from contextlib import contextmanager, suppress
 from typing import Dict, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.common import errors
 from mailha.node import editing
-from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.sync import hosts, ssh_keys, system_accounts
-from mailha.sync.system_accounts import ADMIN_GROUPS, GROUPS, HUMAN_IDS, USERS, Rows, SystemAccount
+from mailha.sync.account_files import (FIELDS, AccountFile, administrators, is_entry, is_human,
+                                       is_system, members_of, read_rows, read_sudoers, read_text)
+from mailha.sync.system_accounts import GROUPS, USERS, SystemAccount
 
 DIRECTORY = "/var/lib/mailha-site"
 FILE = f"{DIRECTORY}/accounts"
@@ -42,13 +42,6 @@ SHADOW_LOCK = "/etc/.pwd.lock"
 LOCK_TIMEOUT = 10.0
 
 FORMAT = 1
-LARGEST = 64 << 20
-
-FIELDS = {"group": 4, "gshadow": 4, "shadow": 9, "passwd": 7}
-"""The account files, each with its number of fields, in the order in which they are written.
-
-This order ensures that a power cut never leaves a new user without a group or a password.
-"""
 
 SOURCES = (*(f"/etc/{name}" for name in FIELDS), hosts.FILE)
 """The files that an export reads."""
@@ -99,73 +92,6 @@ class _Export(NamedTuple):
     system: list[SystemAccount]
 
 
-class _AccountFile:
-    """One account file. Lines that are not entries are preserved.
-
-    rows: the fields of each entry, by name.
-    """
-
-    def __init__(self, machine: Machine, name: str) -> None:
-        self.path = f"/etc/{name}"
-        self._text = _read(machine, self.path)
-        if self._text is None and name in ("passwd", "group"):
-            raise errors.Failed(f"{self.path} does not exist",
-                                remedy=f"restore it from {self.path}-")
-        self._lines = self._text.removesuffix("\n").split("\n") if self._text else []
-        self.rows: dict[str, list[str]] = {}
-        self._names: dict[int, str] = {}
-        for index, line in enumerate(self._lines):
-            row = line.split(":")
-            if _is_entry(name, row) and row[0] not in self.rows:
-                self.rows[row[0]], self._names[index] = row, row[0]
-
-    def save(self, machine: Machine) -> None:
-        """Write the file if it exists and has changed."""
-        old = set(self._names.values())
-        new = [":".join(row) for name, row in self.rows.items() if name not in old]
-        lines = []
-        for index, line in enumerate(self._lines):
-            if line.startswith(("+", "-")):         # local entries must precede NIS entries
-                lines += new
-                new = []
-            if index not in self._names:
-                lines.append(line)
-            elif self._names[index] in self.rows:
-                lines.append(":".join(self.rows[self._names[index]]))
-        if self._text is not None and lines + new != self._lines:
-            editing.rewrite(machine, self.path, "".join(f"{line}\n" for line in lines + new))
-
-
-def read_rows(machine: Machine, tables: Iterable[str]) -> Rows:
-    """Return the entries of these account files. Raises errors.Failed."""
-    return {name: _AccountFile(machine, name).rows for name in tables}
-
-
-def _sudoers(machine: Machine) -> set[str]:
-    """Return the users and %groups that are listed in sudoers."""
-    sudoers: set[str] = set()
-    for path in ("/etc/sudoers", *(f"/etc/sudoers.d/{name}"
-                                   for name in machine.files.names("/etc/sudoers.d"))):
-        with suppress(errors.Failed):
-            for line in (_read(machine, path) or "").replace("\\\n", " ").splitlines():
-                users, _, rest = line.partition("#")[0].strip().partition("=")
-                if not users.startswith(("Defaults", "Cmnd_Alias", "Host_Alias", "Runas_Alias")):
-                    sudoers.update(re.split(r"[\s,]+", rest) if users.startswith("User_Alias") else
-                                   re.split(r"\s+", re.sub(r"\s*,\s*", ",", users))[0].split(","))
-    return sudoers
-
-
-def administrators(machine: Machine) -> list[str]:
-    """Return the human users who are members of ADMIN_GROUPS or are listed in sudoers."""
-    sudoers, gids = _sudoers(machine), set()
-    for name, row in _AccountFile(machine, "group").rows.items():
-        if name in ADMIN_GROUPS or f"%{name}" in sudoers:
-            sudoers.update(_members(row))
-            gids.add(row[2])
-    return sorted(name for name, row in _AccountFile(machine, "passwd").rows.items()
-                  if _is_human(row) and (name in sudoers or row[3] in gids))
-
-
 def snapshot(machine: Machine, contents: Contents) -> str:
     """Return the text of an export, with the current SSH keys. Writes nothing."""
     base = _read_base(machine)
@@ -186,7 +112,7 @@ def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None 
     Raises errors.Failed.
     """
     with _state_locked(machine):
-        base, stored = _read_base(machine), _read(machine, FILE)
+        base, stored = _read_base(machine), read_text(machine, FILE)
         if stored is not None and _digest(stored) != base.digest:
             node = _parse(stored).node
             if node != _node_name(machine):
@@ -219,7 +145,7 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
     if not machine.files.exists(FILE):
         return []
     with _state_locked(machine):
-        base, text = _read_base(machine), _read(machine, FILE) or ""
+        base, text = _read_base(machine), read_text(machine, FILE) or ""
         node, incoming, system = _parse(text)
         if node == _node_name(machine):
             # This node's files are at least as new as its own export.
@@ -251,7 +177,7 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
 
 def received_system_accounts(machine: Machine) -> list[SystemAccount]:
     """Return the system accounts in the other node's export. Raises errors.Failed."""
-    text = _read(machine, FILE)
+    text = read_text(machine, FILE)
     if text is None:
         return []
     node, _, system = _parse(text)
@@ -264,7 +190,7 @@ def can_create_system_account(machine: Machine) -> bool:
         deleted = _read_base(machine).exported
         system = [entry for entry in received_system_accounts(machine) if entry.key not in deleted]
         return system_accounts.create(machine, read_rows(machine, FIELDS), system,
-                                      _sudoers(machine))
+                                      read_sudoers(machine))
     return False
 
 
@@ -276,7 +202,7 @@ class _Merger:
         self._administrators = base.administrators
         self._base = base.tables
         self._incoming = incoming
-        self._files = {name: _AccountFile(machine, name) for name in FIELDS}
+        self._files = {name: AccountFile(machine, name) for name in FIELDS}
         self._rows = {name: file.rows for name, file in self._files.items()}
         self.pending = _no_tables()
         self.warnings: list[str] = []
@@ -286,7 +212,7 @@ class _Merger:
         self._delete()
         self._update("group", "gshadow")
         self._update("passwd", "shadow")
-        system_accounts.create(self._machine, self._rows, system, _sudoers(self._machine))
+        system_accounts.create(self._machine, self._rows, system, read_sudoers(self._machine))
         self._update_members()
         self._update_passwords()
         for file in self._files.values():
@@ -298,13 +224,13 @@ class _Merger:
     def _delete(self) -> None:
         users, groups = self._rows["passwd"], self._rows["group"]
         deleted = {name for name in self._removed("passwd") if name not in self._administrators
-                   and (name not in users or _is_human(users[name]))}
+                   and (name not in users or is_human(users[name]))}
         for name in deleted:
             users.pop(name, None)
             self._rows["shadow"].pop(name, None)
         for row in (*groups.values(), *self._rows["gshadow"].values()):
-            if not deleted.isdisjoint(_members(row)):
-                row[3] = ",".join(name for name in _members(row) if name not in deleted)
+            if not deleted.isdisjoint(members_of(row)):
+                row[3] = ",".join(name for name in members_of(row) if name not in deleted)
         # Do not delete the primary group of a user who exists only on this node. The exception is
         # a group that was merely renamed: the export still has its gid, under the new name.
         exported_gids = {line.split(":")[2] for line in self._incoming["group"].values()}
@@ -312,9 +238,9 @@ class _Merger:
                               if name not in self._incoming["passwd"]}
         for name in self._removed("group"):
             group = groups.get(name)
-            if group is None or (_is_human(group)
+            if group is None or (is_human(group)
                                  and group[2] not in local_primary_gids - exported_gids
-                                 and set(_members(group)).isdisjoint(self._administrators)):
+                                 and set(members_of(group)).isdisjoint(self._administrators)):
                 groups.pop(name, None)
                 self._rows["gshadow"].pop(name, None)
 
@@ -373,15 +299,15 @@ class _Merger:
                 self.pending["members"][key] = ""
             elif add or user not in self._administrators:
                 for row in (self._rows["group"].get(group), self._rows["gshadow"].get(group)):
-                    if row is not None and add != (user in _members(row)):
-                        others = [name for name in _members(row) if name != user]
+                    if row is not None and add != (user in members_of(row)):
+                        others = [name for name in members_of(row) if name != user]
                         row[3] = ",".join([*others, user] if add else others)
 
     def _update_passwords(self) -> None:
         for name in {*self._incoming["passwords"], *self._base["passwords"]}:
             new, old = self._incoming["passwords"].get(name), self._base["passwords"].get(name)
             user, row = self._rows["passwd"].get(name), self._rows["shadow"].get(name)
-            if user is None or row is None or not _is_system(user):
+            if user is None or row is None or not is_system(user):
                 if new is not None:
                     self.pending["passwords"][name] = new
             elif new != old:
@@ -394,19 +320,19 @@ def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[st
     rows = read_rows(machine, FIELDS)
     tables = _no_tables()
     for table, shadow_table in (("passwd", "shadow"), ("group", "gshadow")):
-        for name in [name for name, row in rows[table].items() if _is_human(row)]:
+        for name in [name for name, row in rows[table].items() if is_human(row)]:
             for part in (table, shadow_table):
                 if name in rows[part]:
                     row = rows[part][name]
                     tables[part][name] = ":".join(row if table == "passwd" else [*row[:3], ""])
     for group, row in rows["group"].items():
-        tables["members"].update((f"{group}:{user}", "") for user in _members(row)
-                                 if user in tables["passwd"] or _is_human(row))
+        tables["members"].update((f"{group}:{user}", "") for user in members_of(row)
+                                 if user in tables["passwd"] or is_human(row))
     for name, row in rows["shadow"].items():
-        if name in rows["passwd"] and _is_system(rows["passwd"][name]) and len(row[1]) >= 13:
+        if name in rows["passwd"] and is_system(rows["passwd"][name]) and len(row[1]) >= 13:
             tables["passwords"][name] = row[1]          # "*", "!" and "!*" are not hashes
-    tables["hosts"] = dict.fromkeys(
-        hosts.shared(machine, contents, _read(machine, hosts.FILE) or "", base.tables["hosts"]), "")
+    tables["hosts"] = dict.fromkeys(hosts.shared(
+        machine, contents, read_text(machine, hosts.FILE) or "", base.tables["hosts"]), "")
     tables["keys"] = {user: text for user, text in {**base.tables["keys"], **keys}.items()
                       if text and user in tables["passwd"]}
 
@@ -436,36 +362,17 @@ def _combined(tables: Tables, pending: Tables) -> Tables:
     return {table: {**tables[table], **pending[table]} for table in TABLES}
 
 
-def _is_entry(table: str, row: list[str]) -> bool:
-    """Return False for comments, NIS lines and damaged lines."""
-    numbers = {"passwd": row[2:4], "group": row[2:3]}.get(table, [])
-    return len(row) == FIELDS[table] and row[0][:1] not in ("", "+", "-", "#") \
-        and all(number.isdecimal() for number in numbers)
-
-
-def _is_human(row: list[str]) -> bool:
-    return int(row[2]) in HUMAN_IDS
-
-
-def _is_system(row: list[str]) -> bool:
-    return int(row[2]) != 0 and not _is_human(row)
-
-
-def _members(row: list[str]) -> list[str]:
-    return [name for name in row[3].split(",") if name]
-
-
 def _id_in(lines: Mapping[str, str], name: str) -> str:
     return lines[name].split(":")[2] if name in lines else ""
 
 
 def _homes(machine: Machine) -> dict[str, ssh_keys.Home]:
     return {name: ssh_keys.Home(os.path.normpath(row[5]), int(row[2]), int(row[3]))
-            for name, row in _AccountFile(machine, "passwd").rows.items() if _is_human(row)}
+            for name, row in AccountFile(machine, "passwd").rows.items() if is_human(row)}
 
 
 def _node_name(machine: Machine) -> str:
-    name = _read(machine, "/etc/hostname") if machine.root else None
+    name = read_text(machine, "/etc/hostname") if machine.root else None
     return (name or os.uname().nodename).strip()
 
 
@@ -488,8 +395,8 @@ def _parse(text: str) -> _Export:
                 row = value.split(":")
                 if (table != "keys" and "\n" in key + value) \
                         or (table == "passwords" and len(row) > 1) \
-                        or (table in FIELDS and not (_is_entry(table, row) and row[0] == key)) \
-                        or (table in ("passwd", "group") and not _is_human(row)):
+                        or (table in FIELDS and not (is_entry(table, row) and row[0] == key)) \
+                        or (table in ("passwd", "group") and not is_human(row)):
                     raise ValueError(f"invalid entry {key!r} in {table}")
         return _Export(str(document["node"]), tables,
                        system_accounts.parse(document.get("system", ())))
@@ -508,7 +415,7 @@ def _store(machine: Machine, text: str) -> None:
 
 
 def _read_base(machine: Machine) -> _Base:
-    text = _read(machine, BASE)
+    text = read_text(machine, BASE)
     if text is None:
         return _Base(administrators(machine), "", _no_tables(), _no_tables(), {})
     try:
@@ -522,18 +429,8 @@ def _read_base(machine: Machine) -> _Base:
 
 def _write_base(machine: Machine, base: _Base) -> None:
     text = json.dumps({"format": FORMAT, **base._asdict()}) + "\n"
-    if text != _read(machine, BASE):
+    if text != read_text(machine, BASE):
         machine.files.write_atomic(BASE, text.encode(), 0o600)
-
-
-def _read(machine: Machine, path: str) -> str | None:
-    """Return the contents of a file, or None if it does not exist. Raises errors.Failed."""
-    try:
-        return os.fsdecode(machine.files.read(path, LARGEST))
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise failure("read", path, error) from None
 
 
 @contextmanager

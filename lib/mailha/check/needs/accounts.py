@@ -21,6 +21,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.sync import accounts, system_accounts
+from mailha.sync.account_files import read_rows
 from mailha.sync.system_accounts import (GROUPS, HUMAN_IDS, NAME, PRIVILEGED_GROUPS, USERS, Rows,
                                          is_os_account)
 
@@ -68,7 +69,7 @@ class AccountFacts:
 
 def collect(machine: Machine, service: ServiceSources) -> AccountFacts:
     """Return the facts of this node. Raises errors.Failed."""
-    rows, facts = accounts.read_rows(machine, (USERS, GROUPS)), AccountFacts(owners=service.owners)
+    rows, facts = read_rows(machine, (USERS, GROUPS)), AccountFacts(owners=service.owners)
     names_by_id = {}
     for table in (USERS, GROUPS):
         facts.ids[table] = {name: int(row[2]) for name, row in rows[table].items()}
