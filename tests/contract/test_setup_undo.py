@@ -4,10 +4,11 @@
 import pytest
 
 from mailha.cluster.fence_agents import KEY
+from mailha.operations import dissolve
 from mailha.operations.undo import undo
 from mailha.site import devices
 from mailha.site.node import BACKUP_SUFFIX
-from mailha.steps import configuration, corosync, drbd, witness
+from mailha.steps import configuration, corosync, drbd, single, witness
 
 pytestmark = pytest.mark.extended
 
@@ -40,3 +41,16 @@ def test_second_copy_of_the_configuration_keeps_the_standbys_original(machines):
         configuration.CopyConfiguration(pair.standby, pair).apply()
         assert machines.bob.read("/etc/filter.conf") == text
     assert machines.bob.read(f"{configuration.OVERWRITTEN}/etc/filter.conf") == "bob's own"
+
+
+def test_single_machine_keeps_mount_options_and_its_local_paths(machines):
+    alice, pair = machines.alice, machines.plan(directories=["/srv"], stays=["/srv/a", "/srv/b"])
+    pair.site.contents = pair.site.contents._replace(mount_options={"/srv": "nosuid"})
+    source = pair.site.contents.mounts["/srv"]
+    for path in ("/srv/a/local", "/srv/b/local", f"{source}/a/hidden"):
+        alice.write(path, "text")
+    alice.path(f"{source}/b").symlink_to("/opt")
+    alice.write(single.SCRIPT, dissolve._script(pair, [], {}), 0o755)
+    assert "nosuid" in alice.sh(f"{single.SCRIPT} start; findmnt -no VFS-OPTIONS /srv")
+    assert alice.read("/srv/a/local") and not alice.read("/opt/local")
+    alice.sh(f"{single.SCRIPT} stop; ! mountpoint /srv")
