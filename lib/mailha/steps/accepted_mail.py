@@ -18,6 +18,7 @@ import stat
 from typing import Iterator, Mapping, Sequence
 
 from mailha.common import errors
+from mailha.node import editor
 from mailha.node.machine import Machine
 from mailha.site import messages
 from mailha.site.model import Pair
@@ -116,15 +117,17 @@ def _delivered(machine: Machine, directory: str, parent: int, names: Sequence[st
     is_maildir = directory.endswith(("/cur", "/new"))
     if is_maildir and os.stat(parent).st_ctime < since:
         return
-    original = machine.root + directory
-    old_names = _maildir_names(os.path.dirname(original)) if is_maildir else set()
+    old_names = _maildir_names(machine, os.path.dirname(directory)) if is_maildir else set()
     for name in messages.message_files(directory, names):
         if name.partition(":")[0] in old_names:
             continue
         changed = int(os.lstat(name, dir_fd=parent).st_ctime)
         if changed < since:
             continue
-        known = set(map(_identity, _read_messages(f"{original}/{name}")))
+        known = set()
+        with contextlib.suppress(OSError), \
+                editor.locate(machine.root, f"{directory}/{name}") as (old_parent, old_name):
+            known = set(map(_identity, _read_messages(old_name, old_parent)))
         is_counted = any(begin <= changed <= end for begin, end in tests)
         for text in _read_messages(name, parent):
             # Only its time identifies a test message that is stored compressed or encrypted.
@@ -133,24 +136,23 @@ def _delivered(machine: Machine, directory: str, parent: int, names: Sequence[st
                 yield name, text
 
 
-def _maildir_names(folder: str) -> set[str]:
+def _maildir_names(machine: Machine, folder: str) -> set[str]:
     """Return the names of a folder's messages without their flags."""
     names: set[str] = set()
     for part in ("new", "cur"):
-        with contextlib.suppress(OSError):
-            names.update(name.partition(":")[0] for name in os.listdir(f"{folder}/{part}"))
+        with contextlib.suppress(OSError), \
+                editor.locate(machine.root, f"{folder}/{part}/.") as (directory, _):
+            names.update(name.partition(":")[0]
+                         for name in os.listdir(f"/proc/self/fd/{directory}"))
     return names
 
 
-def _read_messages(path: str, parent: int | None = None) -> Iterator[bytes]:
+def _read_messages(name: str, parent: int) -> Iterator[bytes]:
     """Yield the messages in a regular file; an mbox or mdbox has several."""
-    try:
-        status = os.lstat(path, dir_fd=parent)
-    except (FileNotFoundError, NotADirectoryError):
-        return
+    status = os.lstat(name, dir_fd=parent)
     if not stat.S_ISREG(status.st_mode) or not status.st_size:
         return
-    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent),
+    with open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent),
               "rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as text:
         if text[:5] == b"From ":
             starts = [0, *(match.end() for match in _MBOX_START.finditer(text))]
