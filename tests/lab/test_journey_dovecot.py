@@ -11,7 +11,7 @@ import pytest
 
 import runbooks
 from alert_relay import AlertRelay
-from bare_machines import drill, install_again, set_up_unattended
+from bare_machines import ADDRESS, answer, drill, install_again, prompts, set_up_unattended
 from failing_starts import advised, failing_start
 from journeys import back_up, healthy, messages_to, succeed, switch_over
 from mailserver.outages import down
@@ -81,6 +81,26 @@ def run_timer(lab):
 
 def mebibytes(lab, node):
     return int(sh(lab, node, f"df -m --output=size {MOUNT_POINT}").split()[-1])
+
+
+def test_site_with_ipv6_and_a_firewall_is_asked_at_most_twelve_questions(lab):
+    """The plan is the last question: see test_journey_cyrus, which also agrees to it."""
+    forget = "rm /var/lib/mailha/setup/answers"
+    for number, name in enumerate(lab.plan.nodes, 1):
+        sh(lab, name, f"ip address add 2001:db8:12::{number}/64 dev eth0 nodad")
+    sh(lab, "alice", f"{forget}; {INSTALL} nftables; nft add table inet counted; "
+       "nft add chain inet counted in '{ type filter hook input priority 0; }'; "
+       "nft add rule inet counted in iifname != lo tcp dport 993 drop")
+    result = answer(lab, ["floating address", f"{ADDRESS} 2001:db8:12::100"],
+                    ["email address for alerts", ADMIN], ["carry out this plan", "n"])
+    sh(lab, "alice", f"{forget}; nft delete table inet counted; dpkg --purge nftables")
+    for name in lab.plan.nodes:
+        sh(lab, name, "ip address flush to 2001:db8:12::/64; rm -f /etc/mailha/bmc-password")
+    asked = [*prompts(result), "the name of a disk that is too large to be read, or not empty"]
+    assert len(set(asked)) == len(asked) <= 12, asked
+    for subject in ("the other machine", "IPv6", "ports closed", "password", "this plan"):
+        assert subject in " ".join(asked)
+    assert result.returncode == 1 and not succeeds(lab, "bob", "id vmail")
 
 
 def test_setup_creates_a_pair_with_alerts_and_a_test_mailbox(lab, alert_relay):
