@@ -32,7 +32,8 @@ status = run("dpkg-query", "-s", name)
 with open(f"{tree}/DEBIAN/conffiles", "w") as file:
     file.writelines(f"{path}\n" for path in re.findall(r"(?m)^ (/\S+) \w{32}$", status)
                     if os.path.exists(tree + path))
-control = re.sub(r"(?m)^(Status|Conffiles|Config-Version):.*\n( .*\n)*", "", status)
+# apt keeps a package back if it newly recommends one that this repository lacks.
+control = re.sub(r"(?m)^(Status|Conffiles|Config-Version|Recommends):.*\n( .*\n)*", "", status)
 control = re.sub(r"(?m)^(Source: \S+) .*", r"\1", control)
 control = re.sub(r" \(= [^)]*\)", "", control).strip() + "\n"
 old = re.search(r"(?m)^Version: (.*)", control)[1]
