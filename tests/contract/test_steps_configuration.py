@@ -9,7 +9,7 @@ from two_machines import ADDRESS
 from mailha.common import errors
 from mailha.products import programs
 from mailha.site import node
-from mailha.steps import configuration, edited_files, host_names, users
+from mailha.steps import configuration, edited_files, host_names, postfix, users
 from mailha.sync.peers import AUTHORIZED_KEYS
 from mailserver import recipe
 from twonode import layer
@@ -56,6 +56,20 @@ def test_settings_keep_lines_owners_and_links_and_are_rolled_back(machines):
         configuration.configure(pair, [programs.REDIS])
     configuration.restore(alice.node)
     assert {path: alice.read(path) for path in old} == old and alice.read("/etc/other") == "root's"
+
+
+def test_link_of_a_user_does_not_redirect_a_mount_of_the_chroot(machines):
+    directory = "/var/spool/postfix/filter"
+    machines.alice.sh(f"""mkdir -p /run/filter {directory}/run/socket
+        echo '/run/filter {directory}/run/socket none bind 0 0' >>/etc/fstab
+        mount {directory}/run/socket""")
+    machines.bob.sh(f"install -d -o mail {directory}; cd {directory}; "
+                    "ln -s /etc run; chown -h mail run")
+    step = postfix.CopyQueueMounts(machines.plan(directories=[]))
+    assert "link that a user can change" in str(step.apply())
+    assert not machines.bob.path("/etc/socket").exists()
+    machines.bob.sh(f"rm {directory}/run")
+    assert step.apply() is None and step.done()
 
 
 def test_standby_gets_the_logs_and_keeps_its_keys_and_names(machines):

@@ -11,14 +11,18 @@ from __future__ import annotations
 import contextlib
 import shlex
 from dataclasses import replace
+from typing import Sequence
 
 from mailha.common import errors
+from mailha.node import editor
+from mailha.node.files import failure
+from mailha.node.machine import Machine
 from mailha.products import programs
 from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
 from mailha.site import model, render
 from mailha.site.model import Pair
-from mailha.site.node import CommandFailed, install_hint, rsync
+from mailha.site.node import CommandFailed, install_hint, remote, rsync
 from mailha.steps import cluster, configuration, data, rehearsal, transitions, units
 from mailha.steps.step import Step
 
@@ -67,6 +71,17 @@ def require_movable_queue(pair: Pair) -> None:
                                        "the mount, and remove the mount from /etc/fstab")
 
 
+@remote
+def _require_no_link_of_user(machine: Machine, paths: Sequence[str]) -> None:
+    for path in paths:
+        try:
+            with contextlib.suppress(FileNotFoundError), \
+                    editor.locate(machine.root, path, links_of_root=True):
+                pass
+        except OSError as error:
+            raise failure("mount", path, error) from None
+
+
 class CopyQueueMounts(Step):
     """Give the standby the bind mounts into and out of Postfix's chroot.
 
@@ -105,6 +120,7 @@ class CopyQueueMounts(Step):
 
     def _add(self, source: str, target: str, options: str) -> None:
         """Add one mount. A missing directory gets the same owner and mode as on the active node."""
+        self.node.call(_require_no_link_of_user, paths=[source, target])
         paths = f"source={shlex.quote(source)}; target={shlex.quote(target)}\n"
         owner = self._active.query(
             paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """)
