@@ -21,7 +21,7 @@ from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import (DIRECTORY, KNOWN_HOSTS, NodeUnreachable, SiteNode, local, make_key,
-                              public_key, revocation, task_key)
+                              public_key, revocation, run_ssh_client, task_key)
 from mailha.sync import peers, ssh
 
 ATTRIBUTE = "mailha-join"
@@ -104,7 +104,9 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
 
 def scan(machine: Machine, address: str) -> list[str]:
     """Return the host keys that a machine presents. The key that ssh prefers comes first."""
-    lines = local(machine).query(f"ssh-keyscan -T 20 -- {shlex.quote(address)}").splitlines()
+    result = run_ssh_client(
+        machine, ["ssh-keyscan", "-T", "20", "-t", "ed25519,ecdsa,rsa", "--", address])
+    lines = result.stdout.decode("ascii", "replace").splitlines()
     return sorted((line.partition(" ")[2] for line in lines if not line.startswith("#")),
                   key=lambda key: (not key.startswith("ssh-ed25519"), key))
 

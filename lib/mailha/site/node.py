@@ -44,6 +44,13 @@ TIMEOUT = 60.0
 SSH_FAILED = 255
 """The exit code of ssh itself."""
 
+PENALTY_TIMEOUT = 30.0
+"""Seconds to wait for an sshd that drops each connection. Its usual penalty is 15 to 20 s."""
+
+_DROPPED = re.compile(rb"^Connection (closed|reset) by \S+ port |: Connection closed by remote host"
+                      rb"|^read \(\S+\): Connection reset", re.MULTILINE)
+"""What ssh and ssh-keyscan print if the server ends a connection before the login."""
+
 LOG = logging.getLogger("mailha")
 """Logs every command; --debug shows them."""
 
@@ -112,11 +119,9 @@ class SiteNode:
         """Run a program, and drop the login shell's text. Raises ChildFailed or NodeUnreachable."""
         # The program gets the same environment on both nodes, whatever their profiles set.
         variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
-        environment = {**ENVIRONMENT, **{name: os.environ[name] for name in
-                                         ("HOME", "SSH_AUTH_SOCK") if name in os.environ}}
-        code, stdout, stderr = self._machine.children.run(
-            [*login(self.address), login_text.frame(["env", *variables, *argv])], timeout=timeout,
-            stdin=stdin, environment=environment, accept=range(SSH_FAILED + 1))
+        code, stdout, stderr = run_ssh_client(
+            self._machine, [*login(self.address), login_text.frame(["env", *variables, *argv])],
+            stdin, timeout)
         if code != SSH_FAILED and login_text.BEGIN not in stdout:
             ssh.close_shared(self._machine, login(self.address))
             raise NodeUnreachable(str(login_text.no_reply(self.name, stdout + stderr)))
@@ -175,6 +180,27 @@ class SiteNode:
         quoted = shlex.quote(path)
         self.run(f"[ -e {quoted}{BACKUP_SUFFIX} ] || [ ! -e {quoted} ] || cp -a {quoted} "
                  f"{quoted}{BACKUP_SUFFIX}")
+
+
+def run_ssh_client(machine: Machine, argv: Sequence[str], stdin: bytes = b"",
+                   timeout: float = TIMEOUT) -> ChildResult:
+    """Run ssh or ssh-keyscan, and wait for the end of a penalty. Raises ChildFailed.
+
+    Since OpenSSH 9.8, sshd shuts out an address after several connections without a login. Key
+    scans and the wait for `setup --join` cause that. A command that has begun is never repeated.
+    """
+    environment = dict(ENVIRONMENT)
+    for name in ("HOME", "SSH_AUTH_SOCK"):
+        if name in os.environ:
+            environment[name] = os.environ[name]
+    deadline = machine.clock.monotonic() + min(timeout, PENALTY_TIMEOUT)
+    while True:
+        result = machine.children.run(argv, timeout=timeout, stdin=stdin, environment=environment,
+                                      accept=range(SSH_FAILED + 1))
+        is_dropped = login_text.BEGIN not in result.stdout and _DROPPED.search(result.stderr)
+        if not is_dropped or machine.clock.monotonic() > deadline:
+            return result
+        machine.clock.sleep(5)
 
 
 _REMOTE: set[Callable[..., Any]] = set()
