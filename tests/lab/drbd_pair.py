@@ -58,7 +58,10 @@ def slow_down_operations(lab):
                 operation.set(name, f"{SLOWER * int(operation.get(name).removesuffix('s'))}s")
     lab.execute("alice", ["cibadmin", "--modify", "--scope", "resources", "--xml-pipe"], timeout=60,
                 input=ElementTree.tostring(resources))
-    sh(lab, "alice", "crm_resource --wait --timeout 600s")
+    # `crm_resource --wait` would never end if one of these monitors has once reported "degraded".
+    wait_for("the new monitors", lambda: "S_IDLE" in query(
+        lab, "alice", "crmadmin --status $(crmadmin --quiet --dc_lookup) 2>&1"),
+        timeout=LONG_TIMEOUT, max_pause=LONG_PAUSE)
 
 
 def shows(lab, node, script, text):

@@ -93,7 +93,8 @@ def test_site_with_ipv6_and_a_firewall_is_asked_at_most_twelve_questions(lab):
        "nft add rule inet counted in iifname != lo tcp dport 993 drop")
     result = answer(lab, ["floating address", f"{ADDRESS} 2001:db8:12::100"],
                     ["email address for alerts", ADMIN], ["carry out this plan", "n"])
-    sh(lab, "alice", f"{forget}; nft delete table inet counted; dpkg --purge nftables")
+    sh(lab, "alice", f"{forget}; nft delete table inet counted; "
+       "dpkg --purge nftables libnftables1 libnftnl11")
     for name in lab.plan.nodes:
         sh(lab, name, "ip address flush to 2001:db8:12::/64; rm -f /etc/mailha/bmc-password")
     asked = [*prompts(result), "the name of a disk that is too large to be read, or not empty"]
