@@ -11,6 +11,7 @@ sync        config-sync: the replication of configuration from the active node
 products    one package for each mail server, MTA or database; a table of the other programs
 prove       the simulation of faults, for every Pacemaker cluster
 why         the analysis of past incidents, for every Pacemaker cluster
+pair        the way to a node, here or over SSH, and to its cluster
 site        the model of a pair, the inventory of its site, and the two agents that run a site
 flow        the probe of the mail path
 alerts      the rules for alerts, and their delivery
@@ -18,11 +19,9 @@ findings    the catalog of findings, and what each means for a takeover
 check       the facts that are collected from a running cluster, and the rules about them
 status      the state of the pair as text, JSON and metrics
 steps       the changes to a node, each with done() and apply(); the runner
-drill       a test failover with test messages
 console     the administrator's terminal: output, progress and questions
-operations  switchover, update, backup and the other tasks: a list of steps each
-setup       the questions and the phases of `mailha setup`
-cli         the tool mailha: options and printing, one module for each command
+tasks       one folder for each task, such as setup or switchover, and the frame that runs them
+cli         the tool mailha: its parser, and the commands that are not tasks
 
 The commands and the agents are the interface of mailha. These modules may change in any release.
 

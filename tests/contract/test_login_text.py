@@ -21,8 +21,8 @@ from mailha.cli import check
 from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
-from mailha.site import node
-from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.pair import node
+from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode
 from mailha.status.report import StatusReport
 from mailha.steps import witness
 from mailha.sync import link, pairing, ssh

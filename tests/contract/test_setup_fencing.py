@@ -21,8 +21,8 @@ sys.path.insert(0, "/usr/lib/ocf/lib")
 from mailha.console.questions import Questions, parse
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.setup.fencing_questions import FencingQuestions
-from mailha.site.node import SiteNode
+from mailha.tasks.setup.fencing_questions import FencingQuestions
+from mailha.pair.node import SiteNode
 machine = Machine()
 hosts = [SiteNode(machine, name) for name in ("alice", "bob")]
 questions = Questions(machine, parse(sys.stdin.read()))

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from mailha.site.node import wait_until
+from mailha.pair.node import wait_until
 
 pytestmark = pytest.mark.extended
 

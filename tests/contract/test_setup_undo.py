@@ -4,11 +4,12 @@
 import pytest
 
 from mailha.cluster.fence_agents import KEY
-from mailha.operations import dissolve
-from mailha.operations.undo import undo
+from mailha.pair.node import BACKUP_SUFFIX
 from mailha.site import devices
-from mailha.site.node import BACKUP_SUFFIX
-from mailha.steps import configuration, corosync, drbd, single, witness
+from mailha.steps import configuration, corosync, drbd, witness
+from mailha.tasks.setup import dissolve
+from mailha.tasks.setup.steps import single
+from mailha.tasks.setup.undo import undo
 
 pytestmark = pytest.mark.extended
 

@@ -3,7 +3,7 @@
 
 import pytest
 
-from mailha.site import access
+from mailha.pair import access
 
 pytestmark = pytest.mark.extended
 

@@ -7,8 +7,8 @@ import pytest
 from two_machines import ADDRESS
 
 from mailha.common import errors
+from mailha.pair import node
 from mailha.products import programs
-from mailha.site import node
 from mailha.steps import configuration, edited_files, host_names, postfix, users
 from mailha.sync.peers import AUTHORIZED_KEYS
 from mailserver import recipe

@@ -11,9 +11,10 @@ from two_machines import AGENTS
 from mailha.check import site as check_site
 from mailha.common import errors
 from mailha.services import contents
-from mailha.setup.disk_questions import MOUNT_POINT
 from mailha.site import originals, source_mounts
-from mailha.steps import data, holders, homes, single, volumes
+from mailha.steps import data, holders, homes, volumes
+from mailha.tasks.setup.disk_questions import MOUNT_POINT
+from mailha.tasks.setup.steps import single
 
 pytestmark = pytest.mark.extended
 

@@ -9,7 +9,8 @@ from two_machines import ADDRESS, AGENTS, LIBRARY
 from mailha.products import programs
 from mailha.services import contents
 from mailha.site import closed_ports, observation, senders
-from mailha.steps import configuration, ports
+from mailha.steps import configuration
+from mailha.tasks.setup.steps import ports
 from mailserver import recipe
 from twonode import layer
 from twonode.pair import INTERFACE, NETWORK

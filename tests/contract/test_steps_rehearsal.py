@@ -6,10 +6,10 @@ from unittest import mock
 import pytest
 
 from mailha.common import errors
-from mailha.operations import move
 from mailha.services import contents
 from mailha.site import render
 from mailha.steps import accepted_mail, data, rehearsal, state, units, volumes
+from mailha.tasks.setup import move
 
 pytestmark = pytest.mark.extended
 

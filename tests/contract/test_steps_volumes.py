@@ -8,9 +8,9 @@ import pytest
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Questions
-from mailha.operations import move
-from mailha.setup.disk_questions import DiskQuestions
 from mailha.steps import corosync, data, disk, drbd, volumes, watchdog
+from mailha.tasks.setup import move
+from mailha.tasks.setup.disk_questions import DiskQuestions
 
 pytestmark = pytest.mark.extended
 

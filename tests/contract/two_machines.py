@@ -21,12 +21,12 @@ from unittest import mock
 from mailha.node import login_text
 from mailha.node.commands import Children
 from mailha.node.machine import Machine
+from mailha.pair.node import DIRECTORY, KEY, SiteNode
 from mailha.products.product import Volume
 from mailha.services import contents
-from mailha.setup.disk_questions import MOUNT_POINT
 from mailha.site import render, survey
 from mailha.site.model import Pair, Site
-from mailha.site.node import DIRECTORY, KEY, SiteNode
+from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from twonode import image, linux, pair
 from twonode.bare import BareSandbox
 from twonode.enter import KINDS

@@ -14,7 +14,7 @@ import pytest
 import watchdog_pair
 from watchdog_pair import ISOLATED, at, lab, run_steps, signal, stall
 
-from mailha.steps.node_timeout import with_timeout
+from mailha.tasks.setup.steps.node_timeout import with_timeout
 
 pytestmark = pytest.mark.matrix
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import itertools
 import signal
 
-from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode
 from mailha.steps.transitions import SNAPSHOT
 
 

@@ -19,11 +19,11 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
-from mailha.operations import backup as operation
-from mailha.operations import roles
 from mailha.services.contents import Contents, SiteUnit
 from mailha.site import backup, render
 from mailha.status.gather import View
+from mailha.tasks import roles
+from mailha.tasks.backup import plan as operation
 
 DATABASE = group(disk("db", "/var/lib/mysql", "/dev/db"), primitive("sql", "ocf:heartbeat:mysql"),
                  name="database")

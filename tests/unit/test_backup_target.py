@@ -14,10 +14,10 @@ from test_cli_check import node, proof_result  # noqa: F401
 from test_cli_status import ALL_CLEAR, pair  # noqa: F401
 
 from mailha.common import errors
-from mailha.operations import backup as operation
 from mailha.site import backup_programs, history, watch_settings
 from mailha.site.backup import DIRECTORY
 from mailha.site.backup_target import MIN_WRITTEN, TargetCheck
+from mailha.tasks.backup import plan as operation
 
 
 def target_check(command, warnings, machine=None, disk="/srv"):

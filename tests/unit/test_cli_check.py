@@ -19,10 +19,10 @@ from mailha.flow import result
 from mailha.flow.result import MESSAGE, SMTP, Outcome, ProbeResult
 from mailha.node import documents, space
 from mailha.node.commands import Children, ChildResult, ChildTimedOut
+from mailha.pair.node import KEY
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
 from mailha.site import watch_settings
-from mailha.site.node import KEY
 from mailha.sync import peers, ssh
 from mailha.sync.peers import Peer
 

@@ -19,9 +19,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import mailha
-from mailha.cli import accept_version
 from mailha.cli.main import COMMANDS, GROUPS, parser, perform
 from mailha.console.terminal import Terminal
+from mailha.tasks.accept_version import command as accept_version
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 PROGRAM = CHECKOUT / "bin/mailha"

@@ -19,8 +19,8 @@ from mailha.flow import probe
 from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificate, ProbeResult
 from mailha.node import documents
 from mailha.node.commands import ChildResult
-from mailha.operations import watch
 from mailha.site import watch_settings
+from mailha.status import watch
 
 ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
 

@@ -12,8 +12,9 @@ from test_cli_check import CRM_MON, answer_for_bob, node, proof_result  # noqa: 
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
 from mailha.node import drbd
-from mailha.operations import roles, takeover
 from mailha.site.model import SYNC
+from mailha.tasks import roles
+from mailha.tasks.takeover import plan as takeover
 
 MIRROR = f'<clone id="both">{primitive("drbd", "ocf:linbit:drbd", drbd_resource="mail")}</clone>'
 

@@ -19,15 +19,15 @@ from kopano.standin import imap
 from kopano.standin.lines import Conversation
 from kopano.standin.link import Item, ServerRefused
 
-from mailha.cli import drill
 from mailha.cluster import cib
 from mailha.common import errors
-from mailha.drill import failover, final_check, mail, probe_messages, report
-from mailha.drill.failover import TimelineEvent
-from mailha.drill.final_check import PathResult
-from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
-from mailha.drill.reasons import RefusalPrinter
-from mailha.drill.run import require_login
+from mailha.tasks.drill import failover, final_check, mail, probe_messages, report
+from mailha.tasks.drill import command as drill
+from mailha.tasks.drill.failover import TimelineEvent
+from mailha.tasks.drill.final_check import PathResult
+from mailha.tasks.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
+from mailha.tasks.drill.reasons import RefusalPrinter
+from mailha.tasks.drill.run import require_login
 
 
 def parameters(**values):

@@ -11,9 +11,9 @@ from fake_machine import FakeMachine
 
 from mailha.cluster import cib, pacemaker
 from mailha.common import errors
-from mailha.drill import watchdog
-from mailha.site import access
-from mailha.site.node import SiteNode
+from mailha.pair import access
+from mailha.pair.node import SiteNode
+from mailha.tasks.drill import watchdog
 
 DISKLESS = properties(have_watchdog="true", stonith_watchdog_timeout="20s")
 SBD = device("sbd", agent="fence_sbd")

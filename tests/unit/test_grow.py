@@ -10,9 +10,9 @@ from cli_machine import call, node
 from scripted_node import ScriptedNode
 
 from mailha.common import errors
-from mailha.operations import grow
 from mailha.products.product import Volume
 from mailha.site import disks
+from mailha.tasks.grow import plan as grow
 
 M, G = 1 << 20, 1 << 30
 MIRRORED, SHARED = Volume("/dev/drbd0", "/mail", ["/var/vmail"]), Volume("/dev/san", "/san", [])

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from mailha.common import errors
 from mailha.node import editing, editor
 from mailha.node.machine import Machine
-from mailha.site.node import SiteNode
+from mailha.pair.node import SiteNode
 from mailha.steps import skeleton
 
 PIECES = ["\n", "\r", " ", "\t", "'", '"', "\\", "$(id)", "`", ";", "*", "-", "..", "%n", "\udcff",

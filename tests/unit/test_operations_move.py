@@ -14,10 +14,10 @@ import sample_sites
 from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
-from mailha.operations import move
+from mailha.pair.node import NodeUnreachable, SiteNode
 from mailha.site.model import Pair
-from mailha.site.node import NodeUnreachable, SiteNode
 from mailha.steps import cluster, data, watch_timer
+from mailha.tasks.setup import move
 
 PLAN = move.MigrationPlan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
 

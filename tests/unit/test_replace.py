@@ -10,7 +10,8 @@ import pytest
 
 from mailha.common import errors
 from mailha.site.model import Pair, backing_disks
-from mailha.steps import drbd, replacement
+from mailha.steps import drbd
+from mailha.tasks.replace import steps as replacement
 
 RESOURCE = """resource mail {
     disk { c-max-rate 50M; }

@@ -16,12 +16,13 @@ from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node import commands
 from mailha.node.machine import Machine
-from mailha.setup import alert_questions
+from mailha.pair.node import SiteNode
 from mailha.site import model
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode
 from mailha.site.watch_settings import FILE, WatchSettings
-from mailha.steps import alerts, cluster, watch_timer
+from mailha.steps import cluster, watch_timer
+from mailha.tasks.setup import alert_questions
+from mailha.tasks.setup.steps import alerts
 
 SITE = sample_sites.site()
 ADMIN, PROBE, URL = "admin@example.com", "probe@town.example", "https://chat.example/s3cret"

@@ -14,13 +14,13 @@ import sample_sites
 from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.files import Files
-from mailha.operations import dissolve
 from mailha.services.contents import Contents
 from mailha.site import addresses, render
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
 from mailha.steps import fencing_changes, runner
-from mailha.steps.single import SingleMachine
+from mailha.tasks.setup import dissolve
+from mailha.tasks.setup.steps.single import SingleMachine
 
 OLD, NEW, NEW6, OWN = "192.0.2.10", "192.0.2.100", "2001:db8::7", "192.0.2.101"
 MASTER, MACROS = "/etc/postfix/master.cf", "/etc/exim4/exim4.conf.localmacros"

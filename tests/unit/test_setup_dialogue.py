@@ -17,9 +17,9 @@ from scripted_node import ScriptedNode
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Question, Questions
-from mailha.operations import joining
-from mailha.setup import address_questions, consent
-from mailha.setup.site_questions import SiteQuestions
+from mailha.tasks import joining
+from mailha.tasks.setup import address_questions, consent
+from mailha.tasks.setup.site_questions import SiteQuestions
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ from scripted_node import ScriptedNode
 from mailha.common import errors
 from mailha.console import questions, terminal
 from mailha.node import mounts
-from mailha.setup import disk_questions
 from mailha.site import source_mounts
 from mailha.steps import blocks, disk
+from mailha.tasks.setup import disk_questions
 
 
 class Shell:

@@ -20,12 +20,12 @@ from mailha.console.terminal import Terminal
 from mailha.fencing.failures import missing_library
 from mailha.fencing.ipmi import WRONG_PROOF, IpmiLogin
 from mailha.node.machine import Machine
-from mailha.operations.setup import fencing_steps
-from mailha.setup.fencing_questions import FencingQuestions
-from mailha.setup.new_pair import NewPairSetup
+from mailha.pair.node import SiteNode
 from mailha.site import devices, render
-from mailha.site.node import SiteNode
 from mailha.steps import bmc, fencing
+from mailha.tasks.setup.fencing_questions import FencingQuestions
+from mailha.tasks.setup.new_pair import NewPairSetup
+from mailha.tasks.setup.plan import fencing_steps
 
 PARAMETER = '<parameter name="{}" required="{}"><content type="string"{}/>' \
             "<shortdesc>{}</shortdesc></parameter>"

@@ -14,13 +14,13 @@ from fake_machine import FakeMachine
 from test_steps_corosync import NetworkHost
 
 import mailha
-from mailha.cli import setup
 from mailha.common import errors
 from mailha.console import questions, terminal
-from mailha.operations import preflight
-from mailha.setup import answers_file
-from mailha.setup.other_node import OtherNodeLogin
-from mailha.site.node import SiteNode
+from mailha.pair.node import SiteNode
+from mailha.tasks import preflight
+from mailha.tasks.setup import answers_file
+from mailha.tasks.setup import command as setup
+from mailha.tasks.setup.other_node import OtherNodeLogin
 
 LIBRARY = Path(mailha.__file__).parent
 

@@ -14,11 +14,10 @@ import sample_sites
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
-from mailha.operations import next_steps
-from mailha.setup import running_pair
-from mailha.setup.change_questions import ChangeQuestions
 from mailha.site import render
 from mailha.site.model import Pair
+from mailha.tasks.setup import next_steps, running_pair
+from mailha.tasks.setup.change_questions import ChangeQuestions
 
 AS_SET_UP = """address: 203.0.113.100
 disk: /dev/mapper/san0

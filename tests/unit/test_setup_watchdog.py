@@ -20,16 +20,16 @@ from mailha.cluster.watchdog import LINK, SbdSettings, quorum_section
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
-from mailha.operations import change, roles, watchdog
-from mailha.operations.watchdog import WatchdogConfig
 from mailha.services.contents import Contents
-from mailha.setup import watchdog_questions
-from mailha.setup.fencing_questions import FencingQuestions
 from mailha.site import model, render
 from mailha.site.model import Pair
 from mailha.steps import corosync, witness
 from mailha.steps.step import Step
 from mailha.steps.watchdog import MODULES, TRIAL, trial_error
+from mailha.tasks import roles
+from mailha.tasks.setup import change, watchdog, watchdog_questions
+from mailha.tasks.setup.fencing_questions import FencingQuestions
+from mailha.tasks.setup.watchdog import WatchdogConfig
 
 NO = errors.Failed("no")
 CONF = f"totem {{\n    cluster_name: mail\n}}\n{corosync.TWO_NODES}logging {{\n}}\n"

@@ -12,7 +12,7 @@ from test_cli_check import node, proof_result  # noqa: F401
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.files import Files
-from mailha.site import access
+from mailha.pair import access
 from mailha.sync.peers import AUTHORIZED_KEYS
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIDcJ0oGxRr1vM0S0m1G3cQ2Zq5y3WmG9o5mQ0m0v7x1a"

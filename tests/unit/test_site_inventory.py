@@ -15,12 +15,12 @@ import sample_sites
 from mailha.check import site as check
 from mailha.cluster import cib
 from mailha.node.machine import Machine
+from mailha.pair.node import SiteNode
 from mailha.services import contents, records
-from mailha.setup import inventory_screen
 from mailha.site import inventory, packages, places, survey, unit_guards, units
-from mailha.site.node import SiteNode
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.units import InventoryUnit
+from mailha.tasks.setup import inventory_screen
 
 PLUGINS = "/usr/share/roundcube/plugins"
 

@@ -13,8 +13,9 @@ from fake_machine import FakeMachine
 from mailha.common import errors
 from mailha.node import commands, login_text
 from mailha.node.machine import Machine
-from mailha.site import devices, node, survey
-from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.pair import node
+from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.site import devices, survey
 from mailha.sync import peers
 
 
@@ -55,7 +56,7 @@ def test_request_does_not_load_all_of_setup():
     script = f"import sys; sys.path[:0] = {sys.path!r}; from mailha.cli import main; " \
         "main.parser(sys.argv[1:])[0].parse_args(); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script, "setup", "--answer"], text=True)
-    assert "mailha.site.node" in loaded and "mailha.setup" not in loaded
+    assert "mailha.pair.node" in loaded and "mailha.setup" not in loaded
 
 
 def test_reason_of_a_failed_mount_is_shown():

@@ -10,7 +10,8 @@ import sample_sites
 from mailha.common import errors
 from mailha.services import contents
 from mailha.site.model import Pair
-from mailha.steps import adoption, runner
+from mailha.steps import runner
+from mailha.tasks.setup.steps import adoption
 
 STOP, START = "systemctl stop -- redis.service", "systemctl start -- redis.service"
 MOUNT = "site-mounts start"

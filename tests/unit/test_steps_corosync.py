@@ -12,8 +12,9 @@ from fake_machine import FakeMachine
 
 from mailha.cluster import boot
 from mailha.common import errors
-from mailha.site.node import SiteNode
-from mailha.steps import corosync, node_timeout
+from mailha.pair.node import SiteNode
+from mailha.steps import corosync
+from mailha.tasks.setup.steps import node_timeout
 
 
 class NetworkHost:

@@ -17,10 +17,10 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.services.contents import Contents
-from mailha.setup import running_pair
 from mailha.site import model
 from mailha.steps import cluster, runner
 from mailha.steps.postfix import TO_MAILDROP, AddPostfix, CopyQueueMounts
+from mailha.tasks.setup import running_pair
 
 STARTS = '<rsc_op id="{0}" operation="{1}" on_node="{2}"><primitive id="{3}"/></rsc_op>'
 PLANNED = ("monitor", "bob", "postfix"), ("start", "bob", "postfix")

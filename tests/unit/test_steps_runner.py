@@ -12,7 +12,7 @@ import pytest
 from scripted_node import ScriptedNode
 
 from mailha.common import errors
-from mailha.site.node import CommandFailed, NodeUnreachable
+from mailha.pair.node import CommandFailed, NodeUnreachable
 from mailha.steps import progress, runner
 from mailha.steps.step import Step
 

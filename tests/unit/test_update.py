@@ -20,15 +20,16 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult
-from mailha.operations import roles, unit, update, update_recovery
-from mailha.operations.safeguard import Safeguard
-from mailha.site import access
-from mailha.site.node import SiteNode
+from mailha.pair import access
+from mailha.pair.node import SiteNode
 from mailha.status.topics import GRACE_PERIOD, problems
-from mailha.steps import upgrades
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.transitions import SNAPSHOT
-from mailha.steps.upgrades import InstalledVersion, UpgradeOffer
+from mailha.tasks import roles, unit
+from mailha.tasks.safeguard import Safeguard
+from mailha.tasks.update import update_recovery, upgrades
+from mailha.tasks.update import plan as update
+from mailha.tasks.update.upgrades import InstalledVersion, UpgradeOffer
 
 MAIL = group(GUARD, disk("lib"), primitive("imapd", "ocf:mailha:cyrus"), IP)
 

@@ -16,12 +16,12 @@ from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.flow.result import CRITICAL, LOGIN, OK, QUEUE, SMTP, Outcome
 from mailha.node.commands import ChildResult
-from mailha.operations import roles, safeguard, unit
-from mailha.site.node import NodeUnreachable
+from mailha.pair.node import NodeUnreachable
 from mailha.steps import roles as role_steps
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.placement import MailPlacement
 from mailha.steps.roles import SetService, SwitchOverTo
+from mailha.tasks import roles, safeguard, unit
 
 MEMBERS = ("guard", "lib", "ip", "imapd", "postfix")
 RESOURCES = group(GUARD, disk("lib"), IP, CYRUS, primitive("postfix", "ocf:mailha:postfix"))

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from mailha.common import errors
 from mailha.node.files import Files
 from mailha.node.machine import Clock
-from mailha.operations import witness
+from mailha.tasks.witness import plan as witness
 
 NODES = ["alice=192.0.2.11", "bob=192.0.2.12"]
 KEY = "ssh-ed25519 AAAA"

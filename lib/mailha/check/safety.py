@@ -13,8 +13,8 @@ from mailha.check import (addresses, cluster, config_sync, disks, fencing, flow,
 from mailha.check.cluster import Situation
 from mailha.check.collecting import collect, collect_quickly, read_text
 from mailha.check.node import Facts, parse
-from mailha.cluster import cib as cibs
 from mailha.cluster import pacemaker, probes, quorum, stonith, witness
+from mailha.cluster import cib as cibs
 from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.common import errors
 from mailha.findings import catalog
@@ -22,8 +22,8 @@ from mailha.findings.finding import CRITICAL, LEVELS, Finding
 from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
+from mailha.pair.node import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
-from mailha.site.node import TESTED_DEVICES
 from mailha.sync import link, peers, ssh
 
 PACEMAKER, COROSYNC = "pacemaker.service", "corosync.service"

@@ -16,9 +16,9 @@ from mailha.findings.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.flow.result import OK
 from mailha.node import login_text
 from mailha.node.machine import Machine
-from mailha.operations import move
-from mailha.site.node import KEY
+from mailha.pair.node import KEY
 from mailha.sync import ssh
+from mailha.tasks.setup import move
 
 DESCRIPTION = """\
 Check whether this cluster is currently safe. Each finding comes with its

@@ -10,18 +10,17 @@ import argparse
 import shlex
 from typing import Sequence
 
-from mailha.cli import arguments
 from mailha.cluster import boot_order
 from mailha.cluster.cib import without_instance
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.operations import guards
-from mailha.operations.guards import FOREIGN, GuardFile, GuardState
 from mailha.products.catalog import PRODUCTS
 from mailha.services.guards import repair_order
-from mailha.site import target
+from mailha.site import guards, target
+from mailha.site.guards import FOREIGN, GuardFile, GuardState
+from mailha.tasks import arguments
 
 DESCRIPTION = """\
 A guard is a drop-in that allows only the cluster to start a systemd unit. The unit then cannot be

@@ -6,10 +6,10 @@ from __future__ import annotations
 import argparse
 
 import mailha
+from mailha.agent import install
 from mailha.cli import removal
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import install
 
 DESCRIPTION = """\
 Copy the agents, programs, units and manual pages that pip has installed to /usr,

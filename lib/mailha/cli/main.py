@@ -215,7 +215,10 @@ def _module_name(command: str, argv: Sequence[str]) -> str:
     """Return the name of the module that implements a subcommand for this command line."""
     if list(argv) == ["setup", "--answer"]:
         return "mailha.cli.setup_answer"
-    return f"mailha.cli.{command.replace('-', '_')}"
+    name = command.replace("-", "_")
+    if os.path.isdir(os.path.join(mailha.__path__[0], "tasks", name)):
+        return f"mailha.tasks.{name}.command"
+    return f"mailha.cli.{name}"
 
 
 def remainder(words: Sequence[str]) -> list[str]:

@@ -16,8 +16,7 @@ from mailha.cli.guards import remove_and_report
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import guards, removal
-from mailha.site import watch_settings
+from mailha.site import guards, removal, watch_settings
 
 DESCRIPTION = """\
 Prepare this node for the removal of the package. The package runs this command automatically. It

@@ -12,7 +12,7 @@ import sys
 
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.site.node import serve_request
+from mailha.pair.node import serve_request
 
 DESCRIPTION = "Serve a request from 'mailha setup' or from a task."
 

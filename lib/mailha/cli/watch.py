@@ -7,7 +7,7 @@ import argparse
 
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import watch
+from mailha.status import watch
 
 DESCRIPTION = """\
 Check mail flow if this is the active node, and send any alerts that are due.

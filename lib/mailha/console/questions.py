@@ -15,7 +15,7 @@ from typing import Callable, Iterable, NamedTuple, Sequence, TypeVar
 from mailha.common import errors, text_files
 from mailha.console.terminal import WIDTH, wrap
 from mailha.node.machine import Machine
-from mailha.site.node import DIRECTORY, NodeUnreachable
+from mailha.pair.node import DIRECTORY, NodeUnreachable
 
 REMEMBERED_FILE = f"{DIRECTORY}/answers"
 

@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 from mailha.cluster.fence_agents import KEY, PLUG, SetupOffer
 from mailha.common import errors
-from mailha.site.node import SiteNode, make_key
+from mailha.pair.node import SiteNode, make_key
 
 KEY_COMMENT = "mailha-fencing"
 

@@ -9,7 +9,7 @@ import shlex
 from typing import Any, NamedTuple
 
 from mailha.common import errors
-from mailha.site.node import SiteNode
+from mailha.pair.node import SiteNode
 
 LVM_OPTIONS = "--noheadings --nosuffix --units b"
 

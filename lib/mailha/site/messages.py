@@ -16,10 +16,10 @@ from email.utils import formatdate
 from typing import Any, Iterator, Sequence
 
 from mailha.node.machine import Machine
+from mailha.pair.node import remote, wait_until
 from mailha.products.cyrus import users as cyrus
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
-from mailha.site.node import remote, wait_until
 
 SUBJECT = "mailha-rehearsal"
 """The prefix of the subject of each test message."""

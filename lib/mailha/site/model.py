@@ -15,6 +15,7 @@ from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.sockets import canonical
+from mailha.pair.node import CommandFailed, SiteNode
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -22,7 +23,6 @@ from mailha.products.product import Primitive, Volume
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
 from mailha.site.devices import FencingDevice
-from mailha.site.node import CommandFailed, SiteNode
 
 ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pacemaker:ping"
 STORAGE = "ocf:mailha:cyrus-storage"

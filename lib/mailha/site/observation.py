@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Sequence
 
 from mailha.node.machine import Machine
+from mailha.pair.node import remote
 from mailha.services.contents import Contents
 from mailha.site import handshake, units
 from mailha.site.handshake import PROTOCOLS, SMTP, TLS_FIRST
-from mailha.site.node import remote
 
 STANDARD_PORTS = (*PROTOCOLS, 80)
 

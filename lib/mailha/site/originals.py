@@ -17,7 +17,7 @@ from typing import Collection, Iterable, Iterator, Sequence
 
 from mailha.node import documents, mounts
 from mailha.node.machine import Machine
-from mailha.site.node import BACKUP_SUFFIX, remote
+from mailha.pair.node import BACKUP_SUFFIX, remote
 from mailha.site.packages import PackageDatabase
 from mailha.site.places import is_within, topmost
 from mailha.sync import safe_paths

@@ -15,10 +15,10 @@ from typing import Iterator, NamedTuple, Sequence
 from mailha.common import errors
 from mailha.node import routes
 from mailha.node.machine import Machine
+from mailha.pair.node import remote
 from mailha.products.postfix import settings as postfix
 from mailha.site import addresses, dns_records
 from mailha.site.dns_records import AddressRecords
-from mailha.site.node import remote
 
 MAX_DOMAINS = 12
 TIMEOUT = 10.0

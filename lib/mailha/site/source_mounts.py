@@ -13,7 +13,7 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount, MountTable, is_at_or_below
-from mailha.site.node import remote
+from mailha.pair.node import remote
 from mailha.site.places import is_within
 
 RESTRICTIONS = ("nosuid", "nodev", "noexec")

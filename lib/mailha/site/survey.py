@@ -13,6 +13,7 @@ from mailha.cluster.cib import Cib
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.pair.node import SiteNode, remote
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
@@ -21,7 +22,6 @@ from mailha.products.product import Primitive, Product, Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
 from mailha.site import inventory, messages, source_mounts, units
 from mailha.site.inventory import Inventory
-from mailha.site.node import SiteNode, remote
 from mailha.site.packages import PackageDatabase
 from mailha.site.units import InventoryUnit
 

@@ -10,8 +10,8 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.pair.node import SiteNode, remote
 from mailha.site import units
-from mailha.site.node import SiteNode, remote
 
 MAX_RESTARTS = 3
 """A unit that systemd restarts slowly never reaches the state "failed"."""

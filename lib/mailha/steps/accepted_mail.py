@@ -20,9 +20,9 @@ from typing import Iterator, Mapping, Sequence
 from mailha.common import errors
 from mailha.node import editor
 from mailha.node.machine import Machine
+from mailha.pair.node import DIRECTORY, SiteNode, remote
 from mailha.site import messages
 from mailha.site.model import Pair
-from mailha.site.node import DIRECTORY, SiteNode, remote
 from mailha.steps import data
 from mailha.steps.state import Uncommitted
 

@@ -14,7 +14,7 @@ from typing import Any, Iterator, Sequence
 from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildResult
 from mailha.node.machine import Machine
-from mailha.site.node import BACKUP_SUFFIX, DIRECTORY, remote
+from mailha.pair.node import BACKUP_SUFFIX, DIRECTORY, remote
 from mailha.steps import repositories as repository_files
 
 SCRATCH = f"{DIRECTORY}/apt"

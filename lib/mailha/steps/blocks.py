@@ -13,7 +13,7 @@ import time
 from typing import NamedTuple
 
 from mailha.node.machine import Machine
-from mailha.site.node import remote
+from mailha.pair.node import remote
 
 CHUNK_SIZE = 4 << 20
 """The size of one read, in bytes."""

@@ -10,9 +10,9 @@ from mailha.common import errors
 from mailha.fencing.deadline import ACTION_TIMEOUT, Deadline
 from mailha.fencing.ipmi import APPLICATION, LEVELS, PORT, IpmiLogin, IpmiSession
 from mailha.node.machine import Machine
+from mailha.pair.node import TIMEOUT, NodeUnreachable, SiteNode, remote
 from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, FencingDevice, ReportsOff
-from mailha.site.node import TIMEOUT, NodeUnreachable, SiteNode, remote
 
 IPMI, REDFISH = "fence_ipmi", "fence_bmc_redfish"
 

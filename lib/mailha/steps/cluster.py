@@ -15,10 +15,10 @@ from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import closure, orders
 from mailha.cluster.devices import devices
 from mailha.common import errors
+from mailha.pair.node import DIRECTORY, SiteNode, install_hint, wait_until
 from mailha.prove import scheduler
 from mailha.site import model, render
 from mailha.site.model import Pair, Site
-from mailha.site.node import DIRECTORY, SiteNode, install_hint, wait_until
 from mailha.site.render import Patch
 from mailha.steps import drbd, transitions
 from mailha.steps.placement import MailPlacement

@@ -22,13 +22,13 @@ from mailha.common import errors
 from mailha.node import editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
+from mailha.pair.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.products import programs
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import senders
 from mailha.site.model import Pair
-from mailha.site.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.steps import corosync, edited_files, host_names, skeleton, units

@@ -12,7 +12,7 @@ from typing import Callable, NamedTuple, Sequence
 
 from mailha.cluster import boot, quorum
 from mailha.common import errors
-from mailha.site.node import SiteNode, wait_until
+from mailha.pair.node import SiteNode, wait_until
 from mailha.steps.step import Step
 
 FILE = "/etc/corosync/corosync.conf"

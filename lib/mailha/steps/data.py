@@ -15,11 +15,11 @@ from typing import Iterator, Mapping, Sequence
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
+from mailha.pair.node import BACKUP_SUFFIX, SiteNode, remote
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
 from mailha.site import originals, source_mounts
 from mailha.site.model import Pair, Site
-from mailha.site.node import BACKUP_SUFFIX, SiteNode, remote
 from mailha.steps import drbd, holders, homes, proofs
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step

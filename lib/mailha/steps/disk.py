@@ -13,7 +13,7 @@ import shlex
 from typing import Any, Callable, Collection, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.site.node import TIMEOUT, SiteNode
+from mailha.pair.node import TIMEOUT, SiteNode
 from mailha.steps import blocks, proofs
 from mailha.steps.data import MOVED
 

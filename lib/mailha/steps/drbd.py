@@ -14,8 +14,8 @@ from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.drbd import Mirror, parse
+from mailha.pair.node import DIRECTORY, MIRRORED, SiteNode, install_hint, wait_until
 from mailha.site.model import backing_disks
-from mailha.site.node import DIRECTORY, MIRRORED, SiteNode, install_hint, wait_until
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.state import Uncommitted
 

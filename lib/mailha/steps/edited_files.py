@@ -17,7 +17,7 @@ from typing import Iterator, Sequence
 from mailha.node import editing, editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.site.node import BACKUP_SUFFIX, TIMEOUT, SiteNode, remote
+from mailha.pair.node import BACKUP_SUFFIX, TIMEOUT, SiteNode, remote
 from mailha.steps.state import REPLACED
 from mailha.sync import safe_paths
 

@@ -14,11 +14,11 @@ from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.pair.node import (DIRECTORY, TESTED_DEVICES, CommandFailed, NodeUnreachable, SiteNode,
+                              wait_until)
 from mailha.services.contents import Contents
 from mailha.site import devices
 from mailha.site.devices import FencingDevice
-from mailha.site.node import (DIRECTORY, TESTED_DEVICES, CommandFailed, NodeUnreachable, SiteNode,
-                              wait_until)
 from mailha.steps import bmc, units
 from mailha.steps.step import Step
 

@@ -13,10 +13,10 @@ from typing import Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
+from mailha.pair.node import CommandFailed, SiteNode
 from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
-from mailha.site.node import CommandFailed, SiteNode
 from mailha.steps import bmc, cluster, transitions
 from mailha.steps.fencing import UUID
 from mailha.steps.step import Step

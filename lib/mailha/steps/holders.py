@@ -18,8 +18,8 @@ from mailha.node import mounts
 from mailha.node.disks import REMOVED
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
+from mailha.pair.node import SiteNode, remote, wait_until
 from mailha.site import units
-from mailha.site.node import SiteNode, remote, wait_until
 from mailha.site.places import MAILBOXES, is_within
 from mailha.site.source_mounts import location, paths_to, trees
 from mailha.sync.account_files import administrators

@@ -9,8 +9,8 @@ import stat
 from typing import Sequence
 
 from mailha.node.machine import Machine
+from mailha.pair.node import remote
 from mailha.site.model import Pair
-from mailha.site.node import remote
 from mailha.sync import safe_paths
 
 MAX_SIZE = 1 << 20

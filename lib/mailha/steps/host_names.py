@@ -6,9 +6,9 @@ from __future__ import annotations
 import os
 
 from mailha.node.machine import Machine
+from mailha.pair.node import remote
 from mailha.services import contents
 from mailha.site.model import Pair
-from mailha.site.node import remote
 from mailha.sync import hosts
 
 

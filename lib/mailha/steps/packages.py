@@ -16,7 +16,7 @@ from typing import Any, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.node import SiteNode, remote
+from mailha.pair.node import SiteNode, remote
 from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, kind_of, matcher
 from mailha.site.places import matches
 from mailha.steps import apt, progress, repositories, rpm, rpm_repositories

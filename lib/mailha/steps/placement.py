@@ -20,10 +20,10 @@ from mailha.cluster import constraints, pacemaker
 from mailha.cluster.cib import Cib
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common import errors
+from mailha.pair.node import SiteNode
 from mailha.site import model
 from mailha.site import service as mail_service
 from mailha.site.model import ADDRESS, SYNC, is_mta
-from mailha.site.node import SiteNode
 from mailha.site.service import MailService
 from mailha.steps import transitions
 

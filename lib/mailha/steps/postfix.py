@@ -17,12 +17,12 @@ from mailha.common import errors
 from mailha.node import editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
+from mailha.pair.node import CommandFailed, install_hint, remote, rsync
 from mailha.products import programs
 from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
 from mailha.site import model, render
 from mailha.site.model import Pair
-from mailha.site.node import CommandFailed, install_hint, remote, rsync
 from mailha.steps import cluster, configuration, data, rehearsal, transitions, units
 from mailha.steps.step import Step
 

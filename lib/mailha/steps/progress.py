@@ -13,7 +13,7 @@ import time
 from typing import Callable, Iterator
 
 from mailha.common import errors
-from mailha.site.node import SiteNode
+from mailha.pair.node import SiteNode
 
 SHORTEST_PAUSE, LONGEST_PAUSE = 10.0, 60.0
 """Seconds between two reports. Within these limits, the pause is a tenth of the time so far."""

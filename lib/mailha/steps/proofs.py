@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import shlex
 
-from mailha.site.node import DIRECTORY, KEY, SiteNode
+from mailha.pair.node import DIRECTORY, KEY, SiteNode
 from mailha.steps import blocks
 
 PROOFS = f"{DIRECTORY}/proofs"

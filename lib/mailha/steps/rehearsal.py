@@ -19,12 +19,12 @@ from dataclasses import dataclass, field
 from typing import Any, Mapping, Sequence
 
 from mailha.common import errors
+from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode, wait_until
 from mailha.products import programs
 from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
 from mailha.site import messages, observation, render, unit_failures
 from mailha.site.model import Pair, Site
-from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode, wait_until
 from mailha.site.units import ports_of
 from mailha.steps import accepted_mail, configuration, data, units
 from mailha.steps.data import CopyState

@@ -21,7 +21,7 @@ from mailha.common import errors
 from mailha.node import editing, editor, mounts
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.site.node import DIRECTORY, remote
+from mailha.pair.node import DIRECTORY, remote
 from mailha.site.packages import SITE, PackageDatabase, matcher
 from mailha.sync import safe_paths
 

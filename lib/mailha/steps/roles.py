@@ -9,7 +9,7 @@ from mailha.cluster import cib, pacemaker
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.node import local, wait_until
+from mailha.pair.node import local, wait_until
 from mailha.site.service import MailService
 from mailha.steps import transitions
 from mailha.steps.placement import MailPlacement, describe, pending_switchover

@@ -13,9 +13,9 @@ from typing import Any
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.node import DIRECTORY, remote
-from mailha.steps import repositories as repository_files
+from mailha.pair.node import DIRECTORY, remote
 from mailha.steps import rpm_repositories
+from mailha.steps import repositories as repository_files
 
 SCRATCH = f"{DIRECTORY}/rpm"
 LOG = f"{DIRECTORY}/packages.log"

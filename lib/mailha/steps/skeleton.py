@@ -17,8 +17,8 @@ from typing import Any, NamedTuple, Sequence
 
 from mailha.node import editor
 from mailha.node.machine import Machine
+from mailha.pair.node import remote
 from mailha.products.postfix.agent import DEFAULT_QUEUE
-from mailha.site.node import remote
 from mailha.sync import safe_paths
 
 LOGS = "/var/log"

@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
+from mailha.pair.node import DIRECTORY, SiteNode
 from mailha.site.model import Pair
-from mailha.site.node import DIRECTORY, SiteNode
 from mailha.steps.step import Step
 
 PLAN = f"{DIRECTORY}/plan.json"

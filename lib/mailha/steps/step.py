@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from mailha.site.node import SiteNode
+from mailha.pair.node import SiteNode
 
 
 class Step:
@@ -12,7 +12,7 @@ class Step:
     node: where it takes effect.
     title: what it does, as an imperative without the node's name.
 
-    The methods can raise errors.Failed. They raise mailha.site.node.NodeUnreachable if a node
+    The methods can raise errors.Failed. They raise mailha.pair.node.NodeUnreachable if a node
     does not respond.
     """
 

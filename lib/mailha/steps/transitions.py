@@ -16,9 +16,9 @@ from xml.etree.ElementTree import Element
 from mailha.cluster import status
 from mailha.cluster.probes import PENDING
 from mailha.common import errors
+from mailha.pair.node import SiteNode
 from mailha.prove import scheduler
 from mailha.prove.scheduler import FENCE_OPERATION
-from mailha.site.node import SiteNode
 
 SERVING_TIMEOUT = 900.0
 """Seconds to wait for the cluster to start the site. Databases may need to recover first."""

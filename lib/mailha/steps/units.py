@@ -14,11 +14,11 @@ from typing import Collection, Iterator, Sequence
 
 from mailha.cluster import boot_order
 from mailha.node.machine import Machine
+from mailha.pair.node import NodeUnreachable, SiteNode, remote
 from mailha.services import contents, guards
 from mailha.services.contents import JOBS, MTA, Contents
 from mailha.site import unit_guards
 from mailha.site.model import Pair
-from mailha.site.node import NodeUnreachable, SiteNode, remote
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted
 from mailha.steps.step import Step
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from mailha.common import errors
-from mailha.site.node import SiteNode
+from mailha.pair.node import SiteNode
 from mailha.steps import renumbering
 from mailha.steps.step import Step
 from mailha.sync.system_accounts import RESERVED_IDS, is_os_account

@@ -6,9 +6,9 @@ from __future__ import annotations
 from typing import Callable, Sequence
 
 from mailha.common import errors
+from mailha.pair.node import SiteNode
 from mailha.products.product import Volume
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode
 from mailha.steps import disk, drbd
 from mailha.steps.step import Step
 

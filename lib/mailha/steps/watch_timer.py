@@ -11,9 +11,9 @@ from mailha.common import errors
 from mailha.flow import mailbox
 from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
+from mailha.pair.node import WATCH_BEFORE, SiteNode, remote
 from mailha.site import watch_settings
 from mailha.site.model import Pair
-from mailha.site.node import WATCH_BEFORE, SiteNode, remote
 from mailha.site.watch_settings import FILE, LINK, MODE, TIMER, WatchSettings
 from mailha.steps.step import Step
 

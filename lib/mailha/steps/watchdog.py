@@ -16,11 +16,11 @@ from mailha.cluster import devices, mirrors, watchdog
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.watchdog import SbdSettings
 from mailha.common import errors
+from mailha.pair.node import BACKUP_SUFFIX, NodeUnreachable, SiteNode, wait_until
 from mailha.products.catalog import mail_servers
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Site
-from mailha.site.node import BACKUP_SUFFIX, NodeUnreachable, SiteNode, wait_until
 from mailha.steps import (cluster, corosync, disk, drbd, fencing, packages, transitions, units,
                           witness)
 from mailha.steps.step import Step

@@ -22,7 +22,7 @@ from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
-from mailha.site.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, public_key, remote, rsync,
+from mailha.pair.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, public_key, remote, rsync,
                               wait_until)
 from mailha.steps import corosync
 from mailha.steps.step import Step

@@ -47,7 +47,7 @@ PUSH = "mailha sync push"
 JOIN = "mailha setup --join-task"
 """Grants a temporary root login to a command on a peer, such as `mailha update`.
 
-The peer's SSH key is accepted only if its hash is stored in the cluster; see mailha.site.access.
+The peer's SSH key is accepted only if its hash is stored in the cluster; see mailha.pair.access.
 """
 
 ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)

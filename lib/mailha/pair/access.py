@@ -1,0 +1,148 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Give a command a root login on the other node, without a prompt and without a permanent key.
+
+A command such as `mailha update` creates an SSH key in /run, and puts the key's hash into a cluster
+attribute for a moment. It then sends the public key over config-sync's SSH connection. The other
+node accepts the key only if the attribute has its hash, and only for a day. Only root on a node can
+set the attribute, so a stolen config-sync key is not enough for a root login. The command deletes
+its key on both nodes when it ends.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import shlex
+import time
+from typing import Iterator, Sequence
+
+from mailha.cluster import pacemaker
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.pair.node import (DIRECTORY, KNOWN_HOSTS, NodeUnreachable, SiteNode, local, make_key,
+                              public_key, revocation, run_ssh_client, task_key)
+from mailha.sync import peers, ssh
+
+ATTRIBUTE = "mailha-join"
+COMMENT = "mailha-task"
+
+OFFER_LIFETIME = 600
+"""Seconds for which the hash stays valid if the command dies before it clears the attribute."""
+
+KEY_LIFETIME = 24 * 3600
+"""Seconds for which an accepted key is valid."""
+
+TIMEOUT = 60.0
+
+REFUSED = "Permission denied"
+"""ssh's error if a machine responds, but accepts none of the keys."""
+
+
+@contextlib.contextmanager
+def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
+    """Yield another node of the cluster with a root login. Raises errors.Failed.
+
+    If the nodes are not paired, or the other node runs an earlier release, the login needs one of
+    root's own keys or `setup --join`.
+    """
+    address = name
+    with contextlib.suppress(errors.Failed):
+        address = peers.find(machine, name).address
+    node = SiteNode(machine, name.partition(".")[0], address)
+    with temporary_key(machine, address):
+        try:
+            node.run(":")
+        except NodeUnreachable as error:
+            if REFUSED not in error.reason:
+                raise NodeUnreachable(error.reason, remedy="this command needs both nodes; if "
+                                      f"{node.name} is a new machine, run 'mailha replace {name}' "
+                                      "first") from None
+            raise errors.Failed(f"root cannot log in to {node.name}", remedy=(
+                "its sshd needs 'PermitRootLogin prohibit-password'; if that is set, run this "
+                f"there and try again: mailha setup --join '{public_key(machine)}'")) from None
+        yield node
+
+
+@contextlib.contextmanager
+def temporary_key(machine: Machine, address: str) -> Iterator[None]:
+    """Provide a temporary key that the paired node accepts, if possible.
+
+    address: the address of that node.
+    """
+    machine.files.make_directory(DIRECTORY, 0o700)
+    key, accepted_key = task_key(), ""
+    try:
+        with contextlib.suppress(errors.Failed):
+            for peer in peers.peers(machine)[:1]:
+                trust(machine, address, _host_keys(machine, peer.node))
+                new_key = local(machine).run(
+                    f"umask 077; mkdir -p {os.path.dirname(key)}; rm -f {key}\n"
+                    f"{make_key(key, COMMENT)}\ncut -d ' ' -f 1,2 {key}.pub")
+                _offer(machine, peer.node, new_key)
+                accepted_key = new_key
+        yield
+    finally:
+        if accepted_key:
+            with contextlib.suppress(errors.Failed):
+                SiteNode(machine, address, address).run_editor(revocation(COMMENT, accepted_key))
+        machine.files.remove(key)
+        machine.files.remove(f"{key}.pub")
+
+
+def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
+    """Replace the known host keys for an address.
+
+    keys: the new keys, each as "type base64".
+    """
+    local(machine).run(
+        f"umask 077; mkdir -p {DIRECTORY}; touch {KNOWN_HOSTS}\n"
+        f"ssh-keygen -q -R {shlex.quote(address)} -f {KNOWN_HOSTS} >/dev/null 2>&1 || :\n"
+        f"rm -f {KNOWN_HOSTS}.old")
+    peers.set_host_keys(machine, KNOWN_HOSTS, address, keys)
+
+
+def scan(machine: Machine, address: str) -> list[str]:
+    """Return the host keys that a machine presents. The key that ssh prefers comes first."""
+    result = run_ssh_client(
+        machine, ["ssh-keyscan", "-T", "20", "-t", "ed25519,ecdsa,rsa", "--", address])
+    lines = result.stdout.decode("ascii", "replace").splitlines()
+    return sorted((line.partition(" ")[2] for line in lines if not line.startswith("#")),
+                  key=lambda key: (not key.startswith("ssh-ed25519"), key))
+
+
+def _host_keys(machine: Machine, node: str) -> list[str]:
+    """Return the host keys that the pairing has recorded."""
+    lines = local(machine).run(f"cat {peers.KNOWN_HOSTS}").splitlines()
+    return [key for line in lines for name, _, key in [line.partition(" ")] if name == node]
+
+
+def _offer(machine: Machine, node: str, key: str) -> None:
+    pacemaker.set_attribute(machine, ATTRIBUTE,
+                            f"{_digest(key)}:{machine.clock.wall() + OFFER_LIFETIME:.0f}", TIMEOUT)
+    try:
+        next(ssh.run_remote(machine, node, ssh.JOIN, TIMEOUT, key.encode()), None)
+    finally:
+        pacemaker.set_attribute(machine, ATTRIBUTE, "", TIMEOUT)
+
+
+def accept(machine: Machine, offered: str) -> None:
+    """Authorize a key for root if the cluster has its hash. Raises errors.Failed."""
+    key, now = peers.checked_key(offered.strip()), machine.clock.wall()
+    offers = [value.partition(":") for value in
+              pacemaker.attributes(machine, ATTRIBUTE, TIMEOUT).values()]
+    if not any(digest == _digest(key) and end.isdigit() and now < int(end)
+               for digest, _, end in offers):
+        raise errors.Failed("no node of this cluster has announced this key",
+                            remedy="check the clocks of both nodes")
+    peers.authorize(machine, lambda line: line.endswith(f" {COMMENT}") and line < key_expiry(now),
+                    [f"{key_expiry(now + KEY_LIFETIME)} {key} {COMMENT}"])
+
+
+def key_expiry(moment: float) -> str:
+    """Return the authorized_keys option that makes a key expire. sshd reads local time."""
+    return time.strftime('expiry-time="%Y%m%d%H%M"', time.localtime(moment))
+
+
+def _digest(key: str) -> str:
+    return hashlib.sha256(key.encode()).hexdigest()

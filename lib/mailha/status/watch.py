@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One run of mailha-watch.timer: probe mail flow, send alerts, and write the metrics.
+
+The timer runs on both nodes, but only the active node probes and sends the alerts. If no node is
+active, the online node whose name sorts first sends them. A node that sees no cluster sends its own
+alerts, so a split cluster may send an alert twice.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import Callable, Iterator
+
+from mailha.alerts import delivery, records, states
+from mailha.alerts.delivery import Alert
+from mailha.alerts.records import AlertRecord
+from mailha.check.outages import is_barring
+from mailha.check.safety import QUERY_TIMEOUT
+from mailha.cluster import pacemaker
+from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import Finding
+from mailha.flow import result
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.site import history, watch_settings
+from mailha.site.watch_settings import WatchSettings
+from mailha.status import comparison, gather, parts, prometheus, text, topics
+from mailha.status.gather import View
+from mailha.status.report import StatusReport
+from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD
+from mailha.tasks.schedule import plan as schedule
+
+FAILOVER_WINDOW = 300.0
+"""A start on this node is a failover if the other node failed at most this many seconds before."""
+
+MAX_QUEUED_ALERTS = 20
+"""The maximum number of unsent alerts to keep. The oldest ones are dropped."""
+
+Log = Callable[[str], None]
+
+
+def run(machine: Machine, log: Log) -> None:
+    """Run the probe, the alerts, the metrics and a regular switchover. Raises errors.Failed.
+
+    An error in the probe is logged, and does not stop the alerts.
+    """
+    settings, _ = watch_settings.read(machine)
+    view = gather.read_view(machine)
+    if isinstance(view, View) and view.is_serving:
+        try:
+            _record_failover(machine, view)
+            gather.refresh(machine, view, settings, by_hand=False)
+        except errors.MailhaError as error:
+            log(str(error))
+        view = gather.read_view(machine)
+    report = gather.report(machine, view, settings)
+    if settings.has_alerts:
+        _decide_and_send_alerts(machine, settings, view, report, log)
+    else:
+        machine.files.remove(records.FILE)
+    if settings.prometheus_file:
+        machine.files.write_atomic(settings.prometheus_file, prometheus.render(report).encode())
+    if isinstance(view, View) and view.is_serving:
+        schedule.start_if_due(machine, view, settings, log)
+
+
+def _record_failover(machine: Machine, view: View) -> None:
+    """Record a failover if this node became active after a fault on the other node."""
+    status, here = view.situation.status, view.situation.here
+    active_since, last_failover = view.service.since(status), history.last_failover(machine)
+    if active_since is None or last_failover and last_failover.time >= active_since:
+        return
+    for moment, node in _faults_that_move_mail(view):
+        if node != here and -5 <= active_since - moment <= FAILOVER_WINDOW:
+            with contextlib.suppress(errors.Failed):        # the node's own disk may be full
+                documents.write(machine, history.FAILOVER,
+                                history.Failover(active_since, node, here))
+            return
+
+
+def _faults_that_move_mail(view: View) -> Iterator[tuple[float, str]]:
+    """Yield (time, node) for each fault after which the mail could not stay on that node."""
+    status = view.situation.status
+    for moment, node in view.fencings():
+        # Fencing erases a node's history. If it shows a stop, the node has served again since.
+        if (view.service.server, node) not in status.stopped:
+            yield moment, node
+    for failure in view.service.failures(status):
+        if is_barring(status, failure):
+            yield failure.time, failure.node
+
+
+def _sends_alerts(view: View | Finding) -> bool:
+    if isinstance(view, Finding):
+        return True
+    here, online = view.situation.here, view.situation.status.online
+    return here == (view.active or min(online))
+
+
+def _decide_and_send_alerts(machine: Machine, settings: WatchSettings, view: View | Finding,
+                            report: StatusReport, log: Log) -> None:
+    record = records.load(machine)
+    if _sends_alerts(view):
+        observation = _observe(machine, view, report, record.ledger)
+        decision = states.decide(record.ledger, record.runs, observation, machine.clock.monotonic(),
+                                 report.time)
+        if decision:
+            log(f"alert: {decision.subject}")
+            record.outbox = [*record.outbox[1 - MAX_QUEUED_ALERTS:], _compose(decision, report)]
+    else:
+        record.runs.clear()
+    # Save first, so that the alert is not lost if this run is killed while sending.
+    records.save(machine, record)
+    if record.outbox:
+        _send(machine, settings, record, log)
+        records.save(machine, record)
+
+
+def _observe(machine: Machine, view: View | Finding, report: StatusReport,
+             ledger: states.Ledger) -> states.RunObservation:
+    """Convert a status report to the input of states.decide()."""
+    was_fault = isinstance(view, View) and _was_fault(view, report.time)
+    tasks = pacemaker.attributes(machine, pacemaker.TASK, QUERY_TIMEOUT).values()
+    findings = [finding for finding in report.findings if finding.kind is not catalog.ALERT_FAILED]
+    problems = topics.problems(findings, was_fault=was_fault, is_updating="update" in tasks)
+    summary = f"{parts.describe_mail_flow(report)} on {report.mail.node}"
+    if report.takeover.state == result.OK:
+        summary += f", and {report.takeover.text}"
+    if isinstance(view, Finding):
+        return states.RunObservation(problems, False, summary)
+    node_comparison = comparison.read(machine)
+    is_complete = view.is_serving and report.flow.time is not None \
+        and not any(test.has_failed and not test.is_confirmed for test in report.flow.tests) \
+        and node_comparison is not None and node_comparison.is_current(report.time, view.layout)
+    status = view.situation.status
+    if report.unknown or set(status.nodes) != set(status.online):
+        # A problem does not count as resolved just because its node is not responding, so carry
+        # over the problems that were already reported.
+        current = {problem.topic for problem in problems}
+        problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
+                     for topic, reported in ledger.reported.items()
+                     if topic not in (*current, *ACTIVE_NODE_TOPICS)]
+    fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {summary}")
+                    for moment, node in view.fencings() if report.time - moment < GRACE_PERIOD),
+                   None)
+    return states.RunObservation(problems, is_complete, summary, fencing)
+
+
+def _was_fault(view: View, now: float) -> bool:
+    """Return True if a node is lost or was fenced recently."""
+    return bool(view.situation.status.lost) \
+        or any(now - moment < GRACE_PERIOD for moment, _ in view.fencings())
+
+
+def _compose(decision: states.Decision, report: StatusReport) -> Alert:
+    when = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(report.time))
+    body = [*(f"Resolved: {headline}." for headline in decision.ended),
+            *[""] * bool(decision.ended), *text.lines(report, reasons=True), "",
+            f"Sent by {report.node} at {when}. On either node, as root:",
+            "    mailha status       the current state, and what to do",
+            "    mailha why          failovers and restarts, and their causes"]
+    return Alert(decision.subject, "\n".join(body) + "\n", decision.state, report.node)
+
+
+def _send(machine: Machine, settings: WatchSettings, record: AlertRecord, log: Log) -> None:
+    """Send the queued alerts in order, and stop at the first one that fails."""
+    while record.outbox:
+        try:
+            for failure in delivery.send(machine, settings, record.outbox[0]):
+                log(str(failure))
+        except errors.Failed as error:
+            if record.error != str(error):
+                log(f"cannot send an alert, retrying every minute: {error}")
+            record.error = str(error)
+            return
+        del record.outbox[0]
+        record.error = ""

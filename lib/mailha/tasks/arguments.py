@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Options that several subcommands share."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Sequence
+
+from mailha.products.product import Product
+from mailha.tasks import unit
+
+
+def add_task_options(parser: argparse.ArgumentParser) -> None:
+    """Add --dry-run, --yes and the hidden --in-unit, which mailha.tasks.task reads."""
+    parser.add_argument("--dry-run", action="store_true", help="show the plan, and change nothing")
+    parser.add_argument("--yes", action="store_true", help="start without asking for confirmation")
+    parser.add_argument(unit.IN_UNIT_OPTION, action="store_true", help=argparse.SUPPRESS)
+
+
+def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:
+    """Add the option that specifies which product a resource runs."""
+    parser.add_argument("--product", metavar="PRODUCT",
+                        choices=[product.agent.name for product in products],
+                        help="the product that RESOURCE runs, one of %(choices)s; needed only if "
+                             "there is no cluster and several products are installed")

@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha backup`: dump the databases, and run your backup program."""

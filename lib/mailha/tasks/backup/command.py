@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha backup``: run the administrator's backup program on all data of the site."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shlex
+import shutil
+
+from mailha.agent.values import Invalid
+from mailha.cli import main
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
+from mailha.node.commands import describe_exit
+from mailha.node.machine import Machine
+from mailha.pair.node import local
+from mailha.site import backup_programs
+from mailha.site.backup import node_with_disks, resources, without
+from mailha.site.backup_target import TargetCheck
+from mailha.status.gather import View
+from mailha.steps import transitions
+from mailha.tasks import roles, task
+from mailha.tasks.backup import plan as backup
+from mailha.tasks.backup.backup_result import BackupRecorder
+from mailha.tasks.backup.plan import BackupPlan
+
+DESCRIPTION = """\
+Dump the databases, and run COMMAND with these paths as additional arguments:
+the site's data directories, the configuration, and the dumps. COMMAND inherits
+your environment. It reads the files while they are in use, unless you specify
+--stop. On the standby the command does nothing. A failover or switchover
+aborts the backup. 'mailha status' shows the result."""
+
+EPILOG = """\
+examples:
+  mailha backup --dry-run
+  mailha backup -- restic backup --host mail --one-file-system
+
+exit code:
+  0    COMMAND succeeded, or this node is the standby
+  125  mailha failed, or aborted COMMAND
+  130  interrupted
+  2 means a usage error; any other code is the exit code of COMMAND"""
+
+TROUBLE = 125
+"""The exit code if mailha itself fails, as with env(1) and timeout(1).
+
+It is high, so that it cannot be mistaken for an exit code of the backup program.
+"""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments to the parser."""
+    parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
+    parser.add_argument("--stop", action="store_true",
+                        help="stop the services while COMMAND runs; users get no mail meanwhile")
+    parser.add_argument("--no-dump", metavar="NAME", action="append", default=[],
+                        help="do not dump this database (see --dry-run); may be repeated")
+    parser.add_argument("--dry-run", action="store_true",
+                        help="show the plan and the paths, and change nothing")
+    parser.add_argument("--yes", action="store_true",
+                        help="do not ask for confirmation of --stop (asked only on a terminal)")
+    parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND",
+                        help="the backup program and its arguments")
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Root is required to read all mail."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
+    """Make the backup, and return the backup program's exit code. Raises errors.Failed."""
+    command = main.remainder(options.program)
+    # Require the "--", which shows where mailha's options end. In "mailha backup --stop PROGRAM
+    # --dry-run", the last option would go to PROGRAM, and the mail service would really stop.
+    if options.program[:1] != ["--"] and command or not command and not options.dry_run:
+        raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
+    view = roles.read_view(machine)
+    # Unlike os.getcwd(), this works in a directory that has been deleted.
+    calls = backup_programs.parse(command, os.environ, os.readlink("/proc/self/cwd"))
+    recorder = BackupRecorder(machine, terminal.warn)
+    try:
+        plan = _plan(machine, terminal, options, view)
+        if plan is None:
+            return 0
+        targets = TargetCheck(machine, plan.points, plan.paths, calls, terminal.warn)
+        targets.check_command()
+    except errors.MailhaError as error:
+        if not options.dry_run:
+            recorder.record(error.reason)
+        raise
+    stdout = os.readlink("/proc/self/fd/1")
+    if not options.dry_run and backup_programs.is_written_to_stdout(calls, stdout):
+        targets.check(stdout)
+        terminal = terminal.without_stdout()        # a line of text would damage the archive
+    terminal.say("Users get no mail while the backup program runs." if options.stop else
+                 "The backup reads the files while they are in use; --stop prevents that.")
+    if options.dry_run:
+        _show_plan(terminal, plan, command)
+        return 0
+    if options.stop and not options.yes and os.isatty(0) \
+            and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY):
+        raise errors.Failed("nothing was changed")
+    with recorder.running():
+        code = backup.Backup(machine, plan, terminal.line).run(command, targets.check_process)
+        ending = f"{command[0]} {describe_exit(code)}"
+        recorder.record("" if backup_programs.has_saved(calls, code) else ending)
+    if code:
+        terminal.error(ending)
+    if options.stop:
+        terminal.line(f"{plan.node}: start the services")
+        transitions.wait_for(local(machine), plan.stopped,
+                             [member.identifier for member in view.service.members])
+        # Wait for mail flow only if the mail server was running before. If the administrator had
+        # stopped it, it stays stopped.
+        if view.active:
+            task.show_final_status(machine, terminal)
+    return code if code >= 0 else 128 - code
+
+
+def _plan(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+          ) -> BackupPlan | None:
+    """Return the plan, or None on the standby. Raises errors.Failed."""
+    command = main.remainder(options.program)
+    backup_resources = resources(view.situation.cib, view.service.server)
+    node = node_with_disks(view.situation.status, backup_resources.disks)
+    if node != view.situation.here:
+        terminal.say(f"The active node is {node}, so {view.situation.here} makes no backup.")
+        return None
+    if command and not shutil.which(command[0]):
+        raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
+                            remedy="install it on both nodes, or specify its full path")
+    plan = backup.plan(machine, view, backup_resources, stop=options.stop)
+    return plan._replace(databases=without(plan.databases, options.no_dump, terminal.warn))
+
+
+def _show_plan(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:
+    """Show the plan. The program's arguments are omitted, because one may be a secret."""
+    for database in plan.databases:
+        terminal.line(f"{plan.node}: dump {database.name} to {database.file}")
+    if plan.stopped:
+        terminal.line(f"{plan.node}: stop {', '.join(plan.stopped)}")
+    terminal.line(f"{plan.node}: run {command[0] if command else 'COMMAND'} with these paths:")
+    for path in plan.paths:
+        terminal.line(f"  {shlex.quote(errors.printable(path))}")
+    if plan.stopped:
+        terminal.line(f"{plan.node}: start the services")
+    terminal.say("Nothing was changed.")

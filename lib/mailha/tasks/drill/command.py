@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha drill``: test whether the mail service recovers in the live cluster, and how fast."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import uuid
+
+from mailha.common import errors, text_files
+from mailha.console import questions
+from mailha.console.terminal import NegativeAnswer, Terminal
+from mailha.node.machine import Machine
+from mailha.tasks.drill import final_check, probe_messages, report
+from mailha.tasks.drill.mail import DrillAccount, has_smtp
+from mailha.tasks.drill.run import Drill, write_page
+
+DESCRIPTION = """\
+Test a failover: cut the power of the active node, let its watchdog reset it, or do a switchover.
+Meanwhile the drill delivers messages to an account that you choose. It reports how long each step
+took, and whether a message was lost. Users get no mail during the drill, so choose a quiet hour.
+The command shows its plan and asks before it starts."""
+
+TROUBLE = 3
+"""The exit code for errors. Exit code 1 means that the drill ran and found a problem."""
+
+NO_TERMINAL_REMEDY = "use --account and --yes, and pass the password on standard input"
+"""The remedy if the command cannot ask its questions."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments to the parser."""
+    fault = parser.add_mutually_exclusive_group()
+    fault.add_argument("--switchover", action="store_true",
+                       help="move the mail service with a cluster command; do not cut the power")
+    # the option's name up to release 0.2
+    fault.add_argument("--move", dest="switchover", action="store_true", help=argparse.SUPPRESS)
+    fault.add_argument("--watchdog", action="store_true",
+                       help="let the watchdog reset the active node instead of using the BMC; this "
+                            "is the default if there is no other fencing device")
+    parser.add_argument("--account", metavar="NAME",
+                        help="the account that receives the test messages; they are deleted later")
+    parser.add_argument("--mail-to", metavar="ADDRESS",
+                        help="the account's email address, for test messages over SMTP; '' to skip "
+                             "SMTP (default: NAME, or NAME at each Postfix domain)")
+    # the option's name up to release 0.2
+    parser.add_argument("--letter-to", dest="mail_to", help=argparse.SUPPRESS)
+    parser.add_argument("--port", type=int, default=143, metavar="N",
+                        help="port of the IMAP server (default %(default)s)")
+    parser.add_argument("--yes", action="store_true", help="start without asking; read the "
+                        "password from standard input")
+    # Internal: the drill asks the formerly active node to deliver test messages, as a client.
+    parser.add_argument("--visit", action="store_true", help=argparse.SUPPRESS)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Root is required to control the cluster."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Run the drill and print the timeline. Raises NegativeAnswer if a message is lost."""
+    if options.visit:
+        terminal.line(final_check.answer(sys.stdin.read()))
+        return
+    drill = Drill(machine, terminal.say, terminal.warn, switchover=options.switchover,
+                  by_watchdog=options.watchdog)
+    terminal.say(f"Plan: {drill.description}. Users get no mail until {drill.target} has taken "
+                 f"over. That takes {'a' if drill.by_watchdog else 'half a'} minute, and longer "
+                 "with large databases.")
+    account = _ask_account(options, drill.group.address)
+    addresses = _ask_addresses(machine, terminal, options, account)
+    if not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
+        raise errors.Failed("nothing was done", remedy="run it again at a suitable time")
+    result, refusals = drill.run(account, addresses, require_smtp=bool(options.mail_to))
+    for line in report.text(result):
+        terminal.line(line)
+    terminal.say(f"The same timeline as a chart: {write_page(machine, result)}. 'mailha why' shows "
+                 "the cluster's view.")
+    if result.lost:
+        raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
+    if refusals:
+        node = drill.group.node
+        raise NegativeAnswer(
+            f"{node} is back, but the mail service refuses it. {'; '.join(refusals)}",
+            remedy=f"check the firewall on {drill.target}, and whether its Postfix accepts mail "
+                   f"from {node}")
+
+
+def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
+    """Return the test account, as given in the options or entered at the terminal."""
+    name = options.account or questions.read(
+        "login name of the account that receives the test messages: ", NO_TERMINAL_REMEDY)
+    password = text_files.decode(os.fsencode(sys.stdin.readline()),
+                                 "surrogateescape").rstrip("\n") \
+        if options.yes else questions.read_secret("password: ", NO_TERMINAL_REMEDY)
+    return DrillAccount(server, options.port, name, password, uuid.uuid4().hex)
+
+
+def _ask_addresses(machine: Machine, terminal: Terminal, options: argparse.Namespace,
+                   account: DrillAccount) -> list[str]:
+    """Return the account's possible email addresses, or [] for a drill without SMTP."""
+    if options.mail_to == "":
+        return []
+    if not has_smtp(account.server):
+        terminal.say("This drill does not test SMTP: nothing answers on port 25 of "
+                     f"{account.server}.")
+        return []
+    addresses = [options.mail_to] if options.mail_to \
+        else probe_messages.addresses(machine, account.name)
+    if not addresses and not options.yes:
+        addresses = [questions.read("email address of this account: ", NO_TERMINAL_REMEDY)]
+    if not addresses:
+        terminal.warn("this drill does not test SMTP: specify the email address of the account "
+                      "with --mail-to")
+    elif not probe_messages.is_address(addresses[0]):
+        raise errors.Failed(f"'{addresses[0]}' is not a valid email address for '{account.name}'",
+                            remedy="specify one with --mail-to, or '' for a drill without SMTP")
+    return addresses

@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The power cut or the switchover, and Pacemaker's record of it."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from typing import NamedTuple
+
+from mailha.cluster import pacemaker, power, probes
+from mailha.cluster.cib import Cib, Resource, all_resources
+from mailha.cluster.constraints import on_same_node
+from mailha.cluster.devices import configured_devices, ways_to_fence
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.pair.node import local
+from mailha.products.catalog import mail_servers, of_resource
+from mailha.steps.interruptions import Uninterrupted
+from mailha.steps.placement import MailPlacement
+
+ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
+OMITTED_AGENTS = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
+                  "ocf:mailha:site-mounts", "ocf:linbit:drbd")
+"""Agents that the timeline omits: they take almost no time, or no user waits for them."""
+QUERY_TIMEOUT = 5.0
+QUERY_OPERATION_HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
+
+
+class TimelineEvent(NamedTuple):
+    """One step of the timeline.
+
+    begin, end: times in seconds since 1970.
+    """
+
+    label: str
+    begin: float
+    end: float
+
+
+class MovingGroup(NamedTuple):
+    """The resources that move together.
+
+    name: the name of the group, or of the resource if it is not in a group.
+    address: the address that clients connect to.
+    server: the mail server's resource.
+    """
+
+    name: str
+    members: list[Resource]
+    node: str
+    address: str
+    server: str = ""
+
+
+def find(machine: Machine, cib: Cib) -> MovingGroup:
+    """Return the mail server's group.
+
+    If there are several mail servers, use the last one, because it starts after the others.
+    Raises errors.Failed if no mail server is running.
+    """
+    places = probes.status_after_probes(machine, QUERY_TIMEOUT).places
+    group = None
+    for name in (server.identifier for server in mail_servers(cib)):
+        nodes = places.get(name)
+        if nodes:
+            colocated = on_same_node(cib, name)
+            # Omit clones: DRBD runs on both nodes, and starts again on the old node by itself.
+            members = [resource
+                       for resource in all_resources(cib) if resource.identifier in colocated
+                       and not resource.is_cloned]
+            address = next((member.value("ip") for member in members if member.agent == ADDRESS),
+                           "")
+            containers = next(member.containers for member in members if member.identifier == name)
+            group = MovingGroup(containers[0] if containers else name, members, sorted(nodes)[0],
+                                address, name)
+    if group is None:
+        raise errors.Failed("no mail server is running in this cluster",
+                            remedy="'mailha check' shows why")
+    return group
+
+
+def cut_power(machine: Machine, cib: Cib, node: str) -> None:
+    """Simulate a dead power supply: power a node off with its fencing devices, bypassing Pacemaker.
+
+    Pacemaker then detects that the node is lost and fences it, which powers it on again.
+    Raises errors.Failed.
+    """
+    member = next(candidate for candidate in cib.members() if candidate.name == node)
+    for level in ways_to_fence(cib, member, configured_devices(cib, member)):
+        usable = [device for device in level if not device.why_unproven]
+        if usable and all(map(power.can_be_called, usable)):
+            break
+    else:
+        raise errors.Failed(f"none of the fencing devices for {node} can be used in a drill",
+                            remedy="use --switchover; 'mailha check' shows more about fencing")
+    for device in usable:
+        power.power_off(machine, cib, device, node)
+
+
+def move(machine: Machine, group: MovingGroup, target: str) -> None:
+    """Switch over, and move back if the group does not start. Raises errors.Failed."""
+    with Uninterrupted():
+        MailPlacement(local(machine), group.server).move(target)
+
+
+def has_moved(machine: Machine, group: MovingGroup) -> bool:
+    """Return True if all members have moved to another node, except disabled or failed ones."""
+    try:
+        status = pacemaker.status(machine, QUERY_TIMEOUT)
+    except errors.MailhaError:
+        return False
+    for member in group.members:
+        places = status.places.get(member.identifier, set())
+        stays_down = member.is_stopped or member.identifier in status.failed
+        if group.node in places or not places and not stays_down:
+            return False
+    return True
+
+
+def events(machine: Machine, group: MovingGroup, since: float) -> list[TimelineEvent]:
+    """Return Pacemaker's steps since a given time. Pacemaker records times in whole seconds.
+
+    The steps are the detection of the dead node, fencing, and each start. Raises errors.Failed.
+    """
+    lost_at = _time_of_loss(machine, group.node, since)
+    steps = [TimelineEvent(f"{group.node} found dead", since, lost_at)] if lost_at else []
+    # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
+    history = pacemaker.query_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
+                                            "--output-as=xml", "--verbose"), QUERY_TIMEOUT)
+    for fencing in history.iter("fence_event"):
+        completed = _parse_time(fencing.get("completed", ""))
+        if completed >= since and fencing.get("status") == "success":
+            steps.append(TimelineEvent(f"{group.node} fenced", lost_at or since, completed))
+    systemd_resources = {member.identifier
+                         for member in group.members if member.agent.startswith("systemd:")}
+    labels = {member.identifier: label for member in group.members
+              for label in [_label(member)] if label}
+    for operation in pacemaker.query_xml(machine, QUERY_OPERATION_HISTORY,
+                                         QUERY_TIMEOUT).iter("lrm_rsc_op"):
+        resource, _, rest = operation.get("operation_key", "").rpartition("_start_")
+        begin = float(operation.get("last-rc-change", "0"))
+        if resource in labels and rest and begin >= int(since) and operation.get("rc-code") == "0":
+            seconds = int(operation.get("exec-time", "0")) / 1000
+            # last-rc-change is when the start began, but for a systemd unit it is when it ended.
+            end = begin if resource in systemd_resources else begin + seconds
+            steps.append(TimelineEvent(labels[resource], end - seconds, end))
+    return sorted(steps, key=lambda step: step.end)
+
+
+def _time_of_loss(machine: Machine, node: str, since: float) -> float:
+    """Return when this node detected the loss of another node, 0 if the journal has no entry."""
+    try:
+        output = machine.children.run(
+            ["journalctl", "--quiet", "--no-pager", "--output=short-unix", f"--since=@{int(since)}",
+             "--unit=pacemaker"], timeout=QUERY_TIMEOUT).stdout.decode("utf-8", "replace")
+    except errors.MailhaError:
+        return 0.0
+    return next((float(line.split()[0]) for line in output.splitlines()
+                 if f"Node {node} state is now lost" in line), 0.0)
+
+
+def _label(resource: Resource) -> str:
+    """Return the label of a resource in the timeline, or "" if the resource is omitted."""
+    if resource.agent in OMITTED_AGENTS:
+        return ""
+    if resource.agent == DISK:
+        is_bind_mount = "bind" in resource.value("options").split(",")
+        return "" if is_bind_mount else f"disk {resource.value('device')}"
+    if resource.agent == ADDRESS:
+        return f"address {resource.value('ip')}"
+    product = of_resource(resource)
+    return product.name if product else resource.identifier
+
+
+def _parse_time(text: str) -> float:
+    """Parse a time as Pacemaker writes it ("2026-12-21 05:50:00 +01:00"); 0 if it is invalid."""
+    try:
+        plain = re.sub(r" ([+-])", r"\1", text).replace("Z", "+00:00")
+        return datetime.fromisoformat(plain).timestamp()
+    except ValueError:
+        return 0.0

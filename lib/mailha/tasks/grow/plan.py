@@ -1,0 +1,297 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Enlarge the mail disks: the possible sizes, the checks and the steps.
+
+An interrupted run saves no state, and needs none. The file system grows last, so the next run sees
+the same file system size and computes the same target size. It then plans steps only for the layers
+(logical volume, DRBD, file system) that are still too small.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import NamedTuple, Sequence
+
+from mailha.agent.values import Invalid
+from mailha.common import errors
+from mailha.node.space import format_size
+from mailha.pair.node import SiteNode
+from mailha.products.product import Volume
+from mailha.site import disks
+from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
+from mailha.steps import drbd
+from mailha.steps.step import Step
+from mailha.tasks.grow import steps as growing
+from mailha.tasks.grow.steps import fills
+
+
+class NoRoom(errors.Failed):
+    """A mail disk cannot grow until the administrator has enlarged the underlying storage."""
+
+
+class SizeRequest(NamedTuple):
+    """A size from the command line.
+
+    amount: the size in bytes.
+    is_added: True if the amount is added to the current size.
+    """
+
+    amount: int
+    is_added: bool
+
+    @classmethod
+    def parse(cls, text: str) -> SizeRequest:
+        """Parse a size such as "+50G". Raises Invalid."""
+        match = re.fullmatch(r"(\+?)(\d{1,9}(?:\.\d+)?)([MGT])(?:i?B)?", text, re.IGNORECASE)
+        if not match:
+            raise Invalid(f"'{errors.printable(text)}' is neither a size, such as 200G or +50G, "
+                          "nor a directory with its full path")
+        return cls(int(float(match[2]) * 1024 ** (2 + "MGT".index(match[3].upper()))),
+                   bool(match[1]))
+
+
+class Backing(NamedTuple):
+    """The storage under a mail disk on one node: the shared disk, or DRBD's backing disk.
+
+    group: its volume group, if it is a logical volume that can be extended.
+    """
+
+    node: SiteNode
+    device: BlockDevice
+    group: VolumeGroup | None = None
+
+    @property
+    def limit(self) -> int:
+        """The largest possible size in bytes."""
+        return self.device.limit + (self.group.room if self.group else 0)
+
+
+class Growth(NamedTuple):
+    """The steps for one mail disk.
+
+    groups: the volume groups from which the steps take space.
+    is_mirrored: True if the DRBD device grows.
+    """
+
+    steps: list[Step]
+    groups: list[str]
+    is_mirrored: bool
+
+
+class GrowPlan(NamedTuple):
+    """The steps for all mail disks.
+
+    remarks: notes to show to the administrator.
+    """
+
+    steps: list[Step]
+    remarks: list[str]
+
+
+def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | None) -> list[Volume]:
+    """Return the mail disks that the command line selects. Raises errors.Failed."""
+    mount_points = errors.join_names([volume.place for volume in volumes])
+    if directory:
+        holders = [(len(path), number) for number, volume in enumerate(volumes)
+                   for path in (volume.place, *volume.directories)
+                   if f"{os.path.normpath(directory)}/".startswith(f"{path.rstrip('/')}/")]
+        if not holders:
+            raise errors.Failed(f"{errors.printable(directory)} is not on a mail disk",
+                                remedy=f"the site has {mount_points}")
+        return [volumes[max(holders)[1]]]
+    if request and len(volumes) > 1:
+        raise errors.Failed(f"the site has several disks: {mount_points}",
+                            remedy="specify the directory of one disk before the size")
+    return list(volumes)
+
+
+def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
+         request: SizeRequest | None) -> GrowPlan:
+    """Return the steps for the disks that have room to grow.
+
+    This changes nothing, except that the kernel rescans the size of SCSI disks.
+
+    Raises errors.Failed, for example if no disk has room.
+    """
+    growths, refusals = [], []
+    for volume in volumes:
+        try:
+            growths.append(_plan_disk(nodes, volume, request))
+        except NoRoom as refusal:
+            refusals.append(refusal)
+    if not growths:
+        raise errors.Failed(". Also, ".join(map(str, refusals)),
+                            remedy="then run 'mailha grow' again")
+    groups = [group for growth in growths for group in growth.groups]
+    for group in groups:
+        if groups.count(group) > 1:
+            raise errors.Failed(f"several mail disks are in the volume group {group}",
+                                remedy="specify one disk and its size: mailha grow DIRECTORY +SIZE")
+    return GrowPlan([step for growth in growths for step in growth.steps],
+                    [*(f"Note: {refusal}." for refusal in refusals),
+                     *([growing.NO_FAILOVER] if any(growth.is_mirrored for growth in growths)
+                       else [])])
+
+
+def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest | None) -> Growth:
+    """Return the steps for one mail disk. Raises NoRoom or errors.Failed."""
+    place, path = volume.place, disks.path_of(volume.device)
+    nodes, file_system = _find_mount(nodes, place)
+    drbd_volumes = _drbd_volumes(nodes, path)
+    resync_error = _check_mirror(nodes[0],
+                                 drbd_volumes[nodes[0]].resource) if drbd_volumes else None
+    backings = [_drbd_backing(node, drbd_volumes[node]) if drbd_volumes
+                else _shared_backing(node, path)
+                for node in nodes]
+    target_size = _target_size(backings, place, file_system.size, request,
+                               is_shared=not drbd_volumes)
+    if fills(file_system.size, target_size):
+        return Growth([], [], False)
+    steps = [step for backing in backings for step in _steps(backing, target_size)]
+    mirror_grows = bool(drbd_volumes) and not fills(disks.device(nodes[0], path).size, target_size)
+    # A resync blocks only the growth of the layers below the file system. If those have already
+    # grown, an interrupted run has started the resync, and the file system can grow during it.
+    if resync_error and (steps or mirror_grows):
+        raise resync_error
+    if drbd_volumes and not resync_error:
+        steps.append(growing.ResizeMirror(drbd_volumes, target_size))
+    return Growth([*steps, growing.GrowFileSystem(nodes, path, place, file_system, target_size)],
+                  [f"{backing.group.name} on {backing.node.name}" for backing in backings
+                   if backing.group and backing.device.size < target_size], mirror_grows)
+
+
+def _find_mount(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], FileSystem]:
+    """Return the nodes, the active one first, and the file system. Raises errors.Failed."""
+    mounts = {node: mounted for node in nodes if (mounted := disks.file_system(node, place))}
+    if len(mounts) != 1:
+        raise errors.Failed(f"{place} is mounted on {'both nodes' if mounts else 'neither node'}",
+                            remedy="'mailha status' shows why")
+    (active, mounted), = mounts.items()
+    if not mounted.size:
+        raise errors.Failed(f"{place} is {mounted.kind}, and mailha can grow only ext4 and XFS",
+                            remedy="use the tools of that file system")
+    return sorted(nodes, key=lambda node: node is not active), mounted
+
+
+def _drbd_volumes(nodes: Sequence[SiteNode], path: str) -> dict[SiteNode, DrbdVolume]:
+    """Return each node's DRBD volume, or {} for a shared disk. Raises errors.Failed."""
+    volumes = {node: volume for node in nodes if (volume := disks.drbd_volume(node, path))}
+    if len(volumes) == 1:
+        raise errors.Failed(f"{path} is a DRBD device only on {next(iter(volumes)).name}",
+                            remedy="'mailha status' shows why DRBD is not running on both nodes")
+    return volumes
+
+
+def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
+    """Return None if the mirror is healthy, or an error if it is being resynchronized.
+
+    For any other fault, raise the error instead of returning it.
+    """
+    mirror = drbd.status(active, resource)
+    if mirror and not mirror.why_behind:
+        return None
+    refusal = errors.Failed(
+        f"nothing was changed: the DRBD resource '{resource}' has no second copy "
+        f"({mirror.why_behind if mirror else 'it is not running'})",
+        remedy="run 'mailha grow' again when 'mailha status' shows both copies up to date")
+    if not mirror or not mirror.done:
+        raise refusal
+    return refusal
+
+
+def _drbd_backing(node: SiteNode, volume: DrbdVolume) -> Backing:
+    device = disks.device(node, volume.disk, rescan=True)
+    return Backing(node, device, disks.volume_group(node, device))
+
+
+def _shared_backing(node: SiteNode, path: str) -> Backing:
+    """Return a shared disk. Raises errors.Failed for a logical volume."""
+    device = disks.device(node, path, rescan=True)
+    if device.kind == "lvm":
+        raise errors.Failed(
+            f"{path} is a logical volume that moves between the nodes, and mailha cannot verify "
+            "its size on the standby",
+            remedy="make both nodes see the new size of its disks; then run pvresize and "
+                   f"'lvextend --resizefs' on {node.name}")
+    return Backing(node, device)
+
+
+def _target_size(backings: Sequence[Backing], place: str, current_size: int,
+                 request: SizeRequest | None, *,
+                 is_shared: bool) -> int:
+    """Return the new size of the backing storage, in bytes.
+
+    current: the current size of the file system.
+
+    Raises NoRoom or errors.Failed.
+    """
+    limits = [backing.limit for backing in backings]
+    extents = [backing.group.extent for backing in backings if backing.group]
+    if request is None:
+        # If one node sees a shared disk as smaller, it has not noticed the new size yet.
+        too_small = [backing for backing in backings if fills(current_size, backing.limit)
+                     or is_shared and backing.limit < max(limits)]
+        if is_shared and len(too_small) == len(backings):
+            raise NoRoom(f"{place} is {format_size(current_size)}, and has no room to grow",
+                         remedy=f"enlarge the shared disk {_describe(too_small[0].device)} in the "
+                                "SAN or hypervisor")
+        if too_small:
+            raise _no_room_error(f"{place} is {format_size(current_size)}, and has no room to grow",
+                                 too_small)
+        return min(limits)
+    if not extents:
+        raise errors.Failed(f"{place} is not on a logical volume that mailha can extend, so it "
+                            "always fills its disk", remedy="run 'mailha grow' without a size")
+    target_size = request.amount + (current_size if request.is_added else 0)
+    if target_size < current_size:
+        raise errors.Failed(
+            f"{place} is already {format_size(current_size)}, and mailha never shrinks a disk",
+            remedy="specify a larger size, or +SIZE to add space")
+    if request.is_added and fills(current_size, target_size):
+        raise errors.Failed(f"an increase of {format_size(request.amount)} is too small for "
+                            f"{place}",
+                            remedy="specify a larger size")
+    target_size += -target_size % max(extents)      # round up to whole LVM extents
+    too_small = [backing for backing in backings if backing.limit < target_size]
+    if too_small:
+        raise _no_room_error(f"{place} is {format_size(current_size)} and can grow to "
+                             f"{format_size(min(limits))}, not to "
+                             f"{format_size(target_size)}", too_small)
+    # DRBD always uses all the space that both backing disks have. If they are already larger than
+    # the request, the result is larger, too.
+    return max(target_size, min(backing.device.size for backing in backings))
+
+
+def _no_room_error(reason: str, too_small: Sequence[Backing]) -> NoRoom:
+    """Return the error that says what to enlarge on each node that lacks space."""
+    remedies = []
+    for node, device, group in too_small:
+        remedies.append(f"on {node.name}, enlarge " + (
+            f"{' or '.join(_describe(disk.device) for disk in group.disks)}, or add a disk to the "
+            f"volume group {group.name} with vgextend" if group else _describe(device)))
+    return NoRoom(reason, remedy="; ".join(remedies))
+
+
+def _describe(device: BlockDevice) -> str:
+    """Return the name and size of a device, and what else must grow with it."""
+    parents = errors.join_names([parent.name for parent in device.parents])
+    hint = {"part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
+            "mpath": f", on each of its paths {parents}",
+            "lvm": ": use lvextend"}.get(device.kind, f", on {parents}" if parents else "")
+    return f"{device.name} ({format_size(device.limit)}{hint})"
+
+
+def _steps(backing: Backing, target_size: int) -> list[Step]:
+    """Return the steps that grow one node's disk to the target size."""
+    node, device, group = backing
+    if device.size >= target_size:
+        return []
+    if group is None:
+        return [growing.ResizeMap(node, device)]
+    steps: list[Step] = []
+    for disk in group.disks if device.size + group.free < target_size else ():
+        if disk.device.size < disk.device.limit:
+            steps.append(growing.ResizeMap(node, disk.device))
+        if disk.unused:
+            steps.append(growing.ResizePhysicalVolume(node, disk.device, group.name))
+    return [*steps, growing.ExtendVolume(node, device, target_size)]

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The part of ``mailha setup`` that asks for the floating addresses of a new pair."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import os
+import shlex
+from typing import Sequence
+
+from mailha.common import errors
+from mailha.console.questions import Question, Questions
+from mailha.console.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.pair.node import TIMEOUT, SiteNode, remote
+from mailha.products.product import Primitive
+from mailha.site import render
+from mailha.site.model import Pair
+from mailha.site.survey import SiteSurvey
+from mailha.steps.corosync import CommonNetwork
+from mailha.tasks.setup.change_questions import NONE, validate_address
+from mailha.tasks.setup.steps import addresses
+
+ADDRESS6 = "address6"
+
+_MAIL_NAME_QUERIES = (["postconf", "-xh", "myhostname"], ["exim", "-n", "-bP", "primary_hostname"])
+
+
+def ask(terminal: Terminal, questions: Questions, nodes: Sequence[SiteNode], link: CommonNetwork,
+        group: str, site_survey: SiteSurvey) -> Primitive:
+    """Return the resource for the IPv4 address. address6() then returns the IPv6 address."""
+    ip, parts = site_survey.address, []
+    if not ip:
+        parts.append(Question(
+            "address", f"floating address for the mail clients, an unused one in {link.network}",
+            check=lambda text: _validate(link, text) or _validate_unused(nodes[0], text)))
+    elif problem := _validate(link, ip):
+        raise errors.Failed(
+            f"{site_survey.title} is configured for {ip}, but {problem}",
+            remedy="configure it for an address that can move between the machines")
+    else:
+        terminal.say(f"{site_survey.title} is configured for {ip}, so that becomes the floating "
+                     "address for the mail clients.")
+    first, second = map(_ipv6_networks, nodes)
+    common = " or ".join(sorted(first & second))
+    if common and not questions.is_unattended:
+        parts.append(Question(
+            ADDRESS6, f"floating IPv6 address, an unused one in {common}; or '{NONE}'",
+            check=lambda text: validate_ipv6(nodes, text)))
+    else:
+        questions.forget(ADDRESS6)
+    answers = questions.ask_together(
+        f"floating address for the mail clients, an unused one in {link.network}; then a space, "
+        f"and an IPv6 address in {common} or '{NONE}'", parts)
+    if (first or second) and not questions.proposed(ADDRESS6):
+        remedy = f"write '{ADDRESS6}: ADDRESS' (in {common}) or '{ADDRESS6}: {NONE}' in the " \
+            "answers file" if common else "to add one, give both machines an address in one " \
+            "IPv6 network"
+        terminal.warn(f"{nodes[0 if first else 1].name} has a global IPv6 address, but the mail "
+                      "gets no floating IPv6 address, so an AAAA record will not follow a "
+                      f"failover; {remedy}")
+    names = {card.name for card in link.cards}
+    return render.address(group, ip or answers[0], link.network.prefixlen,
+                          names.pop() if len(names) == 1 else "")
+
+
+def address6(questions: Questions) -> str:
+    """Return the chosen floating IPv6 address, "" if there is none."""
+    answer = questions.proposed(ADDRESS6)
+    return "" if answer == NONE else answer
+
+
+def validate_ipv6(nodes: Sequence[SiteNode], text: str) -> str:
+    """Return the problem with a floating IPv6 address, or raise it as errors.Failed."""
+    if text in ("", NONE):
+        return ""
+    if problem := validate_address(text, 6):
+        return problem
+    addresses.require_free(nodes, text)
+    addresses.find_network(nodes, text)
+    return ""
+
+
+def advice(pair: Pair, ip6: str) -> list[tuple[str, str]]:
+    """Return what else the administrator must know before the DNS is changed, with headings."""
+    items = []
+    if ip6:
+        items.append(("IPv6:", f"point the AAAA records of the mail server to {ip6}."))
+    elif any(map(_ipv6_networks, pair.nodes)):
+        items.append(("IPv6:", "remove the AAAA records of the mail server, because they would not "
+                      "follow a failover. Or add a floating IPv6 address: 'mailha setup "
+                      "--change'."))
+    if name := pair.active.call(_host_name_of_the_mail):
+        items.append(("SSH:", f"{name} is both a host name and the name of the mail server. Once "
+                      f"it points to {pair.site.ip}, SSH, backups and monitoring reach whichever "
+                      "node is active, and SSH reports a changed host key after a failover. Use "
+                      "the fixed address of each machine, or a second name."))
+    return items
+
+
+@remote
+def _host_name_of_the_mail(machine: Machine) -> str:
+    """Return the name of the MTA if it is also the name of this machine, else ""."""
+    for query in _MAIL_NAME_QUERIES:
+        with contextlib.suppress(errors.Failed):
+            name = os.fsdecode(machine.children.run(query, timeout=TIMEOUT).stdout).strip()
+            if f"{name}.".lower().startswith(f"{os.uname().nodename.lower()}."):
+                return name
+    return ""
+
+
+def _ipv6_networks(node: SiteNode) -> set[str]:
+    return {str(interface.network) for _, interface in addresses.global_addresses(node, 6)}
+
+
+def _validate_unused(node: SiteNode, address: str) -> str:
+    return "that address is in use: it responds to ping" \
+        if node.test(f"ping -c 1 -W 1 {shlex.quote(address)}") else ""
+
+
+def _validate(link: CommonNetwork, text: str) -> str:
+    """Return the problem with a floating address, "" if there is none."""
+    try:
+        address = ipaddress.IPv4Address(text)
+    except ValueError:
+        return "that is not an IPv4 address"
+    if address not in link.network:
+        return f"that is not in {link.network}"
+    if address in (link.network.network_address, link.network.broadcast_address):
+        return f"that is not a host address in {link.network}"
+    if address in [card.interface.ip for card in link.cards]:
+        return "that is the fixed address of one of the machines; to use it as the floating " \
+            "address, give the machine a different address first"
+    return ""

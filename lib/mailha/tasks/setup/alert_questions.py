@@ -1,0 +1,429 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The questions of ``mailha setup`` about alerts and the test mailbox.
+
+There are two kinds of alerts. mailha-watch.timer sends its alerts through an external relay or a
+webhook. Without either, setup configures a Pacemaker alert, which sends email through the local
+mail server. Once the first kind works, the Pacemaker alert is removed.
+
+Setup remembers most answers for its next run, but never passwords or the webhook URL. It writes
+those to the timer's settings file on both nodes before it restarts a node, so that they are not
+lost. A later run does not ask for settings that are already in that file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from dataclasses import asdict, replace
+from typing import Callable
+
+from mailha.alerts import delivery
+from mailha.common import errors
+from mailha.console.questions import NO, YES, EndOfInput, Questions, validate_yes_no
+from mailha.console.terminal import Terminal
+from mailha.pair.node import SiteNode
+from mailha.site import model
+from mailha.site.model import Pair
+from mailha.site.watch_settings import FILE, NAMES, TIMER, WatchSettings, parse
+from mailha.steps import runner, watch_timer
+from mailha.tasks.setup.steps import alerts
+
+RECIPIENT = "alert-to"
+"""The name of the answer that specifies the email address or webhook URL for alerts."""
+
+NONE = "none"
+"""The answer that omits or removes a setting."""
+
+NO_RELAY_NOTE = ("Without 'alert-relay' or 'alert-webhook', you get no alert when mail stops "
+                 "flowing, and alerts are sent through the mail server that they report on.")
+
+ALERT_PREFIX, TEST_PREFIX = "alert", "test"
+"""The name prefixes of the alert settings and of the test mailbox settings.
+
+If one setting changes, all settings with its prefix are written.
+"""
+
+
+class WatchQuestions:
+    """Asks for the alert and test mailbox settings. It changes nothing.
+
+    ask() sets two attributes:
+    answers: the settings to write, keyed by WatchSettings field name.
+    recipient: the address for Pacemaker's alert, or "" for none.
+    """
+
+    def __init__(self, terminal: Terminal, questions: Questions, pair: Pair) -> None:
+        self._terminal = terminal
+        self._questions = questions
+        self._pair = pair
+        self._current = watch_timer.read(pair.nodes)
+        self._email = _email_in(questions.proposed(RECIPIENT))
+        self.answers: dict[str, str] = {}
+        self.recipient = ""
+
+    def ask(self, *, is_brief: bool = False) -> None:
+        """Ask for the missing settings, or read the answers file. Raises errors.Failed.
+
+        is_brief: ask only where alerts go. advice() offers the relay and the test mailbox later.
+        """
+        if self._questions.is_unattended:
+            self._read_answers_file()
+        elif not self._questions.is_resumed:
+            self._ask_alerts(is_brief)
+            if not is_brief:
+                self._ask_mailbox()
+        # Fail now if a node's settings file has an invalid line, which a rewrite would lose.
+        for node in self._pair.nodes if self.answers else ():
+            watch_timer.read([node], strict=True)
+        if self._email and not alerts.recipient_error(self._pair.active, self._email):
+            self.recipient = self._email
+
+    @property
+    def settings(self) -> WatchSettings:
+        """The settings with the answers applied."""
+        return replace(self._current, **self.answers)
+
+    def _read_answers_file(self) -> None:
+        self.answers = _settings_in_file(self._questions, self._current,
+                                         self._pair.site.recipient or self._email)
+        settings, problem = self.settings, ""
+        if not settings.has_alerts and self._email not in ("", self._pair.site.recipient):
+            problem = self._validate_email()
+        if "alert_relay" in self.answers:
+            problem = problem or self._validate_alerts(settings)
+        if _settings_with_prefix(settings, TEST_PREFIX) != _settings_with_prefix(self._current,
+                                                                                 TEST_PREFIX):
+            problem = problem or self._validate_mailbox(settings)
+        if problem:
+            raise errors.Failed(problem, remedy="correct the answers file")
+
+    def _ask_alerts(self, is_brief: bool) -> None:
+        if self._current.has_alerts:
+            self._terminal.say(f"Alerts are sent {delivery.describe(self._current)}, as set in "
+                               f"{FILE}.")
+            return
+        while True:
+            settings = self._ask_alert_settings(is_brief)
+            problem = self._validate_alerts(settings) if settings.has_alerts \
+                else self._email and self._validate_email()
+            if not problem:
+                self.answers.update(_settings_with_prefix(settings, ALERT_PREFIX)
+                                    if settings.has_alerts else {})
+                return
+            self._terminal.line(f"  {problem}")
+
+    def _ask_alert_settings(self, is_brief: bool) -> WatchSettings:
+        """Ask once for each alert setting."""
+        answer = self._questions.ask_once(
+            "email address for alerts, not on this mail server; or the URL of a webhook; or "
+            f"'{NONE}'", self._pair.site.recipient or self._email or NONE,
+            lambda text: _first_problem(WatchSettings(alert_webhook=text)) if _is_url(text)
+            else _email_in(text) and alerts.address_error(text))
+        self._email = _email_in(answer)
+        self._questions.remember(RECIPIENT, self._email or NONE)
+        if not self._email:
+            return WatchSettings(alert_webhook=answer if _is_url(answer) else "")
+        # If the site's MTA cannot send the alerts, they need a relay at once.
+        if is_brief and not self._validate_email():
+            return WatchSettings()
+        settings = WatchSettings(alert_to=self._email)
+        relayhost = alerts.relayhost(self._pair.active)
+
+        def validate(relay: str) -> str:
+            return _empty_if_none(relay) \
+                and self._validate_alerts(replace(settings, alert_relay=relay))
+
+        settings.alert_relay = _empty_if_none(self._questions.ask(
+            "alert-relay", "mail server outside the cluster that relays the alerts, as HOST or "
+            f"HOST:PORT; or '{NONE}'", relayhost if relayhost and not validate(relayhost) else NONE,
+            validate))
+        if not settings.alert_relay:
+            return WatchSettings()
+        user = _empty_if_none(self._questions.ask("alert-user",
+                                                  f"user name at the relay; or '{NONE}'",
+                                                  NONE))
+        if user:
+            settings.alert_user = user
+            settings.alert_password = self._questions.password(
+                "alert-password", f"password of {user} at the relay")
+        settings.alert_from = _empty_if_none(self._questions.ask(
+            "alert-from", f"sender address of the alerts, if the relay requires one; or '{NONE}'",
+            NONE, lambda text: _first_problem(replace(settings, alert_from=_empty_if_none(text)))))
+        return settings
+
+    def _ask_mailbox(self) -> None:
+        if self._current.test_mailbox:
+            self._terminal.say(f"The test mailbox is {self._current.test_mailbox}, as set in "
+                               f"{FILE}.")
+            return
+        self._terminal.say("With a test mailbox, mailha sends a message through all filters every "
+                           "minute, logs in, and deletes the message. Use a dedicated account.")
+        while address := _empty_if_none(self._questions.ask(
+                "test-mailbox", f"address of the test mailbox; or '{NONE}'", NONE,
+                lambda text: _empty_if_none(text) and _validate_test_address(text))):
+            user = self._questions.ask_once("IMAP user name of the test mailbox", address)
+            settings = WatchSettings(
+                test_mailbox=address, test_user="" if user == address else user,
+                test_password=self._questions.password("test-password", f"IMAP password of {user}"))
+            problem = self._validate_mailbox(settings)
+            if not problem:
+                self.answers.update(_settings_with_prefix(settings, TEST_PREFIX))
+                return
+            self._terminal.line(f"  {problem}")
+            self._questions.forget("test-mailbox")
+
+    def _validate_email(self) -> str:
+        problem = alerts.recipient_error(self._pair.active, self._email)
+        return problem and f"{self._questions.name_in_file(RECIPIENT)}: {problem}"
+
+    def _validate_alerts(self, settings: WatchSettings) -> str:
+        if problem := _first_problem(settings) or _validate_storable(settings):
+            return problem
+        if settings.alert_relay and alerts.is_cluster_host(self._pair,
+                                                           delivery.relay_host(settings)):
+            return f"the relay {settings.alert_relay} is part of this cluster, and would fail " \
+                "together with it; alert-relay must be a mail server outside the cluster"
+        return ""
+
+    def _validate_mailbox(self, settings: WatchSettings) -> str:
+        """Return the problem with a test mailbox, "" if there is none. This logs in once."""
+        if not settings.test_mailbox:
+            return ""
+        return _validate_test_address(settings.test_mailbox) or _validate_storable(settings) \
+            or self._pair.active.call(
+                watch_timer.try_login, address=self._pair.site.ip, password=settings.test_password,
+                user=settings.test_user or settings.test_mailbox)
+
+
+def warn_of_undeliverable_alerts(terminal: Terminal, questions: Questions, node: SiteNode,
+                                 settings: WatchSettings) -> None:
+    """Warn about alerts that would not arrive.
+
+    settings: the settings with the answers applied.
+    """
+    email = _email_in(questions.proposed(RECIPIENT))
+    name = questions.name_in_file(RECIPIENT)
+    if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
+        terminal.warn(f"the answer '{name}' is ignored once the webhook works, because email needs "
+                      "'alert-relay'")
+    if wants_no_alerts(questions.given("").get(RECIPIENT, "")) and settings.alert_to:
+        terminal.warn(f"the answer '{name}' is ignored: alerts go to {settings.alert_to}; "
+                      f"'alert-relay: {NONE}' turns them off")
+    for address in (settings.alert_to or email).replace(",", " ").split():
+        if alerts.is_local_domain(node, address.rpartition("@")[2]):
+            terminal.warn(f"{address} is on this mail server, so an alert cannot arrive while the "
+                          "mail service is down; use an external address")
+
+
+def _settings_in_file(questions: Questions, current: WatchSettings, recipient: str
+                      ) -> dict[str, str]:
+    """Return the groups of settings that the answers file mentions.
+
+    recipient: the address for alerts, if neither the answers nor the settings specify one.
+
+    Raises errors.Failed.
+    """
+    written = questions.given("")
+    values = {name.replace("-", "_"): answer if name.endswith("password")
+              else _empty_if_none(answer)
+              for name, answer in written.items()
+              if answer and name in NAMES and name.startswith((ALERT_PREFIX, TEST_PREFIX))
+              and name != RECIPIENT}
+    destination = written.get(RECIPIENT, "")
+    if _is_url(destination) and values.setdefault("alert_webhook", destination) != destination:
+        raise errors.Failed(
+            f"'{questions.name_in_file(RECIPIENT)}' and 'alert-webhook' have different URLs",
+            remedy="remove one of them from the answers file")
+    # A stored password must never be sent to a different server, or for a different user. So if a
+    # setting changes, clear the settings that depend on it, unless the answers file provides them.
+    for name, dependents in (("alert_relay", ("alert_to", "alert_user", "alert_from")),
+                             ("alert_user", ("alert_password",)),
+                             ("test_mailbox", ("test_user", "test_password"))):
+        if values.get(name, getattr(current, name)) != getattr(current, name):
+            values = {**dict.fromkeys(dependents, ""), **values}
+    if values.get("alert_relay", current.alert_relay) and (
+            _email_in(destination) or "alert_to" in values):
+        is_new = _email_in(destination) not in ("", *current.alert_to.replace(",", " ").split())
+        values["alert_to"] = destination if is_new \
+            else current.alert_to or ("" if destination else recipient)
+    settings = replace(current, **values)
+    answers = {name: value for group in (ALERT_PREFIX, TEST_PREFIX)
+               if any(name.startswith(group) for name in values)
+               for name, value in _settings_with_prefix(settings, group).items()}
+    for name, required_name in (("alert_relay", "alert_to"), ("alert_user", "alert_relay"),
+                                ("alert_user", "alert_password"), ("alert_password", "alert_user"),
+                                ("alert_from", "alert_relay"), ("test_user", "test_mailbox"),
+                                ("test_mailbox", "test_password"),
+                                ("test_password", "test_mailbox")):
+        if answers.get(name) and not answers[required_name]:
+            missing = required_name.replace("_", "-")
+            raise errors.Failed(f"the answer '{name.replace('_', '-')}' needs '{missing}'",
+                                remedy=f"write '{missing}: ...' in the answers file")
+    return answers
+
+
+def _settings_with_prefix(settings: WatchSettings, group: str) -> dict[str, str]:
+    return {name: value for name, value in asdict(settings).items() if name.startswith(group)}
+
+
+def _empty_if_none(answer: str) -> str:
+    return "" if answer.lower() == NONE else answer
+
+
+def _is_url(answer: str) -> bool:
+    return "://" in answer
+
+
+def wants_no_alerts(answer: str) -> bool:
+    """Return True if the answer for RECIPIENT asks for no alerts."""
+    # Releases up to 0.2 used "nobody" (NO_RECIPIENT) instead of "none".
+    return answer.lower() == NONE or answer == alerts.NO_RECIPIENT
+
+
+def _email_in(answer: str) -> str:
+    """Return the email address in the answer for RECIPIENT, "" if it has none."""
+    return "" if wants_no_alerts(answer) or _is_url(answer) else answer
+
+
+def _first_problem(settings: WatchSettings) -> str:
+    return next((str(error).removeprefix(f"{FILE}: ") for error in delivery.problems(settings)), "")
+
+
+def _validate_storable(settings: WatchSettings) -> str:
+    """Return a problem if the settings would change when they are written and read back."""
+    with contextlib.suppress(errors.Failed):
+        if parse(os.fsencode(settings.to_text()))[0] == settings:
+            return ""
+    return f"{FILE} cannot store a password that is not UTF-8 or begins or ends with a space, " \
+        "or a name that contains quotes or ' #'"
+
+
+def _validate_test_address(text: str) -> str:
+    name, _, domain = text.partition("@")
+    return "" if name and domain and text.isascii() and not set(text) & set(' <>,"') else \
+        "the test mailbox needs an email address, such as probe@example.com"
+
+
+# At the end of a setup, and in a running pair
+
+def settings_with_answers(questions: Questions, node: SiteNode, recipient: str) -> WatchSettings:
+    """Return the settings of a node with the answers file applied. Raises errors.Failed."""
+    current = watch_timer.read([node])
+    return replace(current, **_settings_in_file(questions, current, recipient))
+
+
+def _missing(settings: WatchSettings) -> list[str]:
+    """Return what setup can add to these settings."""
+    offers = []
+    if not settings.has_alerts:
+        offers.append("send alerts through a relay or a webhook")
+    if not settings.test_mailbox:
+        offers.append("use a test mailbox")
+    return offers
+
+
+def advice(pair: Pair) -> list[tuple[str, str]]:
+    """Return the offer of the settings that a new pair still lacks, with a heading."""
+    offers = ", and to ".join(_missing(watch_timer.read(pair.nodes)))
+    return [("Alerts:", f"run 'mailha setup' again to {offers}.")] if offers else []
+
+
+def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
+                 can_log_in: Callable[[], bool]) -> bool:
+    """Return True if update() has work to do in a running pair.
+
+    Setup calls this if it has no other reason to log in to the other node. At a terminal, the
+    administrator is asked. With an answers file, a changed setting always counts as work. Less
+    urgent work, such as starting the timer, counts only if the login is already possible.
+    """
+    try:
+        site = model.read(node)
+    except errors.Failed:
+        return False
+    current, has_timer = watch_timer.read([node]), watch_timer.StartTimer(node).done()
+    has_both_alerts = current.has_alerts and bool(site.recipient)
+    if questions.is_unattended:
+        answers = _settings_in_file(questions, current, site.recipient)
+        is_due = bool(answers) or has_both_alerts or not has_timer
+        if replace(current, **answers) != current or is_due and site.active and can_log_in():
+            return True
+    else:
+        offers = [] if has_timer else ["start the timer that checks mail flow every minute"]
+        if has_both_alerts:
+            offers.append("replace Pacemaker's alerts")
+        offers += _missing(current)
+        try:
+            if offers and questions.ask_once(
+                    f"setup can {', and '.join(offers)}. Do that now (yes or no)", NO[0],
+                    validate_yes_no).lower() in YES:
+                return True
+        except EndOfInput:
+            terminal.line("")
+    if site.recipient and not current.has_alerts:
+        terminal.say(NO_RELAY_NOTE)
+    if not has_timer:
+        terminal.say("Mail flow is not being checked yet. Run on both nodes: "
+                     f"systemctl enable --now {TIMER}")
+    return False
+
+
+def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
+    """Enable mailha-watch.timer and write its settings in a running pair. Raises errors.Failed."""
+    dialog = WatchQuestions(terminal, questions, pair)
+    dialog.ask()
+    old_alert_settings = [_settings_with_prefix(watch_timer.read([node]), ALERT_PREFIX)
+                          for node in pair.nodes]
+    settings = dialog.settings
+    steps = [*watch_timer.settings_steps(pair, dialog.answers), *watch_timer.timer_steps(pair)]
+    # With an answers file, running_pair.compare_answers() has already printed the warnings and set
+    # the recipient.
+    if not questions.is_unattended:
+        warn_of_undeliverable_alerts(terminal, questions, pair.active, settings)
+        if dialog.recipient and not settings.has_alerts:
+            steps.append(alerts.SetRecipient(pair.active, pair.site, dialog.recipient))
+    if dry_run or questions.is_unattended \
+            and not questions.agree("load", "apply the pending steps"):
+        runner.show(steps, terminal.line)
+        return
+    runner.run(steps, terminal.line)
+    if settings.has_alerts and (
+            pair.site.recipient
+            or old_alert_settings != [_settings_with_prefix(settings, ALERT_PREFIX)] * 2):
+        test_alerts(terminal, pair)
+    elif not settings.has_alerts and (dialog.recipient or pair.site.recipient):
+        terminal.say(NO_RELAY_NOTE)
+
+
+def apply_answers(terminal: Terminal, questions: Questions, pair: Pair) -> None:
+    """Apply alert and test mailbox answers that were edited during the migration.
+
+    Raises errors.Failed.
+    """
+    if settings_with_answers(questions, pair.active,
+                             pair.site.recipient) != watch_timer.read([pair.active]):
+        dialog = WatchQuestions(terminal, questions, pair)
+        dialog.ask()
+        runner.run(watch_timer.settings_steps(pair, dialog.answers), terminal.line)
+
+
+def test_alerts(terminal: Terminal, pair: Pair) -> None:
+    """Send a test alert from each node. If both pass, remove Pacemaker's alert."""
+    settings = watch_timer.read(pair.nodes)
+    if not settings.has_alerts:
+        terminal.say(alerts.send_test(pair.active, pair.site.recipient))
+        if pair.site.recipient:
+            terminal.say(NO_RELAY_NOTE)
+        return
+    failures = {node.name: alerts.test_delivery(node) for node in pair.nodes}
+    for name, failure in failures.items():
+        if failure:
+            terminal.warn(f"the test alert from {name} failed: {failure}")
+        else:
+            terminal.say(f"{name} has sent a test alert {delivery.describe(settings)}.")
+    if not any(failures.values()):
+        runner.run([alerts.RemoveEventAlert(pair.active)], terminal.line)
+        return
+    terminal.say(f"The settings are in {FILE} on both nodes. Correct them, and run "
+                 "'mailha alert test'."
+                 + (f" Pacemaker keeps sending its alerts to {pair.site.recipient} until this test "
+                    "passes in 'mailha setup'." if pair.site.recipient else ""))

@@ -1,0 +1,251 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Change the floating addresses, fencing, watchdog or node timeout of a running pair.
+
+plan() verifies the new values, and changes nothing that the cluster uses. mailha-task.service then
+applies the steps. The change is saved in the file RECORD until the last step, so that a later run
+can resume it.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field, replace
+from typing import Callable, Mapping
+
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+from mailha.pair.node import DIRECTORY, SiteNode, remove_keys
+from mailha.site import devices, model
+from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
+from mailha.site.model import Pair, Site
+from mailha.steps import cluster, configuration, corosync, fencing_changes
+from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX
+from mailha.steps.step import Step
+from mailha.steps.watchdog import EnableWatchdogFencing, VerifyWatchdog
+from mailha.sync.cluster import addresses as floating_addresses
+from mailha.tasks import unit
+from mailha.tasks.setup import watchdog
+from mailha.tasks.setup.steps import addresses, node_timeout
+from mailha.tasks.setup.watchdog import WatchdogConfig
+
+RECORD = f"{DIRECTORY}/change.json"
+
+
+@dataclass
+class PairChange:
+    """The new values. An empty value, None or 0 means no change.
+
+    bmcs: the new address of each node's BMC.
+    user: the user name on both BMCs.
+    passwords: the password scripts (which print a password for a fence agent) that get a new
+        password. Until it is in use, the new script is stored as SCRIPT.next on both nodes.
+    node_timeout: the new node timeout, in seconds.
+
+    plan() fills in these fields:
+    old: the former floating addresses, which must be replaced in configuration files.
+    parameters: the new parameters of each fencing resource.
+
+    is_last: True if setup has nothing to do after this change, so its SSH key can be removed.
+    """
+
+    address: str = ""
+    address6: str = ""
+    bmcs: dict[str, str] = field(default_factory=dict)
+    user: str = ""
+    passwords: list[str] = field(default_factory=list)
+    old: list[str] = field(default_factory=list)
+    parameters: dict[str, dict[str, str]] = field(default_factory=dict)
+    is_last: bool = False
+    watchdog: WatchdogConfig | None = None
+    node_timeout: int = 0
+
+
+def read(machine: Machine) -> PairChange | None:
+    """Return the unfinished change that is recorded on this node, if there is one."""
+    return documents.read(machine, RECORD, PairChange)
+
+
+def bmcs(site: Site) -> dict[str, FencingDevice]:
+    """Return the BMCs that setup has configured, keyed by the short name of their node."""
+    return {node.partition(".")[0].lower(): node_devices[0]
+            for node, node_devices in site.fencing.items()
+            if len(node_devices) == 1
+            and node_devices[0].parameters.get("password_script") == BMC_PASSWORD}
+
+
+def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
+         confirm: Callable[[str, str], None]) -> PairChange:
+    """Verify a change, and add the fields that its steps need. Raises errors.Failed.
+
+    passwords: the new password for each password script.
+    confirm: called with the node and the address if a BMC might belong to a third machine. It
+        raises errors.Failed unless the administrator confirms the address.
+    """
+    # Only check that corosync.conf can take the new timeout. The result is not written yet.
+    for node in pair.nodes if change.node_timeout else ():
+        node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
+    for script, password in passwords.items():
+        for node in pair.nodes:
+            devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)
+    change = replace(change, passwords=sorted({*change.passwords, *passwords}))
+    return replace(change, old=_old_addresses(pair, change),
+                   parameters=_fencing_parameters(pair, change, confirm))
+
+
+def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
+    """Verify the new addresses, and return the old ones that must be replaced in files."""
+    site, old = pair.site, set(change.old)
+    floating = list(map(canonical, floating_addresses(model.configuration(pair.active))))
+    for new, current in (change.address, site.ip), (change.address6, site.ip6):
+        if new in ("", current):
+            continue
+        if current or new not in floating:
+            addresses.require_free(pair.nodes, new)
+        addresses.find_network(pair.nodes, new)
+        if current:
+            addresses.require_unbound(pair, current)
+            old.add(current)
+    for node in pair.nodes:
+        old.update(node.call(addresses.leftovers, floating=floating,
+                             is_active=node is pair.active).values())
+    return sorted(old - {change.address or site.ip, change.address6 or site.ip6})
+
+
+def _fencing_parameters(pair: Pair, change: PairChange, confirm: Callable[[str, str], None]
+                        ) -> dict[str, dict[str, str]]:
+    """Query each node's power state with the new values, and return the new device parameters."""
+    current = bmcs(pair.site)
+    new_values = {name: {parameter: value for parameter, value in (
+        ("ip", change.bmcs.get(name, "")), ("username", change.user))
+            if value not in ("", device.parameters.get(parameter))}
+                  for name, device in current.items()}
+    new_devices = {
+        name: fencing_changes.with_password(
+            replace(device, parameters={**device.parameters, **new_values[name]}), change.passwords)
+        for name, device in current.items()}
+    for name, device in new_devices.items():
+        if new_values[name] or BMC_PASSWORD in change.passwords:
+            new_values[name].update(fencing_changes.read_power(
+                fencing_changes.nodes_of(pair, device)[1], device,
+                has_moved="ip" in new_values[name]))
+    for name, device in new_devices.items():
+        other_device = next((new_devices[node] for node in new_devices if node != name), None)
+        # A BMC at a new address that presents its old TLS certificate is the same BMC, unless both
+        # BMCs use that certificate. It then needs no confirmation.
+        certificate = new_values[name].get(CERTIFICATE)
+        has_same_certificate = certificate == device.parameters.get(CERTIFICATE, "") \
+            and other_device is not None and certificate != other_device.parameters.get(CERTIFICATE)
+        if "ip" in new_values[name] and not fencing_changes.is_proven(pair, device, other_device) \
+                and not has_same_certificate:
+            confirm(name, new_values[name]["ip"])
+    for node_devices in pair.site.fencing.values() if PASSWORD in change.passwords else ():
+        for device in node_devices:
+            devices.require_on(fencing_changes.nodes_of(pair, device)[1],
+                               fencing_changes.with_password(device, change.passwords))
+    return {fencing_changes.resource_of(pair.active, current[name]): changed
+            for name, changed in new_values.items() if changed}
+
+
+def discard_unused_passwords(machine: Machine, pair: Pair) -> None:
+    """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
+    unfinished = read(machine) or PairChange()
+    for node in pair.nodes:
+        node.run("rm -f " + " ".join(
+            script + NEW_PASSWORD_SUFFIX for script in (BMC_PASSWORD, PASSWORD)
+            if script not in unfinished.passwords))
+
+
+def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
+    """Return the steps of a change that plan() has verified."""
+    result: list[Step] = [fencing_changes.SetPassword(node, script)
+                          for script in change.passwords for node in pair.nodes]
+    if change.parameters:
+        result.append(cluster.ChangeResources(pair.active, "change " + "; ".join(
+            f"{name}: " + " ".join(f"{key}={value}" for key, value in values.items())
+            for name, values in change.parameters.items()), change.parameters))
+    if change.passwords or change.bmcs or change.user:
+        result.append(fencing_changes.RetryDevices(pair.active))
+    if change.node_timeout:
+        result.append(node_timeout.SetNodeTimeout(pair.nodes, change.node_timeout))
+    if change.address or change.address6 or change.old:
+        result += _address_steps(pair, change)
+    for step in watchdog.steps(machine, pair, change.watchdog) if change.watchdog else ():
+        if isinstance(step, VerifyWatchdog) and not step.node.address:
+            result.append(HandOverChange(machine, pair, step, change))
+        result.append(step)
+    return result
+
+
+def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
+    """Return the steps that change the addresses.
+
+    The files are changed before the IPv4 address, so that the MTA starts with the new address.
+    """
+    site = pair.site
+    ip, ip6 = change.address or site.ip, change.address6 or site.ip6
+    active, standby = (addresses.WriteAddresses(node, ip, ip6, change.old) for node in pair.nodes)
+    result: list[Step] = []
+    if change.address6:
+        result.append(addresses.SetAddress(pair, site.address6, ip6)
+                      if site.address6 and ip6 != site.ip6 else addresses.AddAddress6(pair, ip6))
+    # Let config-sync copy the active node's files before the standby's are changed. In the other
+    # order, it would treat the change on the standby as a conflict.
+    result += [active, *([configuration.PushConfiguration(pair)] if site.sync else []), standby]
+    if change.address:
+        result.append(addresses.SetAddress(pair, site.address, ip))
+    return [*result, addresses.ReloadMta(active, is_active=True),
+            addresses.ReloadMta(standby, is_active=False)]
+
+
+def simulate(planned_steps: list[Step]) -> None:
+    """Simulate the resource changes, so that a bad one fails early. Raises errors.Failed."""
+    for step in planned_steps:
+        if isinstance(step, (addresses.SetAddress, EnableWatchdogFencing)) and not step.done():
+            step.simulate()
+
+
+class HandOverChange(Step):
+    """Hand the task over to the other node, because the next step resets this node."""
+
+    def __init__(self, machine: Machine, pair: Pair, reset: Step, change: PairChange) -> None:
+        super().__init__(reset.node)
+        self._machine = machine
+        self._other = next(node for node in pair.nodes if node is not reset.node)
+        self._reset = reset
+        self._remaining_change = PairChange(is_last=True, watchdog=change.watchdog)
+        self.title = f"hand the remaining steps over to {self._other.name}"
+
+    def done(self) -> bool:
+        """Return True if this node needs no reset."""
+        return self._reset.done()
+
+    def apply(self) -> None:
+        """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
+        for node in (self._other, self.node):
+            node.write(RECORD, json.dumps(asdict(self._remaining_change)), 0o600)
+        unit.hand_over(self._machine, self._other, ["setup"], f"{self.node.name} is reset")
+
+
+class FinishChange(Step):
+    """Remove the record, and also the login on the other node if setup no longer needs it."""
+
+    title = "remove the files of this change"
+
+    def __init__(self, here: SiteNode, other: SiteNode, change: PairChange) -> None:
+        super().__init__(here)
+        self._other = other
+        self._change = change
+
+    def done(self) -> bool:
+        """Return True if the record is gone."""
+        return not self.node.exists(RECORD)
+
+    def apply(self) -> None:
+        """Remove the record, the new password files and the login."""
+        for node in (self._other, self.node) if self._change.watchdog else (self.node,):
+            node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
+        for node in (self._other, self.node):
+            node.run(f"rm -f {BMC_PASSWORD}{NEW_PASSWORD_SUFFIX} {PASSWORD}{NEW_PASSWORD_SUFFIX}")
+        if self._change.is_last:
+            remove_keys([self.node, self._other])

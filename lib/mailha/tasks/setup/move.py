@@ -1,0 +1,333 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Migrate the site into the cluster, as one transaction.
+
+The data of the single server (the "original node") are copied to the mail disk. Then comes the
+rehearsal: with clients locked out, each node runs the site from the copy, and the results are
+compared. The commit finally makes the copy the valid data.
+
+The migration runs as mailha-move.service on the original node, so a lost connection does not end
+it. Until the commit, the original data are authoritative: however the unit ends, even by a power
+cut, systemd runs the rollback, which starts the single server again. After the commit, systemd
+keeps restarting the unit until the cluster is running the site.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shlex
+import time
+from dataclasses import dataclass
+from typing import Sequence
+
+from mailha.common import errors
+from mailha.findings import catalog
+from mailha.findings.finding import CRITICAL, Finding
+from mailha.node.machine import Machine
+from mailha.pair.node import DIRECTORY, NodeUnreachable, SiteNode, local, wait_until
+from mailha.products import programs
+from mailha.services import contents
+from mailha.services.contents import PARTS
+from mailha.site.model import Pair, Site
+from mailha.steps import (accepted_mail, cluster, configuration, data, drbd, postfix, rehearsal,
+                          runner, units, watch_timer)
+from mailha.steps.interruptions import Uninterrupted
+from mailha.steps.runner import Reporter
+from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
+from mailha.steps.step import Step
+from mailha.tasks.setup.steps import ports
+
+UNIT = "mailha-move.service"
+UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+LOG = f"{DIRECTORY}/move.log"
+
+CAUSE = f"{DIRECTORY}/cause"
+"""The file that records why the last migration failed."""
+
+OLD_RELEASE_PLAN = f"{DIRECTORY}/move"
+"""The plan of a migration that an earlier release has started."""
+
+UNIT_TEXT = f"""\
+# Made by 'mailha setup', and removed when the move has ended.
+[Unit]
+Description=Move of the mail site into the cluster
+Documentation=man:mailha(8)
+ConditionPathExists={PLAN}
+Wants=network-online.target
+After=network-online.target pacemaker.service
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=/usr/sbin/mailha setup --move{{options}}
+# However it has ended: before the commit this starts the single server again.
+ExecStopPost=/usr/sbin/mailha setup --put-back{{options}}
+Restart=on-failure
+RestartSec=15
+TimeoutStopSec={2 * units.STOP_TIMEOUT:.0f}
+StandardOutput=append:{LOG}
+StandardError=append:{LOG}
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+STANDBY_TIMEOUT = 120.0
+"""How long the rollback waits for an unresponsive standby, in seconds."""
+
+POLL_INTERVAL = 0.5
+
+
+@dataclass
+class MigrationPlan:
+    """The input for the migration unit.
+
+    own: the address of the original node.
+    other: the address of the standby.
+    mark: the id of this setup, which the commit writes to the mail disk.
+    network: the network mounts on the original node.
+    close_ports: True if ports that are closed today are to be closed at the floating address.
+    """
+
+    site: Site
+    own: str
+    other: str
+    mark: str
+    network: Sequence[str] = ()
+    close_ports: bool = False
+
+    def to_json(self) -> str:
+        """Return the contents of the PLAN file."""
+        return json.dumps({**vars(self), "site": self.site.to_json()})
+
+    @classmethod
+    def read(cls, machine: Machine) -> MigrationPlan:
+        """Return the plan of the migration that is in progress on this machine."""
+        members = json.loads(machine.files.read(PLAN, contents.MAX_FILE_SIZE))
+        return cls(Site.from_json(members.pop("site")), **members)
+
+    def pair(self, machine: Machine) -> Pair:
+        """Return the pair as the original node sees it."""
+        return Pair(self.site, local(machine), SiteNode(machine, self.site.standby, self.other))
+
+
+def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
+    """Return the steps of the migration."""
+    active, standby, site = pair.active, pair.standby, pair.site
+    copy, rehearsal_results = data.CopyState(), rehearsal.RehearsalResults()
+    site_programs = programs.rows_for_site(site.contents)
+    products = sorted(set(site.contents.guarded.values())
+                      - {site.contents.resource(part) for part in PARTS})
+    return [
+        data.FirstCopy(pair, copy),
+        *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
+        rehearsal.Baseline(pair, rehearsal_results, plan.own, plan.network),
+        ports.CompareFirewalls(pair, may_close=plan.close_ports),
+        # The first copy of the configuration is slow, so it runs while clients are still served.
+        configuration.CopyConfiguration(standby, pair),
+        *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in site_programs else []),
+        configuration.Configure(active, pair),
+        units.StopSingleServer(active, pair),
+        data.LastCopy(pair, copy, rehearsal.queues(site)),
+        units.DistributeContents(active, pair),
+        configuration.CopyConfiguration(standby, pair),
+        units.StartOnBoth(standby, pair),
+        *(rehearsal.Rehearse(node, pair, rehearsal_results, copy) for node in pair.nodes),
+        accepted_mail.SaveAcceptedMail(pair),
+        data.DiscardRehearsal(pair, copy),
+        data.Commit(pair, plan.mark),
+        # From here until the site has started, no step needs the standby, so its failure cannot
+        # keep the mail down.
+        data.SetAside(pair),
+        cluster.LoadSite(pair),
+        cluster.WaitForSite(pair),
+        configuration.KeepReplaced(active),
+        *(configuration.RelayLocalMail(node, pair, site_programs) for node in pair.nodes),
+        cluster.GuardProducts(standby, products),
+        configuration.PushConfiguration(pair),
+        *watch_timer.timer_steps(pair)]
+
+
+# Called by `mailha setup`, on either node
+
+def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
+    """Start the unit on the original node. Raises errors.Failed."""
+    with Uninterrupted():
+        original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
+        original.write(UNIT_FILE, UNIT_TEXT.format(options=" --debug" if debug else ""))
+        original.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}; sync")
+        # Write the plan last: a later run that finds the plan assumes that the unit exists.
+        original.write(PLAN, plan.to_json(), 0o600)
+        original.run(f"systemctl start {UNIT}")
+
+
+def is_in_progress(node: SiteNode) -> bool:
+    """Return True if the site of a node is being migrated. Raises errors.Failed."""
+    if node.exists(OLD_RELEASE_PLAN):
+        raise errors.Failed(
+            f"an earlier release of mailha has started to migrate the mail on {node.name}",
+            remedy="install that release again, and run 'mailha setup' to finish the migration")
+    return node.exists(PLAN)
+
+
+def follow(original: SiteNode, show: Reporter) -> None:
+    """Show the output of the unit until it ends.
+
+    Raises errors.Failed if the migration has failed or is not finished yet.
+    """
+    log = _Log(original, show)
+    try:
+        original.run(f"[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}")
+        state = log.follow()
+    except NodeUnreachable as error:
+        raise NodeUnreachable(
+            error.reason,
+            remedy=f"{original.name} finishes the migration or rolls it back automatically; "
+                   "'mailha setup' shows the result") from None
+    if state == "ended" and original.exists(COMMITTED):
+        return
+    cause = original.query(f"cat {CAUSE}") or "the migration was interrupted"
+    if state == "ended":
+        raise errors.Failed(f"{cause}. The single server is running on {original.name} as before")
+    raise errors.Failed(cause,
+                        remedy=f"{original.name} keeps trying; 'mailha setup' shows the progress")
+
+
+def cancel(original: SiteNode) -> str:
+    """Roll back an uncommitted migration, and describe the result. Raises errors.Failed."""
+    original.run(f"""[ -e {PLAN} ] || exit 0
+[ -e {COMMITTED} ] || systemctl stop {UNIT}
+[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP_TIMEOUT)
+    if not original.exists(PLAN):
+        return "The site is in the cluster." if original.exists(COMMITTED) else \
+            f"The single server is running on {original.name} as before."
+    return f"The migration continues on {original.name}; 'mailha setup' shows the progress."
+
+
+class _Log:
+    """The output of the unit."""
+
+    def __init__(self, original: SiteNode, show: Reporter) -> None:
+        self._original = original
+        self._show = show
+        self._lines_shown = 0
+
+    def follow(self) -> str:
+        """Show new lines until the unit has ended or is waiting to restart. Return its state."""
+        has_run = False
+        while True:
+            state, *lines = self._original.run(
+                f"state=$(systemctl show --property=SubState --value {UNIT})\n"
+                f"case $state in dead|failed|auto-restart*) [ -e {PLAN} ] || state=ended ;; esac\n"
+                f'echo "$state"; cat {LOG} 2>/dev/null || :').splitlines()
+            for line in lines[self._lines_shown:]:
+                self._show(line)
+            self._lines_shown = len(lines)
+            if state == "ended" or has_run and state.startswith(("auto-restart", "failed")):
+                return state
+            has_run = has_run or not state.startswith(("auto-restart", "dead"))
+            time.sleep(POLL_INTERVAL)
+
+
+def check_migration(machine: Machine) -> list[Finding]:
+    """Return the `mailha check` finding for a migration on this machine, if there is one."""
+    if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
+        return []
+    return [Finding(catalog.MAIL_MOVES, CRITICAL,
+                    f"{MigrationPlan.read(machine).site.title} is stopped: its mail is being moved "
+                    "to the cluster's disks",
+                    "No client gets mail until the migration is finished.",
+                    "mailha setup     # shows the progress, and resumes")]
+
+
+# The unit, on the original node
+
+def run(machine: Machine, say: Reporter) -> bool:
+    """Migrate the site, or finish a committed migration. Return True on success."""
+    plan = MigrationPlan.read(machine)
+    pair = plan.pair(machine)
+    try:
+        if not machine.files.exists(COMMITTED):
+            if machine.files.exists(BEGUN):
+                raise errors.Failed(f"{pair.active.name} restarted during the migration")
+            pair.active.write(BEGUN, "")
+            # End any rehearsal that is left on the standby, which an earlier rollback might not
+            # have reached.
+            rehearsal.end(pair.standby, pair.site)
+            _search_copy(pair, say)
+        runner.run(steps(pair, plan), say)
+    except errors.MailhaError as error:
+        pair.active.write(CAUSE, f"{error}\n", 0o600)
+        if isinstance(error, rehearsal.LockoutBreached):
+            _protect_copy(pair)
+        return False
+    _remove_unit(pair.active)
+    return True
+
+
+def _protect_copy(pair: Pair) -> None:
+    """Protect the copy, because it holds a message that a client delivered during the rehearsal.
+
+    The copy gets a different setup id, so that the next run asks before it erases the disk.
+    """
+    for node in pair.nodes:
+        if node.exists(contents.REHEARSAL):
+            for volume in pair.site.volumes:
+                node.write(f"{volume.place}/{data.MOVED}", "rehearsal\n")
+            accepted_mail.forget(pair.active)
+
+
+def _search_copy(pair: Pair, say: Reporter) -> None:
+    """Save what an unfinished rehearsal has accepted, if there was one. Raises errors.Failed."""
+    if pair.active.exists(accepted_mail.RECORD):
+        try:
+            runner.run([accepted_mail.SaveAcceptedMail(pair)], say)
+        finally:
+            data.unmount(pair.site, pair.active)
+
+
+def roll_back(machine: Machine, say: Reporter) -> None:
+    """Roll back: start the single server again, unless the migration is committed.
+
+    This needs neither the cluster nor the standby. Raises errors.Failed.
+    """
+    if not machine.files.exists(PLAN) or machine.files.exists(COMMITTED):
+        return
+    site, active, standby = pair = MigrationPlan.read(machine).pair(machine)
+    say(f"{active.name}: go back to the single server")
+    rehearsal.end(active, site)
+    if machine.files.exists(STOPPED):
+        # Stop the services that are still running, because they may have read the configuration
+        # that is now being restored.
+        units.stop(active, site.contents.guarded)
+        configuration.restore(active)
+        units.remove_guards(active, site.contents.guarded)
+        for name in units.start(active, active.run(f"cat {STOPPED}").split()):
+            say(f"  warning: {name} failed to start; see 'journalctl -u {shlex.quote(name)}'")
+    active.run(f"rm -f {contents.FILE} {STOPPED}; sync")
+    data.unmount(site, active)
+
+    def is_standby_stopped() -> bool:
+        with contextlib.suppress(NodeUnreachable):
+            rehearsal.end(standby, site)
+            return True
+        return False
+
+    try:
+        active.call(ports.remove)
+        if wait_until(STANDBY_TIMEOUT, is_standby_stopped):
+            _search_copy(pair, say)
+            standby.call(ports.remove)
+        else:
+            say(f"  warning: {standby.name} is not responding; if it is still running the "
+                "rehearsal, restart it")
+    finally:
+        if machine.files.exists(accepted_mail.RECORD):
+            say(f"  warning: it is unknown whether the rehearsal has accepted a message; keep "
+                f"{site.volumes[0].device} until the next 'mailha setup' has searched it")
+        _remove_unit(active)
+
+
+def _remove_unit(node: SiteNode) -> None:
+    """Remove the unit and its state files. The log stays."""
+    node.run(f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
+             f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}")

@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The advice that `mailha setup` prints when it has finished."""
+
+from __future__ import annotations
+
+import os
+import shlex
+
+from mailha.node.machine import Machine
+from mailha.pair.node import remote
+from mailha.products import programs
+from mailha.products.cyrus.product import PRODUCT as CYRUS
+from mailha.services.contents import SERVICES_AGENT
+from mailha.site import survey
+from mailha.site.model import Pair
+
+TIMEOUT = 10.0
+"""Timeout for reading imapd.conf, in seconds."""
+
+
+@remote
+def realm(machine: Machine) -> str:
+    """Return the realm of the Cyrus passwords. If servername is not set, it is the host name."""
+    return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename
+
+
+def advice(pair: Pair) -> list[tuple[str, str]]:
+    """Return the next steps, each with a heading."""
+    site, server = pair.site, survey.product(pair.site.contents.server)
+    outgoing_note = (
+        " Outgoing mail also uses this address, so its PTR record and your SPF record must match; "
+        "'mailha check' compares them."
+        if site.mta and site.mta.agent != SERVICES_AGENT
+        or programs.EXIM in programs.rows_for_site(site.contents) else "")
+    user_advice = server.new_user if server else "as before, on the active node."
+    user_advice = user_advice.format(address=site.ip,
+                                     realm=shlex.quote(pair.active.call(realm))
+                                     if "{realm}" in user_advice else "")
+    manual = f"mailha-{server.agent.name}" if server else "mailha"
+    return [
+        ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "
+                    "node can take over."),
+        ("Test it:", f"'mailha drill' on {pair.standby.name}."),
+        ("DNS:", f"point the names of the mail server, including its MX name, to {site.ip}."
+                 + outgoing_note),
+        ("Users:", user_advice),
+        ("Changes:", f"make them on the active node, which is currently {pair.active.name}. After "
+                     "you have installed a new service, run 'mailha setup' again."),
+        ("Every day:", f"'man {manual}' describes updates, maintenance, and how to undo setup."),
+    ]

@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha switchover``: move the mail services to the other node."""
+
+from __future__ import annotations
+
+import argparse
+
+from mailha.console.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.tasks import arguments, roles, task
+
+DESCRIPTION = """\
+Move the mail services to the other node, and wait until mail flows there. Users are disconnected
+briefly, and no message is lost. The command refuses to switch to a node that is not ready. If the
+services fail to start on that node, they move back. You can run the command on either node. It
+leaves no constraint behind."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments to the parser."""
+    parser.add_argument("node", nargs="?", metavar="NODE",
+                        help="the node that becomes active (default: the standby)")
+    add_ignore_option(parser)
+    arguments.add_task_options(parser)
+
+
+def add_ignore_option(parser: argparse.ArgumentParser) -> None:
+    """Add the option that overrides a refusal."""
+    parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
+                        help="start despite the finding with this name; may be repeated")
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Root is required to control Pacemaker."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Do the switchover. Raises errors.Failed."""
+    if task.follow_if_running(machine, terminal, options):
+        return
+    view = roles.read_view(machine)
+    target = roles.node_named(view, options.node) if options.node else roles.default_target(view)
+
+    def introduce() -> str:
+        if view.active == target:
+            return f"{target} is already the active node."
+        roles.require_ready(machine, view, target, options.ignore)
+        return f"{view.service.title} moves from {roles.require_active(view)} to {target}. " \
+            "Users are disconnected until it has started there."
+
+    task.perform(machine, terminal, options,
+                 ["switchover", target, *(f"--ignore={name}" for name in options.ignore)],
+                 lambda: roles.switchover(machine, view, target, options.ignore), introduce)

@@ -1,0 +1,188 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Run a task, such as a switchover, as mailha-task.service, so that it outlives its terminal.
+
+A switchover kills every shell whose working directory is on the mail disk, and ends every SSH
+connection to the floating address. The administrator's command therefore only starts this transient
+unit and shows its output.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import signal
+from dataclasses import dataclass
+from typing import Callable, Iterable, Iterator, NoReturn, Sequence
+
+from mailha.agent import internal_error
+from mailha.cluster import pacemaker
+from mailha.cluster.pacemaker import TASK
+from mailha.common import errors
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.pair.node import SiteNode, wait_until
+from mailha.steps import runner
+from mailha.steps.runner import Reporter
+from mailha.steps.step import Step
+
+UNIT = "mailha-task.service"
+
+DIRECTORY = "/run/mailha/task"
+LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
+
+IN_UNIT_OPTION = "--in-unit"
+"""The option that tells the command that it is running inside the unit."""
+
+SUCCESSOR_OPTION = "--succeed"
+"""The option that makes a node the successor for a task that the other node hands over.
+
+During an update the nodes run different releases, so every later release must keep it.
+"""
+
+TIMEOUT, POLL = 30.0, 0.5
+
+STOP_TIMEOUT = 600
+"""Seconds that an aborted task has to bring the mail back."""
+
+
+class HandedOver(errors.Failed):
+    """The task has ended on this node, and continues on the other node."""
+
+
+class TaskKilled(errors.Failed):
+    """The unit has ended without a result."""
+
+
+@dataclass
+class TaskRecord:
+    """The most recent task since the boot.
+
+    arguments: the arguments that `mailha` was called with.
+    error: why the task ended early.
+    """
+
+    arguments: list[str]
+    is_done: bool = False
+    error: str = ""
+    is_handed_over: bool = False
+
+
+def running_task_arguments(machine: Machine) -> list[str]:
+    """Return the arguments of the task that is running on this node, [] if there is none."""
+    record = documents.read(machine, RECORD, TaskRecord)
+    return record.arguments if record and _is_active(machine) else []
+
+
+def _is_active(machine: Machine) -> bool:
+    """Return True if the unit is running.
+
+    systemctl prints no state while an update re-executes systemd, so wait for one.
+    """
+    deadline = machine.clock.monotonic() + TIMEOUT
+    while True:
+        state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
+                                     accept=range(256)).stdout.strip()
+        if state or machine.clock.monotonic() > deadline:
+            return state in (b"active", b"activating", b"deactivating")
+        machine.clock.sleep(POLL)
+
+
+def require_none_elsewhere(machine: Machine) -> None:
+    """Raise errors.Failed if a task is running on another node."""
+    for node, command in pacemaker.attributes(machine, TASK, TIMEOUT).items():
+        if node != pacemaker.own_name(machine, TIMEOUT):
+            raise errors.Failed(f"'mailha {command}' is running on {node}",
+                                remedy=f"run the same command on {node} to see its progress")
+
+
+def start(machine: Machine, arguments: Sequence[str]) -> None:
+    """Start the unit. Raises errors.Failed, for example if it is already running."""
+    documents.write(machine, RECORD, TaskRecord(list(arguments)))
+    machine.files.write_atomic(LOG, b"", 0o600)
+    machine.children.run(
+        ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--working-directory=/",
+         f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
+         f"--property=StandardError=append:{LOG}", f"--property=TimeoutStopSec={STOP_TIMEOUT}",
+         f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
+         "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT_OPTION, *arguments[1:]],
+        timeout=TIMEOUT)
+
+
+def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Reporter,
+              recover: Callable[[errors.MailhaError], str] | None = None) -> None:
+    """Apply the steps inside the unit, and record the result.
+
+    recover: called if a step fails or the unit is stopped. It returns the message.
+    """
+    record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    try:
+        # Announce this task in a node attribute before looking for others, so that if both nodes
+        # start a task at once, at least one sees the other. A failure is ignored, because an undo
+        # may run without a cluster.
+        with contextlib.suppress(errors.Failed):
+            pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
+        require_none_elsewhere(machine)
+        with _any_end_as_error() if recover else contextlib.nullcontext():
+            runner.run(steps(), say)
+        record.is_done = True
+    except HandedOver as error:
+        record.error, record.is_handed_over = str(error), True
+    except errors.MailhaError as error:
+        record.error = recover(error) if recover else str(error)
+    documents.write(machine, RECORD, record)
+
+
+@contextlib.contextmanager
+def _any_end_as_error() -> Iterator[None]:
+    """Turn 'systemctl stop' and a bug into errors.Failed, which no step can catch on its way."""
+    handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    except errors.MailhaError:
+        raise
+    except KeyboardInterrupt:
+        raise errors.Failed("the task was aborted") from None
+    except Exception as error:
+        raise errors.Failed(
+            f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
+            f"{error}", remedy="please report this bug to the authors of mailha") from None
+    finally:
+        signal.signal(signal.SIGTERM, handler)
+
+
+def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event: str) -> NoReturn:
+    """Start the task on the other node. Raises HandedOver or errors.Failed.
+
+    arguments: the arguments for `mailha`.
+    event: what happens to this node, as in "bob reboots".
+    """
+    pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
+    other.run(shlex.join(["mailha", *arguments, SUCCESSOR_OPTION]))
+    raise HandedOver(f"{event} now, which ends this connection. Run 'mailha {arguments[0]}' on "
+                     f"{other.name} to follow the remaining steps.")
+
+
+def wait_for_predecessor(other: SiteNode) -> None:
+    """Wait until the other node's unit, which handed over the task, has cleaned up and ended."""
+    wait_until(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
+
+
+def follow(machine: Machine, show: Reporter) -> None:
+    """Show the unit's output until it has ended. Raises errors.Failed if the task has failed."""
+    lines_shown = 0
+    while True:
+        is_running = bool(running_task_arguments(machine))
+        lines = machine.files.read(LOG, 64 << 20).decode("utf-8", "replace").split("\n")[:-1]
+        for line in lines[lines_shown:]:
+            show(line)
+        lines_shown = len(lines)
+        if not is_running:
+            break
+        machine.clock.sleep(POLL)
+    record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    if record.is_handed_over:
+        raise HandedOver(record.error)
+    if record.error:
+        raise errors.Failed(record.error)
+    if not record.is_done:
+        raise TaskKilled("the task was interrupted", remedy="run it again to continue")

@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha update``: update the packages of both nodes, and reboot them if needed."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+from typing import Iterator, Mapping
+
+from mailha.common import errors
+from mailha.console.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.pair import access
+from mailha.pair.node import SiteNode, local, wait_until
+from mailha.steps import apt
+from mailha.steps.mail_flow import RequireMail
+from mailha.steps.step import Step
+from mailha.tasks import arguments, roles, task, unit
+from mailha.tasks.safeguard import Safeguard
+from mailha.tasks.switchover import command as switchover
+from mailha.tasks.update import update_recovery, upgrades
+from mailha.tasks.update import plan as update
+from mailha.tasks.update.plan import UpdatePlan
+
+DESCRIPTION = """\
+Update the packages on both nodes with apt. The standby is updated first. The
+site's packages are then updated on the active node while it stays active. If
+the remaining packages need a reboot, a switchover is done first. The command
+stops at the first problem, and a second run continues from there. It refuses
+to upgrade to a new distribution release, or to major versions that convert
+data."""
+
+EPILOG = """\
+exit code:
+  0  both nodes are up to date
+  1  the update was refused, or stopped at a problem
+  3  this node reboots, and the update continues on the other node"""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments to the parser."""
+    switchover.add_ignore_option(parser)
+    arguments.add_task_options(parser)
+    parser.add_argument(unit.SUCCESSOR_OPTION, action="store_true", help=argparse.SUPPRESS)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Root is required to install packages."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
+    """Update the pair, and return the exit code. Raises errors.Failed."""
+    try:
+        if options.in_unit:
+            _run_in_unit(machine, terminal, options)
+        elif options.succeed:
+            unit.start(machine, update.arguments(options.ignore))
+        elif not task.follow_if_running(machine, terminal, options) \
+                and _confirm_plan(machine, terminal, options):
+            task.launch(machine, terminal, update.arguments(options.ignore))
+    except unit.HandedOver as handover:
+        terminal.say(str(handover))
+        return task.HANDED_OVER
+    return 0
+
+
+def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Apply the steps inside mailha-task.service.
+
+    The package lists are not refreshed again, so that apt installs what the administrator has
+    confirmed.
+    """
+    guard = Safeguard(machine, terminal.line)
+    planned: UpdatePlan | None = None
+
+    def recover(error: errors.MailhaError) -> str:
+        if planned is None:
+            return f"{error}. Fix the cause, and run 'mailha update' again."
+        return update_recovery.recover(machine, planned, guard, terminal.line, error)
+
+    with contextlib.ExitStack() as stack:
+        def steps() -> Iterator[Step]:
+            nonlocal planned
+            view = roles.read_view(machine)
+            other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
+            unit.wait_for_predecessor(other)
+            planned = update.plan(machine, view, other)
+            return guard.around(update.steps(
+                machine, planned, options.ignore,
+                lambda member: member.node.exists(upgrades.REBOOT_FLAG), guard.check))
+
+        unit.run_steps(machine, steps, terminal.line, recover)
+
+
+def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
+    """Show the plan, and return True if it is confirmed. Raises errors.Failed to refuse."""
+    with access.other_node(machine, update.require_supported(roles.read_view(machine))) as other:
+        nodes = [local(machine), other]
+        update.require_tools(nodes)
+        for node in nodes:
+            _wait_for_apt(terminal, node)
+            upgrades.refresh(node)
+        planned = update.plan(machine, roles.read_view(machine), other)
+        if not planned.is_empty:
+            update.require_healthy(machine, planned, options.ignore)
+    for member in (planned.standby, planned.active):
+        if member.offer.kept_back:
+            terminal.say(f"apt keeps back on {member.name}: {' '.join(member.offer.kept_back)}")
+    if planned.is_empty:
+        terminal.say("There is nothing to update, and no node needs a reboot.")
+        if planned.differing:
+            terminal.warn("the nodes have different versions of "
+                          f"{errors.join_names(planned.differing)}, and apt offers no update; "
+                          "compare 'apt-cache policy NAME' on both nodes")
+        return False
+    _introduce(terminal, planned)
+    for step in update.steps(machine, planned, options.ignore, lambda member: False,
+                             RequireMail(machine)):
+        terminal.line(f"[open] {step.node.name}: {step.title}")
+    return task.confirm(terminal, options)
+
+
+def _wait_for_apt(terminal: Terminal, node: SiteNode) -> None:
+    if upgrades.is_installing(node):
+        terminal.say(f"apt is still running on {node.name}; its output is in {upgrades.LOG} there.")
+        wait_until(apt.TIMEOUT, lambda: not upgrades.is_installing(node))
+
+
+def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
+    """Show the packages of each phase, the reboots, and what users will notice."""
+    active, standby = planned.active, planned.standby
+
+    def show(heading: str, versions: Mapping[str, str]) -> None:
+        if versions:
+            terminal.say(heading)
+            terminal.say(" ".join(sorted(versions)), indent=4)
+
+    show(f"{standby.name}, the standby, gets:", standby.offer.pending)
+    show(f"{active.name} gets, while it is active (their services restart):", planned.in_place)
+    show(f"{active.name} gets {'after the switchover' if planned.needs_move else 'last'}:",
+         planned.rest)
+    if planned.new_release:
+        terminal.say(f"{planned.new_release} is approved, and will first start on {standby.name}.")
+    reboots = [member.name for member in (standby, active) if update.needs_reboot(member.offer)]
+    terminal.say(f"Reboot: {errors.join_names(reboots) or 'none, unless a package asks for one'}.")
+    terminal.say(f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
+                 if planned.needs_move else
+                 f"Switchover: none, unless {active.name} needs a reboot, or the script of a "
+                 f"package needs a running service on {standby.name}.")
+    here = planned.view.situation.here
+    terminal.say(f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
+                 f"update continues on {roles.other_node(planned.view, here)}; run 'mailha update' "
+                 "there to follow it.")

@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The witness: a third machine that runs corosync-qnetd, and signs the certificate of each pair.
+
+Nothing here needs Pacemaker. corosync-qnetd identifies a cluster only by its name, so two pairs
+with the same name would have to share one vote. The witness therefore records the nodes of each
+cluster, and refuses a second pair with the same name.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+import shlex
+from typing import Sequence
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+from mailha.pair.access import key_expiry
+from mailha.pair.node import local
+from mailha.steps import packages
+from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN
+from mailha.sync import peers
+
+UNIT = "corosync-qnetd"
+DATABASE = "/etc/corosync/qnetd/nssdb"
+
+CLUSTERS_DIRECTORY = "/var/lib/mailha/witness"
+"""A directory with one file for each cluster, which lists its nodes."""
+
+KEY_LIFETIME = 24 * 3600
+"""How long the SSH key from setup remains valid, in seconds."""
+
+MAX_REQUEST_SIZE = 1 << 14
+"""The maximum size of a certificate request in bytes."""
+
+
+def _certificate_path(cluster: str) -> str:
+    return f"{DATABASE}/cluster-{cluster}.crt"
+
+
+def _key_comment(cluster: str) -> str:
+    return f" mailha-witness-{cluster}"
+
+
+def require_name(cluster: str) -> None:
+    """Raise errors.Failed for an invalid cluster name."""
+    if not CLUSTER_NAME.fullmatch(cluster):
+        raise errors.Failed(f"'{cluster}' is not a valid cluster name",
+                            remedy="copy the whole line that 'mailha setup' shows")
+
+
+def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> None:
+    """Raise errors.Failed unless this machine can be the witness.
+
+    nodes: the nodes of the pair, each as NAME=ADDRESS.
+    """
+    local_addresses = set(map(canonical, machine.sockets.local_addresses()))
+    for name, _, address in (node.partition("=") for node in nodes):
+        if canonical(address) in local_addresses:
+            raise errors.Failed(f"this machine is {name}, a node of the pair, and its vote would "
+                                "fail together with that node",
+                                remedy="run the command on a third machine")
+    record = f"{CLUSTERS_DIRECTORY}/{cluster}"
+    recorded = machine.files.read(record).decode().split() if machine.files.exists(record) else []
+    if recorded != sorted(nodes) and (recorded or machine.files.exists(_certificate_path(cluster))):
+        raise errors.Failed(
+            f"this witness serves another cluster with the name '{cluster}'"
+            f"{' (' + ' '.join(recorded) + ')' if recorded else ''}, and would treat both as one",
+            remedy="use another machine; if that cluster no longer uses this witness, run 'mailha "
+                   f"witness --remove {cluster}' first")
+
+
+def start(machine: Machine) -> None:
+    """Install corosync-qnetd, and start it now and at each boot. Raises errors.Failed.
+
+    A running daemon is not restarted, because another pair may depend on its vote right now.
+    """
+    here = local(machine)
+    if not here.test(f"command -v {UNIT}"):
+        packages.install_named(machine, [UNIT])
+    here.run(f"""[ -e {DATABASE}/qnetd-cacert.crt ] || corosync-qnetd-certutil -i >&2
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UNIT}""", timeout=300)
+
+
+def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, program: str) -> None:
+    """Record the cluster, and authorize a key to run serve().
+
+    program: the path of `mailha`.
+    """
+    machine.files.make_directory(CLUSTERS_DIRECTORY.rpartition("/")[0])
+    machine.files.make_directory(CLUSTERS_DIRECTORY)
+    machine.files.write_atomic(f"{CLUSTERS_DIRECTORY}/{cluster}",
+                               f"{' '.join(sorted(nodes))}\n".encode())
+    expiry = key_expiry(machine.clock.wall() + KEY_LIFETIME)
+    command = shlex.join([program, "witness", "--serve", cluster]).replace('"', '\\"')
+    peers.authorize(machine, lambda line: line.endswith(_key_comment(cluster)),
+                    [f'restrict,{expiry},command="{command}" {key}{_key_comment(cluster)}'])
+
+
+def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
+    """Return the answer to a request from the pair. Raises errors.Failed for an invalid request."""
+    if request == AUTHORITY:
+        return machine.files.read(f"{DATABASE}/qnetd-cacert.crt").decode()
+    if request != SIGN:
+        raise errors.Failed("this key may only fetch the CA certificate, and have one certificate "
+                            "signed")
+    try:
+        binary = base64.b64decode(body)
+    except (binascii.Error, ValueError):
+        binary = b""
+    if requested_common_name(binary) != cluster:
+        raise errors.Failed(f"this is not a certificate request for the cluster '{cluster}'")
+    return local(machine).run(f"""request=$(mktemp); trap 'rm -f $request' EXIT
+base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
+base64 {_certificate_path(cluster)}""", stdin=base64.b64encode(binary).decode())
+
+
+def requested_common_name(request: bytes) -> str:
+    """Return the common name in a certificate request (PKCS #10, DER).
+
+    Return "" unless the subject consists of that name alone.
+    """
+    # Two sequences, the version, then: sequence, set, sequence, the OID 2.5.4.3, a string.
+    match = re.match(rb"(?s)\x30\x82..\x30\x82..\x02\x01\x00\x30(.)\x31(.)\x30(.)"
+                     rb"\x06\x03\x55\x04\x03[\x0c\x13](.)", request)
+    if not match:
+        return ""
+    # The lengths of the three enclosing elements show whether they hold anything besides the name.
+    *outer, length = map(ord, match.groups())
+    return request[match.end():][:length].decode("ascii", "replace") \
+        if outer == [length + 11, length + 9, length + 7] else ""
+
+
+def remove(machine: Machine, cluster: str) -> None:
+    """Remove a cluster from this witness. Raises errors.Failed while it is connected."""
+    paths = [f"{CLUSTERS_DIRECTORY}/{cluster}", _certificate_path(cluster)]
+    if not any(map(machine.files.exists, paths)):
+        raise errors.Failed(f"this witness has no cluster '{cluster}'",
+                            remedy=f"'ls {CLUSTERS_DIRECTORY}' shows the names")
+    if f'Cluster "{cluster}":' in local(machine).query("corosync-qnetd-tool -l"):
+        raise errors.Failed(f"the cluster '{cluster}' is connected to this witness",
+                            remedy="turn its watchdog off first: mailha setup --change")
+    peers.authorize(machine, lambda line: line.endswith(_key_comment(cluster)), [])
+    for path in paths:
+        machine.files.remove(path)
