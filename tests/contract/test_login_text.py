@@ -22,7 +22,7 @@ from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.pair import node
-from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable
 from mailha.status.report import StatusReport
 from mailha.steps import witness
 from mailha.sync import link, pairing, ssh
@@ -54,7 +54,7 @@ def bob(request, bashrc):
     """A node whose shell prints before and after each command, on stdout and stderr."""
     text = shlex.quote(TEXTS[request.param])
     bashrc.write_text(f"show() {{ printf {text}; printf {text} >&2; }}; show; trap show EXIT\n")
-    return SiteNode(Machine(), "bob", "bob")
+    return Node(Machine(), "bob", "bob")
 
 
 def reply_with(bashrc, program, text):
@@ -71,7 +71,7 @@ def test_output_and_error_are_those_of_the_script(bob):
 
 
 def test_rsync_copies_in_both_directions(bob, tmp_path):
-    alice, data = SiteNode(Machine(), "alice"), os.urandom(1 << 20)
+    alice, data = Node(Machine(), "alice"), os.urandom(1 << 20)
     (tmp_path / "first").write_bytes(data)
     node.rsync(alice, bob, [], f"{tmp_path}/first", f"{tmp_path}/second")
     node.rsync(bob, alice, [], f"{tmp_path}/second", f"{tmp_path}/third")
@@ -108,7 +108,7 @@ def test_json_replies_are_found(bob, bashrc, tmp_path):
 
 def test_facts_from_the_administrators_own_ssh_are_read(bob, bashrc, tmp_path):
     reply_with(bashrc, "mailha", facts.Facts("bob", 0).to_json())
-    SiteNode(Machine(), "alice").run(f"ssh bob {ssh.FACTS} >{tmp_path}/facts")
+    Node(Machine(), "alice").run(f"ssh bob {ssh.FACTS} >{tmp_path}/facts")
     assert check._read(f"{tmp_path}/facts").node == "bob"
 
 
@@ -130,6 +130,6 @@ def test_certificates_of_the_witness_are_found(bob, bashrc):
 def test_shell_that_exits_is_quoted_and_is_not_an_answer(bashrc, code):
     bashrc.write_text(f"echo Log in as admin; exit {code}")
     with pytest.raises(NodeUnreachable, match="printed 'Log in as admin'.*/root/.bashrc"):
-        SiteNode(Machine(), "bob", "bob").exists("/")
+        Node(Machine(), "bob", "bob").exists("/")
     with pytest.raises(errors.Failed, match="Log in as admin"):
         witness.request(Machine(), "bob", witness.SIGN)

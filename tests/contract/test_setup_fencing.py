@@ -22,9 +22,9 @@ from mailha.console.questions import Questions, parse
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.tasks.setup.fencing_questions import FencingQuestions
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 machine = Machine()
-hosts = [SiteNode(machine, name) for name in ("alice", "bob")]
+hosts = [Node(machine, name) for name in ("alice", "bob")]
 questions = Questions(machine, parse(sys.stdin.read()))
 chosen = FencingQuestions(machine, Terminal(sys.stderr, sys.stderr), questions, hosts).choose()
 print(json.dumps({node: dataclasses.asdict(device) for node, [device] in chosen.items()}))

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from mailha.pair.node import wait_until
+from mailha.pair.waiting import wait_until
 
 pytestmark = pytest.mark.extended
 

@@ -4,7 +4,7 @@
 import pytest
 
 from mailha.cluster.fence_agents import KEY
-from mailha.pair.node import BACKUP_SUFFIX
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import devices
 from mailha.steps import configuration, corosync, drbd, witness
 from mailha.tasks.setup import dissolve

@@ -104,7 +104,7 @@ def test_pairing_uses_the_port_in_ssh_config_and_notices_a_redirected_name(machi
     bob.sh("/usr/sbin/sshd -p 2222 -o PidFile=none")
     alice.write("/root/.ssh/config", "Host second\nHostName ha2\nPort 2222\n")
     alice.sh(f"echo {bob.address} ha2 >>/etc/hosts")
-    peer = node.SiteNode(alice.machine, "bob", "second")
+    peer = node.Node(alice.machine, "bob", "second")
     configuration.PairNodes(alice.node, peer).apply()
     assert '"address": "ha2", "port": 2222' in alice.read("/etc/mailha/sync/peers/bob")
     assert '"port": 22}' in bob.read("/etc/mailha/sync/peers/alice")

@@ -21,7 +21,8 @@ from unittest import mock
 from mailha.node import login_text
 from mailha.node.commands import Children
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, KEY, SiteNode
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.product import Volume
 from mailha.services import contents
 from mailha.site import render, survey
@@ -75,8 +76,8 @@ class Host:
         self.path = self.sandbox.path
         self.machine = Machine(str(self.path("/")))
         self.machine.children = _ChildrenInside(self.sandbox)
-        self.node = SiteNode(self.machine, self.name)
-        self.sh = self.node.run
+        self.node = Node(self.machine, self.name)
+        self.sh = self.node.script
 
     def write(self, path, text="", mode=0o644):
         """Create a file and its directories. The path must not lead through an absolute link."""
@@ -132,7 +133,7 @@ class TwoMachines:
 
     def __init__(self, peers):
         self.hosts = self.alice, self.bob = [Host(peer) for peer in peers]
-        self.nodes = [self.alice.node, SiteNode(self.alice.machine, "bob", self.bob.address)]
+        self.nodes = [self.alice.node, Node(self.alice.machine, "bob", self.bob.address)]
 
     def add_disk(self, device="/dev/san", hosts=(), mebibytes=64):
         """Connect one empty disk to some machines, by default to both. Return its path."""

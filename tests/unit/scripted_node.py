@@ -6,11 +6,11 @@ from __future__ import annotations
 import itertools
 import signal
 
-from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable, ProgramResult
 from mailha.steps.transitions import SNAPSHOT
 
 
-class ScriptedNode(SiteNode):
+class ScriptedNode(Node):
     """A node with fixed outputs. A remote function counts as a command with the function's name.
 
     outputs: the output or exception of a command, by a substring of it. ran: all commands with
@@ -27,13 +27,24 @@ class ScriptedNode(SiteNode):
     def log(self):
         return "\n".join(self.ran)
 
-    def run(self, script, *, stdin="", timeout=0):
+    def run(self, argv, *, stdin="", timeout=0, accept=(0,)):
+        script = argv if isinstance(argv, str) else " ".join(argv)
         self.before_command()
         self.ran.append(f"{script}\n{stdin}")
         output = next((output for part, output in self.outputs.items() if part in script), "")
         if isinstance(output, Exception):
             raise output if isinstance(output, NodeUnreachable) else CommandFailed(str(output))
         return output.strip() if isinstance(output, str) else output
+
+    def attempt(self, argv, *, stdin="", timeout=0):
+        try:
+            return ProgramResult(0, self.run(argv, stdin=stdin), "")
+        except CommandFailed as error:
+            return ProgramResult(1, "", str(error))
+
+    def read(self, path):
+        result = self.attempt(["cat", path])
+        return None if result.code else result.stdout
 
     def call(self, function, *, timeout=0, **arguments):
         return self.run(function.__name__)

@@ -19,7 +19,7 @@ from mailha.flow import result
 from mailha.flow.result import MESSAGE, SMTP, Outcome, ProbeResult
 from mailha.node import documents, space
 from mailha.node.commands import Children, ChildResult, ChildTimedOut
-from mailha.pair.node import KEY
+from mailha.pair.paths import KEY
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
 from mailha.site import watch_settings

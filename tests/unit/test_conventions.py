@@ -55,4 +55,4 @@ def test_only_the_editor_edits_the_files_of_the_administrator():
     for path, source in SOURCES.items():
         edits += [f"{path}: {line}" for line in source.splitlines()
                   if pattern.search(line) and not any(text in line for text in allowed)]
-    assert edits == [], "use mailha.node.editing, or `edit` in SiteNode.run_editor()"
+    assert edits == [], "use mailha.node.editing, or `edit` in Node.run_editor()"

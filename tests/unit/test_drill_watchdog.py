@@ -12,7 +12,7 @@ from fake_machine import FakeMachine
 from mailha.cluster import cib, pacemaker
 from mailha.common import errors
 from mailha.pair import access
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.tasks.drill import watchdog
 
 DISKLESS = properties(have_watchdog="true", stonith_watchdog_timeout="20s")
@@ -49,7 +49,7 @@ def test_a_drill_that_would_use_the_bmc_is_refused(cluster, words):
 def test_failed_reset_is_reported_and_the_bmc_level_is_restored(monkeypatch):
     machine = FakeMachine()
     monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(
-        SiteNode(machine, "bob")))
+        Node(machine, "bob")))
     machine.children.answer(["sh"])
     machine.children.answer(pacemaker.MONITOR,
                             stdout=b'<r><nodes><node name="bob" online="true"/></nodes></r>')

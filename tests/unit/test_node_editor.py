@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from mailha.common import errors
 from mailha.node import editing, editor
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.steps import skeleton
 
 PIECES = ["\n", "\r", " ", "\t", "'", '"', "\\", "$(id)", "`", ";", "*", "-", "..", "%n", "\udcff",
@@ -32,7 +32,7 @@ def test_script_keeps_other_lines_the_mode_and_a_link(tmp_path, old, words, new)
     file.write_bytes(old)
     file.chmod(0o640)
     link.symlink_to(file)
-    SiteNode(Machine(), "alice").run_editor(shlex.join(["edit", str(link), *words.split()]))
+    Node(Machine(), "alice").run_editor(shlex.join(["edit", str(link), *words.split()]))
     assert (file.read_bytes(), file.stat().st_mode & 0o777) == (new, 0o640)
     assert link.is_symlink() and len(os.listdir(tmp_path)) == 2
 

@@ -14,7 +14,7 @@ import sample_sites
 from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
-from mailha.pair.node import NodeUnreachable, SiteNode
+from mailha.pair.node import Node, NodeUnreachable
 from mailha.site.model import Pair
 from mailha.steps import cluster, data, watch_timer
 from mailha.tasks.setup import move
@@ -34,7 +34,7 @@ def test_file_changed_during_the_first_copy_is_copied_again(tmp_path):
     start_time = int(time.time())
 
     def copy(**more):
-        data.copy(SiteNode(Machine(), "bob"), {str(index.parent): str(copied.parent)}, [], **more)
+        data.copy(Node(Machine(), "bob"), {str(index.parent): str(copied.parent)}, [], **more)
         return copied.read_text()
 
     assert copy() == "before"
@@ -49,7 +49,7 @@ def test_machine_directories_are_not_copied(tmp_path):
     for name in ("backup [1]/dump", "backup 1/dump"):
         (tmp_path / "srv" / name).parent.mkdir(parents=True)
         (tmp_path / "srv" / name).touch()
-    data.copy(SiteNode(Machine(), "bob"), {f"{tmp_path}/srv": f"{tmp_path}/new"},
+    data.copy(Node(Machine(), "bob"), {f"{tmp_path}/srv": f"{tmp_path}/new"},
               [f"{tmp_path}/srv/backup [1]"])
     assert [path.parent.name for path in tmp_path.glob("new/*/dump")] == ["backup 1"]
 
@@ -101,7 +101,7 @@ def original(tmp_path, monkeypatch):
         (tmp_path / "systemctl").write_text(f"#!/bin/sh\ncd {tmp_path}\n{systemctl}\n")
         (tmp_path / "systemctl").chmod(0o700)
         monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
-        return SiteNode(Machine(), "bob")
+        return Node(Machine(), "bob")
     return make
 
 

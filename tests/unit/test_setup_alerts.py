@@ -16,7 +16,7 @@ from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node import commands
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.site import model
 from mailha.site.model import Pair
 from mailha.site.watch_settings import FILE, WatchSettings
@@ -34,7 +34,7 @@ WITH_LOGIN = replace(WITH_RELAY, alert_user="town", alert_password="s3cret")
 WITH_MAILBOX = WatchSettings(test_mailbox=PROBE, test_password="s3cret")
 
 
-class Node(ScriptedNode):
+class AlertNode(ScriptedNode):
     """A node that stores its settings, and whose IMAP server accepts one password."""
 
     def __init__(self, name, address):
@@ -61,7 +61,7 @@ class Running:
     def __init__(self, monkeypatch):
         self._monkeypatch = monkeypatch
         self.machine, self.recipient = FakeMachine(), ""
-        self.active, self.standby = Node("bob", "192.0.2.12"), Node("alice", "192.0.2.11")
+        self.active, self.standby = AlertNode("bob", "192.0.2.12"), AlertNode("alice", "192.0.2.11")
         self.nodes = self.active, self.standby
         monkeypatch.setattr(model, "read", lambda node: replace(SITE, recipient=self.recipient))
         monkeypatch.setattr(cluster, "has_element", lambda node, name: bool(self.recipient))
@@ -262,4 +262,4 @@ def test_local_domains_come_from_names_files_and_tables(tmp_path, monkeypatch, d
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o700)
     monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
-    assert alerts.is_local_domain(SiteNode(Machine(), "bob"), domain) == is_local
+    assert alerts.is_local_domain(Node(Machine(), "bob"), domain) == is_local

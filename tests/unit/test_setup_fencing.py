@@ -20,7 +20,7 @@ from mailha.console.terminal import Terminal
 from mailha.fencing.failures import missing_library
 from mailha.fencing.ipmi import WRONG_PROOF, IpmiLogin
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.site import devices, render
 from mailha.steps import bmc, fencing
 from mailha.tasks.setup.fencing_questions import FencingQuestions
@@ -61,7 +61,7 @@ esac
 """
 
 
-class Host(SiteNode):
+class Host(Node):
     """A machine that runs scripts in the local shell, with all its files below a directory."""
 
     def __init__(self, root, name):

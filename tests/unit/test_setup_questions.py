@@ -16,7 +16,7 @@ from test_steps_corosync import NetworkHost
 import mailha
 from mailha.common import errors
 from mailha.console import questions, terminal
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.tasks import preflight
 from mailha.tasks.setup import answers_file
 from mailha.tasks.setup import command as setup
@@ -162,7 +162,7 @@ def test_mistake_in_the_answers_file_is_refused_before_any_change(
     monkeypatch.setattr("os.uname", lambda: SimpleNamespace(nodename="MAILA"))
     monkeypatch.setattr("os.chdir", lambda path: None)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    monkeypatch.setattr(OtherNodeLogin, "ask", lambda self: SiteNode(machine, "MAILB"))
+    monkeypatch.setattr(OtherNodeLogin, "ask", lambda self: Node(machine, "MAILB"))
     monkeypatch.setattr(preflight, "require_tools", begin)
     options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
                               load_ports=False,

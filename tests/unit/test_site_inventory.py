@@ -15,7 +15,7 @@ import sample_sites
 from mailha.check import site as check
 from mailha.cluster import cib
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.services import contents, records
 from mailha.site import inventory, packages, places, survey, unit_guards, units
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
@@ -286,7 +286,7 @@ def test_screen_shows_what_stays_behind_and_hides_the_files_of_libraries(server)
     server.install("rubygems", "/var/lib/gems/")
     for path in ("/root/notes", "/var/backups/old/1", f"{PLUGINS}/new.php"):
         server.put(path)
-    result, terminal, alice = server.inventory(), mock.Mock(), SiteNode(server.machine, "alice")
+    result, terminal, alice = server.inventory(), mock.Mock(), Node(server.machine, "alice")
     site = survey.SiteSurvey(result, [""])
     inventory_screen.show(terminal, alice, result, survey.contents(site, contents.Contents(), {}))
     inventory_screen.show_stopped(terminal, alice, {"alice": site, "bob": site})

@@ -14,7 +14,7 @@ from mailha.common import errors
 from mailha.node import commands, login_text
 from mailha.node.machine import Machine
 from mailha.pair import node
-from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable
 from mailha.site import devices, survey
 from mailha.sync import peers
 
@@ -23,7 +23,7 @@ def node_with_reply(**reply):
     """Return the other node, whose ssh gives this reply."""
     machine = FakeMachine()
     machine.children.answer(["ssh"], **reply)
-    return SiteNode(machine, "bob", "192.0.2.12")
+    return Node(machine, "bob", "192.0.2.12")
 
 
 @pytest.mark.parametrize("method", ["run", "query", "test", "exists"])
@@ -64,7 +64,7 @@ def test_reason_of_a_failed_mount_is_shown():
     machine.children.answer(["sh"], code=32, stderr=b"mount: /mnt: wrong fs type, bad superblock.\n"
                             b"       dmesg(1) may have more information after failed mount.\n")
     with pytest.raises(errors.Failed, match="on alice: mount: /mnt: wrong fs type"):
-        SiteNode(machine, "alice").run("mount /dev/sdb /mnt")
+        Node(machine, "alice").run("mount /dev/sdb /mnt")
 
 
 def test_only_a_setup_key_is_authorized():
@@ -92,10 +92,10 @@ def test_setup_uses_ecdsa_if_fips_forbids_ed25519(tmp_path, monkeypatch, fips, k
     monkeypatch.setattr(node, "DIRECTORY", f"{tmp_path}/setup")
     monkeypatch.setattr(node, "KEY", f"{tmp_path}/setup/key")
     monkeypatch.setattr(devices, "KEY", f"{tmp_path}/etc/key")
-    alice, bob = SiteNode(Machine(), "alice"), FakeMachine()
+    alice, bob = Node(Machine(), "alice"), FakeMachine()
     bob.files = Machine(str(tmp_path)).files
     bob.children.answer(["sh"])
-    node.authorize_peer(alice, SiteNode(bob, "bob"))
+    node.authorize_peer(alice, Node(bob, "bob"))
     key = node.public_key(Machine())
     assert key.startswith(f"{kind} ") and key in bob.children.ran[-1].argv[-1]
     node.authorize_key(bob, key)

@@ -12,7 +12,7 @@ from fake_machine import FakeMachine
 
 from mailha.cluster import boot
 from mailha.common import errors
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.steps import corosync
 from mailha.tasks.setup.steps import node_timeout
 
@@ -124,6 +124,6 @@ def test_remedy_lists_the_port_of_each_link(monkeypatch):
     machine = FakeMachine()
     machine.children.answer(["sh"])
     with pytest.raises(errors.Failed) as failure:
-        corosync.WaitForCluster([SiteNode(machine, name) for name in ("alice", "bob")]).apply()
+        corosync.WaitForCluster([Node(machine, name) for name in ("alice", "bob")]).apply()
     assert re.findall(r"\b54\d\d\b", failure.value.remedy) == [
         str(5405 + link) for link in range(corosync.MAX_LINKS)]

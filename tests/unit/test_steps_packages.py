@@ -11,7 +11,7 @@ import pytest
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.site.packages import BASE, MACHINE, SITE
 from mailha.steps import apt, packages, repositories, rpm_repositories
 from mailha.steps.packages import MTA, NodeSoftware, select
@@ -48,7 +48,7 @@ def test_half_installed_package_is_requested_again() -> None:
                   software(slapd=package("openldap", configured=False)), set()) == {"slapd": "1"}
 
 
-class ScriptedNode(SiteNode):
+class ScriptedNode(Node):
     """A node with these packages, whose simulated apt run has this outcome."""
 
     def __init__(self, name: str, installed: dict[str, Any], system: str = "debian 12",

@@ -21,7 +21,7 @@ from mailha.findings import catalog
 from mailha.findings.finding import WARNING, Finding
 from mailha.node.commands import ChildResult
 from mailha.pair import access
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.status.topics import GRACE_PERIOD, problems
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.transitions import SNAPSHOT
@@ -75,8 +75,8 @@ class Pair:
 @pytest.fixture
 def pair(node, monkeypatch):  # noqa: F811
     created = Pair(node)
-    bob = SiteNode(node, "bob")
-    monkeypatch.setattr(update, "local", lambda machine: SiteNode(machine, "alice"))
+    bob = Node(node, "bob")
+    monkeypatch.setattr(update, "local", lambda machine: Node(machine, "alice"))
     monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(bob))
     monkeypatch.setattr(upgrades, "offer", lambda site_node: created.offers[site_node.name])
     node.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL))
@@ -224,7 +224,7 @@ def test_switchover_waits_until_drbd_allows_the_standby(pair, monkeypatch):
 
 
 def planned_update(pair):
-    return update.plan(pair.machine, roles.read_view(pair.machine), SiteNode(pair.machine, "bob"))
+    return update.plan(pair.machine, roles.read_view(pair.machine), Node(pair.machine, "bob"))
 
 
 def steps_after_failed_script(pair, name, state, ignored=()):

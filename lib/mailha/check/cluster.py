@@ -33,7 +33,7 @@ class Situation:
     fencing: the verdict that the fencing-guard resource would give now on whether fencing works.
     foreign_owners: for each floating address on this node, the MAC address of any other machine
         that also answers for it.
-    tested_devices: the contents of the file mailha.pair.node.TESTED_DEVICES.
+    tested_devices: the contents of the file mailha.pair.paths.TESTED_DEVICES.
     power: the power states that the fencing devices report.
     ballot: the votes that Corosync counts now; None if the cluster has neither a witness (a
         quorum device) nor an sbd disk.

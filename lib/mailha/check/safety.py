@@ -22,7 +22,7 @@ from mailha.findings.finding import CRITICAL, LEVELS, Finding
 from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.pair.node import TESTED_DEVICES
+from mailha.pair.paths import TESTED_DEVICES
 from mailha.products.catalog import mail_servers
 from mailha.sync import link, peers, ssh
 

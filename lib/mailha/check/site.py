@@ -21,7 +21,7 @@ from mailha.common.errors import join_names
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, WARNING, Finding
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES

@@ -16,7 +16,7 @@ from mailha.findings.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.flow.result import OK
 from mailha.node import login_text
 from mailha.node.machine import Machine
-from mailha.pair.node import KEY
+from mailha.pair.paths import KEY
 from mailha.sync import ssh
 from mailha.tasks.setup import move
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha setup --answer``: serve one request of SiteNode.call().
+"""``mailha setup --answer``: serve one request of Node.call().
 
 One setup makes dozens of requests. This module loads only the function that a request names,
 because loading all of setup takes longer than most of these functions take to run.
@@ -8,13 +8,54 @@ because loading all of setup takes longer than most of these functions take to r
 from __future__ import annotations
 
 import argparse
+import importlib
+import json
 import sys
 
+from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import serve_request
+from mailha.pair import calls
 
 DESCRIPTION = "Serve a request from 'mailha setup' or from a task."
+
+MODULES = {
+    "accepted_mail": "mailha.steps.accepted_mail",
+    "addresses": "mailha.tasks.setup.steps.addresses",
+    "adoption": "mailha.tasks.setup.steps.adoption",
+    "apt": "mailha.steps.apt",
+    "blocks": "mailha.steps.blocks",
+    "bmc": "mailha.steps.bmc",
+    "configuration": "mailha.steps.configuration",
+    "data": "mailha.steps.data",
+    "dissolve": "mailha.tasks.setup.dissolve",
+    "edited_files": "mailha.steps.edited_files",
+    "files": "mailha.pair.node",
+    "holders": "mailha.steps.holders",
+    "homes": "mailha.steps.homes",
+    "host_names": "mailha.steps.host_names",
+    "lock": "mailha.tasks.setup.lock",
+    "mail_name": "mailha.tasks.setup.address_questions",
+    "messages": "mailha.site.messages",
+    "next_steps": "mailha.tasks.setup.next_steps",
+    "observation": "mailha.site.observation",
+    "originals": "mailha.site.originals",
+    "packages": "mailha.steps.packages",
+    "ports": "mailha.tasks.setup.steps.ports",
+    "postfix": "mailha.steps.postfix",
+    "renumbering": "mailha.steps.renumbering",
+    "replace": "mailha.tasks.replace.plan",
+    "rpm": "mailha.steps.rpm",
+    "senders": "mailha.site.senders",
+    "skeleton": "mailha.steps.skeleton",
+    "source_mounts": "mailha.site.source_mounts",
+    "survey": "mailha.site.survey",
+    "unit_failures": "mailha.site.unit_failures",
+    "units": "mailha.steps.units",
+    "watch_timer": "mailha.steps.watch_timer",
+    "witness": "mailha.steps.witness",
+}
+"""The module that defines the remote functions of each subject."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -30,3 +71,17 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Read the request from standard input, and print the result. Raises errors.MailhaError."""
     terminal.line(serve_request(machine, sys.stdin.read()))
+
+
+def serve_request(machine: Machine, request: str) -> str:
+    """Run the function that a request names. Raises errors.MailhaError."""
+    try:
+        members = json.loads(request)
+        importlib.import_module(MODULES[members["function"].partition(".")[0]])
+        function, arguments = calls.FUNCTIONS[members["function"]], dict(members["arguments"])
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise errors.Failed(
+            "this is not a valid request from 'mailha setup'",
+            remedy="install the same release of mailha on both machines",
+        ) from None
+    return json.dumps(function(machine, **arguments))

@@ -15,7 +15,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from mailha.cluster import devices, pacemaker, watchdog
-from mailha.cluster.cib import Cib, Node
+from mailha.cluster.cib import Cib, CibNode
 from mailha.common import errors, text_files
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
@@ -101,7 +101,7 @@ class FencedPeers:
             if node.name.lower() != this_node.lower() and devices.has_watchdog(cib, node.name):
                 self._require_off(cib, node, timeout)
 
-    def _require_off(self, cib: Cib, node: Node, timeout: float) -> None:
+    def _require_off(self, cib: Cib, node: CibNode, timeout: float) -> None:
         fenced_at = self._last_fencing(node.name, timeout)
         if fenced_at is None:
             fenced_at = self._forgotten_fencing(node, timeout)
@@ -141,7 +141,7 @@ class FencedPeers:
                     if event.get("status") == "success" and event.get("action") != "on"
                     for completed in [event.get("completed", "")]), default=None)
 
-    def _forgotten_fencing(self, node: Node, timeout: float) -> float | None:
+    def _forgotten_fencing(self, node: CibNode, timeout: float) -> float | None:
         """Return the latest uptime at which a node may have been fenced without a trace.
 
         The fencing history can be cleaned up, and ends with the fencer. So a node that is absent,
@@ -162,7 +162,7 @@ class FencedPeers:
             return 0.0
         return max(0.0, self._machine.clock.wall() - moment.timestamp())
 
-    def _all_samples(self, node: Node, timeout: float) -> list[MembershipSample]:
+    def _all_samples(self, node: CibNode, timeout: float) -> list[MembershipSample]:
         """Take a new sample, and return all samples, oldest first, including mailha-vote's."""
         try:
             record = text_files.decode(self._machine.files.read(RECORD))
@@ -175,7 +175,7 @@ class FencedPeers:
         return [parse_sample(uptime, text, node.identifier)
                 for uptime, text in sorted(recorded + self._samples, key=lambda sample: sample[0])]
 
-    def _has_rejoined(self, node: Node, timeout: float) -> bool:
+    def _has_rejoined(self, node: CibNode, timeout: float) -> bool:
         """Return True if the node has rejoined Pacemaker since it was fenced.
 
         Fencing erases the node's resource history, and only a rejoin writes it again. So a node

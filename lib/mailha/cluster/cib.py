@@ -161,12 +161,12 @@ class Cib:
         elements = (self.resolved(child) for child in parent.findall(tag))
         return [element for element in elements if element is not None]
 
-    def nodes(self) -> list[Node]:
+    def nodes(self) -> list[CibNode]:
         """Return all nodes known to the cluster, including remote nodes."""
-        return [Node(self, element) for element in self.section("nodes")
+        return [CibNode(self, element) for element in self.section("nodes")
                 if element.tag == "node" and element.get("uname")]
 
-    def members(self) -> list[Node]:
+    def members(self) -> list[CibNode]:
         """Return the nodes that run Corosync, which excludes remote nodes.
 
         A remote node needs no fencing check here, because it is fenced through its connection
@@ -175,7 +175,7 @@ class Cib:
         return [node for node in self.nodes() if node.kind == "member"]
 
 
-class Node:
+class CibNode:
     """One node as the CIB describes it."""
 
     def __init__(self, cib: Cib, element: Element) -> None:

@@ -12,7 +12,7 @@ import re
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.cluster import pacemaker, watchdog
-from mailha.cluster.cib import (Cib, Node, Resource, all_resources, boolean, is_zero,
+from mailha.cluster.cib import (Cib, CibNode, Resource, all_resources, boolean, is_zero,
                                 property_values, renamed_property_values)
 from mailha.cluster.fence_agents import BMC_DEVICE, PLUG, FencingMethod, method_of
 from mailha.common import errors
@@ -118,7 +118,7 @@ def _machine_selectors(resource: Resource, device: Device) -> Iterator[str]:
 
 # Which devices would be used for a node
 
-def usable_devices(machine: Machine, cib: Cib, node: Node, timeout: float) -> frozenset[str]:
+def usable_devices(machine: Machine, cib: Cib, node: CibNode, timeout: float) -> frozenset[str]:
     """Return the ids of the devices that Pacemaker would use to fence another node.
 
     The fencer lists only the devices that this node can use. With three or more nodes, another node
@@ -133,7 +133,7 @@ def usable_devices(machine: Machine, cib: Cib, node: Node, timeout: float) -> fr
     return usable
 
 
-def configured_devices(cib: Cib, node: Node) -> frozenset[str]:
+def configured_devices(cib: Cib, node: CibNode) -> frozenset[str]:
     """Return the ids of the devices that any node may use to fence the given node."""
     return frozenset(name for name, device in devices(cib).items()
                      if device.may_fence(node.name) and not device.is_stopped)
@@ -173,7 +173,7 @@ def _ask_fencer(machine: Machine, node: str, timeout: float) -> frozenset[str]:
 
 # Whether the devices really power the node off
 
-def ways_to_fence(cib: Cib, node: Node, usable: Collection[str]) -> list[list[Device]]:
+def ways_to_fence(cib: Cib, node: CibNode, usable: Collection[str]) -> list[list[Device]]:
     """Return the ways to fence the node. Each way is a list of devices that must all succeed.
 
     With a fencing topology, each level is a way, provided that all its devices are usable. Without
@@ -195,7 +195,8 @@ def powers_off(way: list[Device]) -> bool:
     return any(not device.why_unproven for device in way)
 
 
-def why_not_fenced(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str, str]) -> str:
+def why_not_fenced(cib: Cib, node: CibNode, usable: Collection[str], failed: Mapping[str, str]
+                   ) -> str:
     """Return why the node cannot be fenced, as the end of a sentence.
 
     usable: see :func:`ways_to_fence`.
@@ -239,7 +240,7 @@ def unknown_node_warnings(cib: Cib) -> list[errors.Degraded]:
     return warnings
 
 
-def levels(cib: Cib, node: Node) -> list[list[str]]:
+def levels(cib: Cib, node: CibNode) -> list[list[str]]:
     """Return the devices of each topology level of the node, in order; [] without a topology.
 
     Pacemaker merges elements with the same target and index, such as those created by running "pcs

@@ -15,7 +15,8 @@ from typing import Callable, Iterable, NamedTuple, Sequence, TypeVar
 from mailha.common import errors, text_files
 from mailha.console.terminal import WIDTH, wrap
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, NodeUnreachable
+from mailha.pair.node import NodeUnreachable
+from mailha.pair.paths import DIRECTORY
 
 REMEMBERED_FILE = f"{DIRECTORY}/answers"
 

@@ -20,8 +20,10 @@ from typing import Iterator, Sequence
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import (DIRECTORY, KNOWN_HOSTS, NodeUnreachable, SiteNode, local, make_key,
-                              public_key, revocation, run_ssh_client, task_key)
+from mailha.pair.keys import make_key, public_key, revocation
+from mailha.pair.node import Node, NodeUnreachable, local
+from mailha.pair.paths import DIRECTORY, KNOWN_HOSTS
+from mailha.pair.ssh import run_ssh_client, task_key
 from mailha.sync import peers, ssh
 
 ATTRIBUTE = "mailha-join"
@@ -40,7 +42,7 @@ REFUSED = "Permission denied"
 
 
 @contextlib.contextmanager
-def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
+def other_node(machine: Machine, name: str) -> Iterator[Node]:
     """Yield another node of the cluster with a root login. Raises errors.Failed.
 
     If the nodes are not paired, or the other node runs an earlier release, the login needs one of
@@ -49,18 +51,25 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
     address = name
     with contextlib.suppress(errors.Failed):
         address = peers.find(machine, name).address
-    node = SiteNode(machine, name.partition(".")[0], address)
+    node = Node(machine, name.partition(".")[0], address)
     with temporary_key(machine, address):
         try:
             node.run(":")
         except NodeUnreachable as error:
             if REFUSED not in error.reason:
-                raise NodeUnreachable(error.reason, remedy="this command needs both nodes; if "
-                                      f"{node.name} is a new machine, run 'mailha replace {name}' "
-                                      "first") from None
-            raise errors.Failed(f"root cannot log in to {node.name}", remedy=(
-                "its sshd needs 'PermitRootLogin prohibit-password'; if that is set, run this "
-                f"there and try again: mailha setup --join '{public_key(machine)}'")) from None
+                raise NodeUnreachable(
+                    error.reason,
+                    remedy="this command needs both nodes; if "
+                    f"{node.name} is a new machine, run 'mailha replace {name}' "
+                    "first",
+                ) from None
+            raise errors.Failed(
+                f"root cannot log in to {node.name}",
+                remedy=(
+                    "its sshd needs 'PermitRootLogin prohibit-password'; if that is set, run this "
+                    f"there and try again: mailha setup --join '{public_key(machine)}'"
+                ),
+            ) from None
         yield node
 
 
@@ -78,14 +87,15 @@ def temporary_key(machine: Machine, address: str) -> Iterator[None]:
                 trust(machine, address, _host_keys(machine, peer.node))
                 new_key = local(machine).run(
                     f"umask 077; mkdir -p {os.path.dirname(key)}; rm -f {key}\n"
-                    f"{make_key(key, COMMENT)}\ncut -d ' ' -f 1,2 {key}.pub")
+                    f"{make_key(key, COMMENT)}\ncut -d ' ' -f 1,2 {key}.pub"
+                )
                 _offer(machine, peer.node, new_key)
                 accepted_key = new_key
         yield
     finally:
         if accepted_key:
             with contextlib.suppress(errors.Failed):
-                SiteNode(machine, address, address).run_editor(revocation(COMMENT, accepted_key))
+                Node(machine, address, address).run_editor(revocation(COMMENT, accepted_key))
         machine.files.remove(key)
         machine.files.remove(f"{key}.pub")
 
@@ -98,17 +108,23 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
     local(machine).run(
         f"umask 077; mkdir -p {DIRECTORY}; touch {KNOWN_HOSTS}\n"
         f"ssh-keygen -q -R {shlex.quote(address)} -f {KNOWN_HOSTS} >/dev/null 2>&1 || :\n"
-        f"rm -f {KNOWN_HOSTS}.old")
+        f"rm -f {KNOWN_HOSTS}.old"
+    )
     peers.set_host_keys(machine, KNOWN_HOSTS, address, keys)
 
 
 def scan(machine: Machine, address: str) -> list[str]:
     """Return the host keys that a machine presents. The key that ssh prefers comes first."""
     result = run_ssh_client(
-        machine, ["ssh-keyscan", "-T", "20", "-t", "ed25519,ecdsa,rsa", "--", address])
+        machine,
+        ["ssh-keyscan", "-T", "20", "-t", "ed25519,ecdsa,rsa", "--", address],
+        timeout=TIMEOUT,
+    )
     lines = result.stdout.decode("ascii", "replace").splitlines()
-    return sorted((line.partition(" ")[2] for line in lines if not line.startswith("#")),
-                  key=lambda key: (not key.startswith("ssh-ed25519"), key))
+    return sorted(
+        (line.partition(" ")[2] for line in lines if not line.startswith("#")),
+        key=lambda key: (not key.startswith("ssh-ed25519"), key),
+    )
 
 
 def _host_keys(machine: Machine, node: str) -> list[str]:
@@ -118,8 +134,9 @@ def _host_keys(machine: Machine, node: str) -> list[str]:
 
 
 def _offer(machine: Machine, node: str, key: str) -> None:
-    pacemaker.set_attribute(machine, ATTRIBUTE,
-                            f"{_digest(key)}:{machine.clock.wall() + OFFER_LIFETIME:.0f}", TIMEOUT)
+    pacemaker.set_attribute(
+        machine, ATTRIBUTE, f"{_digest(key)}:{machine.clock.wall() + OFFER_LIFETIME:.0f}", TIMEOUT
+    )
     try:
         next(ssh.run_remote(machine, node, ssh.JOIN, TIMEOUT, key.encode()), None)
     finally:
@@ -129,14 +146,21 @@ def _offer(machine: Machine, node: str, key: str) -> None:
 def accept(machine: Machine, offered: str) -> None:
     """Authorize a key for root if the cluster has its hash. Raises errors.Failed."""
     key, now = peers.checked_key(offered.strip()), machine.clock.wall()
-    offers = [value.partition(":") for value in
-              pacemaker.attributes(machine, ATTRIBUTE, TIMEOUT).values()]
-    if not any(digest == _digest(key) and end.isdigit() and now < int(end)
-               for digest, _, end in offers):
-        raise errors.Failed("no node of this cluster has announced this key",
-                            remedy="check the clocks of both nodes")
-    peers.authorize(machine, lambda line: line.endswith(f" {COMMENT}") and line < key_expiry(now),
-                    [f"{key_expiry(now + KEY_LIFETIME)} {key} {COMMENT}"])
+    offers = [
+        value.partition(":") for value in pacemaker.attributes(machine, ATTRIBUTE, TIMEOUT).values()
+    ]
+    if not any(
+        digest == _digest(key) and end.isdigit() and now < int(end) for digest, _, end in offers
+    ):
+        raise errors.Failed(
+            "no node of this cluster has announced this key",
+            remedy="check the clocks of both nodes",
+        )
+    peers.authorize(
+        machine,
+        lambda line: line.endswith(f" {COMMENT}") and line < key_expiry(now),
+        [f"{key_expiry(now + KEY_LIFETIME)} {key} {COMMENT}"],
+    )
 
 
 def key_expiry(moment: float) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.cib import Cib, Node, Resource, all_resources, only_value
+from mailha.cluster.cib import Cib, CibNode, Resource, all_resources, only_value
 
 
 def nodes(model: Cib) -> dict[str, str]:
@@ -20,10 +20,10 @@ def nodes(model: Cib) -> dict[str, str]:
     return machines
 
 
-def describe(model: Cib, name: str) -> Node:
+def describe(model: Cib, name: str) -> CibNode:
     """Return a node from the CIB, or a default entry for a remote node that is not listed."""
     return next((node for node in model.nodes() if node.name == name),
-                Node(model, Element("node", id=name, uname=name, type="remote")))
+                CibNode(model, Element("node", id=name, uname=name, type="remote")))
 
 
 def connection(model: Cib, name: str) -> Resource:

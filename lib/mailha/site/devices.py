@@ -12,7 +12,8 @@ from xml.etree import ElementTree
 
 from mailha.cluster.fence_agents import KEY, PLUG, SetupOffer
 from mailha.common import errors
-from mailha.pair.node import SiteNode, make_key
+from mailha.pair.keys import make_key
+from mailha.pair.node import Node
 
 KEY_COMMENT = "mailha-fencing"
 
@@ -25,13 +26,28 @@ PASSWORD = "/etc/mailha/fencing-password"
 TIMEOUT = 90.0
 """Timeout for one fence agent action, in seconds."""
 
-_SECRET = re.compile(r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)",
-                     re.IGNORECASE)
+_SECRET = re.compile(
+    r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)", re.IGNORECASE
+)
 """Matches the parameters that hold a secret, but not those that name a file with a secret."""
 
-_COMMONLY_NEEDED = ("username", "auth_url", "cloud", "project", "project_name", "region", "zone",
-                    "resourceGroup", "subscriptionId", "tenantId", "namespace", "kubeconfig",
-                    "serviceaccount", "credentials_file", "lanplus")
+_COMMONLY_NEEDED = (
+    "username",
+    "auth_url",
+    "cloud",
+    "project",
+    "project_name",
+    "region",
+    "zone",
+    "resourceGroup",
+    "subscriptionId",
+    "tenantId",
+    "namespace",
+    "kubeconfig",
+    "serviceaccount",
+    "credentials_file",
+    "lanplus",
+)
 """Parameters that agents declare as optional but that most sites need."""
 
 _SET_BY_PACEMAKER = ("action", "nodename", *PLUG)
@@ -61,16 +77,24 @@ class FencingDevice:
     @property
     def place(self) -> str:
         """The address and plug, which distinguish this device from that of another machine."""
-        return " ".join(filter(None, (self.parameters.get("ip", ""),
-                                      self.parameters.get("systems_uri", ""), self.plug)))
+        return " ".join(
+            filter(
+                None,
+                (self.parameters.get("ip", ""), self.parameters.get("systems_uri", ""), self.plug),
+            )
+        )
 
     def command(self, action: str) -> str:
         """Return a shell command that runs an action of the agent, as Pacemaker does.
 
         No parameter is a secret: the agent gets the password from a script.
         """
-        parameters = {**self.parameters, **({PLUG[0]: self.plug} if self.plug else {}),
-                      "nodename": self.node, "action": action}
+        parameters = {
+            **self.parameters,
+            **({PLUG[0]: self.plug} if self.plug else {}),
+            "nodename": self.node,
+            "action": action,
+        }
         lines = shlex.join(f"{name}={value}" for name, value in parameters.items())
         return f"printf '%s\\n' {lines} | /usr/sbin/{self.agent}"
 
@@ -92,56 +116,64 @@ esac
 """
 
 
-def power_off_and_on(peer: SiteNode, devices: Sequence[FencingDevice]) -> None:
+def power_off_and_on(peer: Node, devices: Sequence[FencingDevice]) -> None:
     """Make the peer power off a machine, and power it on when all its devices are off.
 
     Both actions are in one script that prints nothing. The local machine may be the one that is
     powered off, and can then neither send the "on" command nor read output. Raises errors.Failed.
     """
-    peer.run("".join(_action_script(device, action) for action in ("off", "on")
-                     for device in devices),
-             timeout=2 * TIMEOUT * len(devices))
+    peer.run(
+        "".join(_action_script(device, action) for action in ("off", "on") for device in devices),
+        timeout=2 * TIMEOUT * len(devices),
+    )
 
 
-def require_on(peer: SiteNode, device: FencingDevice) -> None:
+def require_on(peer: Node, device: FencingDevice) -> None:
     """Raise ReportsOff unless a device reports its running machine as on. Raises errors.Failed."""
     if peer.run(_action_script(device, "status"), timeout=TIMEOUT) != "on":
-        raise ReportsOff(f"{device.place} reports {device.node} as off, but the node is running",
-                         remedy="the device belongs to another machine: correct the answers")
+        raise ReportsOff(
+            f"{device.place} reports {device.node} as off, but the node is running",
+            remedy="the device belongs to another machine: correct the answers",
+        )
 
 
-def _is_own(host: SiteNode, path: str) -> bool:
+def _is_own(host: Node, path: str) -> bool:
     """Return True if setup has written a password script or a key, as its comment shows."""
     quoted = shlex.quote(path)
-    return host.test(f"grep -qx '# The password .*for the fencing devices.' {quoted} || "
-                     f"ssh-keygen -y -P '' -f {quoted} | grep -q ' {KEY_COMMENT}$'")
+    return host.test(
+        f"grep -qx '# The password .*for the fencing devices.' {quoted} || "
+        f"ssh-keygen -y -P '' -f {quoted} | grep -q ' {KEY_COMMENT}$'"
+    )
 
 
-def back_up_foreign(host: SiteNode, path: str) -> None:
+def back_up_foreign(host: Node, path: str) -> None:
     """Keep a copy of a password script or a key that the administrator has written."""
     if not _is_own(host, path):
         host.back_up(path)
 
 
-def remove_secrets(host: SiteNode) -> None:
+def remove_secrets(host: Node) -> None:
     """Delete the fencing passwords and the key that setup has written."""
     for paths in ([BMC_PASSWORD], [PASSWORD], [KEY, f"{KEY}.pub"]):
         if _is_own(host, paths[0]):
             host.run(f"rm -f {shlex.join(paths)}")
 
 
-def write_password(host: SiteNode, program: str, password: str) -> None:
+def write_password(host: Node, program: str, password: str) -> None:
     """Write the fence agents' password script, readable only by root."""
     back_up_foreign(host, program)
-    host.write(program, "#!/bin/sh\n# The password for the fencing devices.\n"
-               f"printf '%s\\n' {shlex.quote(password)}\n", 0o700)
+    host.write(
+        program,
+        "#!/bin/sh\n# The password for the fencing devices.\n"
+        f"printf '%s\\n' {shlex.quote(password)}\n",
+        0o700,
+    )
 
 
-def share_key(hosts: Sequence[SiteNode]) -> str:
+def share_key(hosts: Sequence[Node]) -> str:
     """Give the machines one SSH key for the fencing devices, and return the public key."""
     first = hosts[0]
-    first.run(f"umask 077; mkdir -p -m 755 {os.path.dirname(KEY)}\n"
-              + make_key(KEY, KEY_COMMENT))
+    first.run(f"umask 077; mkdir -p -m 755 {os.path.dirname(KEY)}\n" + make_key(KEY, KEY_COMMENT))
     private = first.run(f"cat {KEY}")
     for host in hosts[1:]:
         back_up_foreign(host, KEY)
@@ -150,6 +182,7 @@ def share_key(hosts: Sequence[SiteNode]) -> str:
 
 
 # The metadata of an agent
+
 
 class AgentParameter(NamedTuple):
     """A parameter that setup asks for.
@@ -178,7 +211,7 @@ class AgentParameters(NamedTuple):
     secrets: list[str]
 
 
-def read_parameters(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentParameters:
+def read_parameters(hosts: Sequence[Node], offer: SetupOffer) -> AgentParameters:
     """Return the parameters of an agent, according to its metadata.
 
     Raises errors.Failed if the agent is not installed, or would expose a secret.
@@ -187,35 +220,47 @@ def read_parameters(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentParame
     for host in hosts:
         if not host.query(f"[ -x /usr/sbin/{agent} ] && echo yes"):
             package = agent.replace("fence_", "fence-agents-").replace("_", "-")
-            raise errors.Failed(f"{agent} is not installed on {host.name}",
-                                remedy=f"install the {package} package there, or fence-agents "
-                                       "if one package contains all agents")
+            raise errors.Failed(
+                f"{agent} is not installed on {host.name}",
+                remedy=f"install the {package} package there, or fence-agents "
+                "if one package contains all agents",
+            )
     return parse(hosts[0].run(f"/usr/sbin/{agent} -o metadata 2>/dev/null"), offer)
 
 
 def parse(metadata: str, offer: SetupOffer) -> AgentParameters:
     """Return the parameters of an agent. Raises errors.Failed if it would expose a secret."""
     try:
-        declared = {element.get("name", ""): element
-                    for element in ElementTree.fromstring(metadata).iter("parameter")
-                    if element.get("deprecated") != "1"}
+        declared = {
+            element.get("name", ""): element
+            for element in ElementTree.fromstring(metadata).iter("parameter")
+            if element.get("deprecated") != "1"
+        }
     except ElementTree.ParseError as error:
-        raise errors.Failed(f"cannot read the metadata of {offer.agent}: {error}",
-                            remedy="specify a different fence agent") from None
+        raise errors.Failed(
+            f"cannot read the metadata of {offer.agent}: {error}",
+            remedy="specify a different fence agent",
+        ) from None
     if "snmp_version" in declared:
-        raise errors.Failed(f"{offer.agent} shows its password to every user of the machine, in "
-                            "the command line of snmpget",
-                            remedy="specify an SSH or HTTPS agent, if the device has one")
-    preset = {name: value
-              for name, value in (*_ENCRYPTION_PARAMETERS, *offer.fixed_parameters)
-              if name in declared}
+        raise errors.Failed(
+            f"{offer.agent} shows its password to every user of the machine, in "
+            "the command line of snmpget",
+            remedy="specify an SSH or HTTPS agent, if the device has one",
+        )
+    preset = {
+        name: value
+        for name, value in (*_ENCRYPTION_PARAMETERS, *offer.fixed_parameters)
+        if name in declared
+    }
     if offer.agent == "fence_pve":
         # Pacemaker passes the cluster node in "nodename". Without pve_node_auto, the agent takes
         # that for the name of the Proxmox host.
         if "pve_node_auto" not in declared:
-            raise errors.Failed("this fence_pve looks for a Proxmox host named after the "
-                                "cluster node, and so finds no virtual machine",
-                                remedy="install fence-agents 4.11 or later on both machines")
+            raise errors.Failed(
+                "this fence_pve looks for a Proxmox host named after the "
+                "cluster node, and so finds no virtual machine",
+                remedy="install fence-agents 4.11 or later on both machines",
+            )
         preset["pve_node_auto"] = "1"
     if "password_script" in declared and "identity_file" not in preset:
         preset["password_script"] = PASSWORD
@@ -227,13 +272,17 @@ def parse(metadata: str, offer: SetupOffer) -> AgentParameters:
         content = parameter.find("content")
         if _SECRET.match(name):
             if is_required:
-                raise errors.Failed(f"{offer.agent} requires the secret '{name}' in the cluster's "
-                                    "configuration", remedy="specify a different fence agent")
+                raise errors.Failed(
+                    f"{offer.agent} requires the secret '{name}' in the cluster's configuration",
+                    remedy="specify a different fence agent",
+                )
             result.secrets.append(name)
         elif is_required or name in _COMMONLY_NEEDED:
             result.prompted[name] = AgentParameter(
                 (parameter.findtext("shortdesc") or name).strip().rstrip("."),
-                "" if content is None else content.get("default", ""), is_required)
+                "" if content is None else content.get("default", ""),
+                is_required,
+            )
         else:
             result.optional.append(name)
     return result

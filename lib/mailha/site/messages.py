@@ -16,7 +16,8 @@ from email.utils import formatdate
 from typing import Any, Iterator, Sequence
 
 from mailha.node.machine import Machine
-from mailha.pair.node import remote, wait_until
+from mailha.pair.calls import remote
+from mailha.pair.waiting import wait_until
 from mailha.products.cyrus import users as cyrus
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
@@ -50,7 +51,7 @@ def message_files(directory: str, names: Sequence[str]) -> Sequence[str]:
     return [name for name in names if _DBOX_OR_CYRUS.fullmatch(name)]
 
 
-@remote
+@remote("messages.count")
 def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str, int]:
     """Return the number of messages per user, or per folder if the users cannot be listed."""
     users = doveadm.list_users(machine) if server == "dovecot" else []
@@ -61,13 +62,13 @@ def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str
     return doveadm.count_messages(machine, users)
 
 
-@remote
+@remote("messages.count_tests")
 def count_tests(machine: Machine, mailbox: str) -> int:
     """Return the number of test messages for a user or folder that count() returned."""
     return len(_headers(machine, mailbox, SUBJECT))
 
 
-@remote
+@remote("messages.count_queued")
 def count_queued(machine: Machine, queues: Sequence[str]) -> int:
     """Return how many queued messages are not test messages."""
     files = _queue_files(machine, queues)
@@ -76,7 +77,7 @@ def count_queued(machine: Machine, queues: Sequence[str]) -> int:
     return len({queue_id(path) for path in files} - tests)
 
 
-@remote
+@remote("messages.recipients")
 def recipients(machine: Machine, server: str, address: str, directories: Sequence[str]
                ) -> list[str]:
     """Return up to three addresses of users that the running site accepts. Nothing is sent."""
@@ -108,7 +109,7 @@ def addresses(machine: Machine, account: str) -> list[str]:
     return [f"{account}@{domain}" for domain in postfix.local_domains(machine)]
 
 
-@remote
+@remote("messages.send_test")
 def send_test(machine: Machine, server: str, address: str, recipient: str,
               directories: Sequence[str], queues: Sequence[str]) -> dict[str, Any]:
     """Send a message through all filters; return the result and the names of its headers."""

@@ -15,7 +15,8 @@ from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.sockets import canonical
-from mailha.pair.node import CommandFailed, SiteNode
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -33,8 +34,13 @@ WITNESS, DISK = "witness", "disk"
 
 SBD = "fence_sbd"
 
-_FENCER_PARAMETERS = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "pcmk_reboot_retries",
-                      "race_delay")
+_FENCER_PARAMETERS = (
+    "pcmk_host_list",
+    "pcmk_host_map",
+    "pcmk_delay_base",
+    "pcmk_reboot_retries",
+    "race_delay",
+)
 
 
 @dataclass
@@ -114,13 +120,18 @@ class Site:
         """Rebuild a site from the result of to_json()."""
         members: dict[str, Any] = json.loads(text)
         members.update(
-            {name: members.get(name) and Primitive(**members[name])
-             for name in ("address", "address6", "database", "mta")},
+            {
+                name: members.get(name) and Primitive(**members[name])
+                for name in ("address", "address6", "database", "mta")
+            },
             volumes=[Volume(**volume) for volume in members["volumes"]],
             server=[Primitive(**primitive) for primitive in members["server"]],
-            fencing={node: [FencingDevice(**device) for device in devices]
-                     for node, devices in members["fencing"].items()},
-            contents=contents.parse(members["contents"]))
+            fencing={
+                node: [FencingDevice(**device) for device in devices]
+                for node, devices in members["fencing"].items()
+            },
+            contents=contents.parse(members["contents"]),
+        )
         return cls(**members)
 
 
@@ -128,34 +139,24 @@ class Pair(NamedTuple):
     """A site and the connections to its nodes. Steps work on a Pair."""
 
     site: Site
-    active: SiteNode
-    standby: SiteNode
+    active: Node
+    standby: Node
 
     @property
-    def nodes(self) -> tuple[SiteNode, SiteNode]:
+    def nodes(self) -> tuple[Node, Node]:
         """Both nodes, the active one first."""
         return self.active, self.standby
 
 
-def configuration(node: SiteNode) -> Cib:
-    """Return the configuration of the running cluster. Raises errors.Failed."""
-    try:
-        return cib.parse(node.run("cibadmin --query --local --scope configuration").encode())
-    except CommandFailed as error:
-        raise CommandFailed(
-            f"Pacemaker does not answer {error.reason}",
-            remedy="if it is not running there: systemctl start corosync pacemaker") from None
-
-
-def locate(node: SiteNode, resource: str) -> str:
+def locate(node: Node, resource: str) -> str:
     """Return the node that is running a resource, or "" unless exactly one node is."""
     places = node.query(f"crm_resource --quiet --locate --resource {resource} 2>/dev/null").split()
     return places[0] if len(places) == 1 else ""
 
 
-def read(node: SiteNode) -> Site:
+def read(node: Node) -> Site:
     """Return the site that a node's cluster runs. Raises errors.Failed."""
-    running = configuration(node)
+    running = Cluster(node).configuration()
     listed = node.query(f"cat {contents.FILE}")
     site = site_from_configuration(running, contents.parse(listed) if listed else Contents())
     site.active = locate(node, site.server[-1].name)
@@ -177,38 +178,66 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
     # A database may have its own disk and address, so put the mail server's group first.
     members = sorted(
         (resource for resource in all_resources(running) if resource.identifier in colocated),
-        key=lambda resource: resource.containers != server.containers)
-    addresses = sorted((resource for resource in members if resource.agent == ADDRESS),
-                       key=lambda resource: ":" in resource.value("ip"))
+        key=lambda resource: resource.containers != server.containers,
+    )
+    addresses = sorted(
+        (resource for resource in members if resource.agent == ADDRESS),
+        key=lambda resource: ":" in resource.value("ip"),
+    )
     mounts = [resource for resource in filesystems(running) if resource.identifier in colocated]
-    if len(nodes) != 2 or not addresses or not mounts \
-            or not {resource.identifier for resource in servers} <= colocated:
-        raise errors.Failed("this cluster is not a pair of nodes with one mail server, its disk "
-                            "and its address", remedy="change it with crm or pcs")
+    if (
+        len(nodes) != 2
+        or not addresses
+        or not mounts
+        or not {resource.identifier for resource in servers} <= colocated
+    ):
+        raise errors.Failed(
+            "this cluster is not a pair of nodes with one mail server, its disk and its address",
+            remedy="change it with crm or pcs",
+        )
     product, names = of_resource(server), [resource.identifier for resource in members]
     database = next(filter(MARIADB.runs, members), None)
     mta = next(filter(is_mta, all_resources(running)), None)
     watchdog, sbd_disk = watchdog_of(running)
     return Site(
-        product.name if product else "the mail server", nodes, "", _to_primitive(addresses[0]),
+        product.name if product else "the mail server",
+        nodes,
+        "",
+        _to_primitive(addresses[0]),
         _volumes(mounts, listed),
-        [*(_to_primitive(resource) for resource in members if resource.agent == STORAGE),
-         _to_primitive(server)],
+        [
+            *(_to_primitive(resource) for resource in members if resource.agent == STORAGE),
+            _to_primitive(server),
+        ],
         database=_to_primitive(database) if database else None,
         needs_database=database is not None and database.containers == server.containers,
         mta=_to_primitive(mta) if mta else None,
-        sync=next((resource.identifier for resource in all_resources(running)
-                   if resource.agent == SYNC), ""),
-        mirror=_parameter(running, mirrors.AGENT, "drbd_resource"), fencing=_fencing(running),
+        sync=next(
+            (resource.identifier for resource in all_resources(running) if resource.agent == SYNC),
+            "",
+        ),
+        mirror=_parameter(running, mirrors.AGENT, "drbd_resource"),
+        fencing=_fencing(running),
         gateway=_parameter(running, PING, "host_list"),
-        recipient=next((element.get("value", "") for alert in running.section("alerts")
-                        if alert.get("id") == ALERT for element in alert.iter("recipient")), ""),
+        recipient=next(
+            (
+                element.get("value", "")
+                for alert in running.section("alerts")
+                if alert.get("id") == ALERT
+                for element in alert.iter("recipient")
+            ),
+            "",
+        ),
         contents=listed,
         address_last=addresses[0].containers == server.containers
         and names.index(addresses[0].identifier) > names.index(server.identifier),
-        address6=next((_to_primitive(resource) for resource in addresses[1:]
-                       if ":" in resource.value("ip")), None),
-        watchdog=watchdog, sbd_disk=sbd_disk)
+        address6=next(
+            (_to_primitive(resource) for resource in addresses[1:] if ":" in resource.value("ip")),
+            None,
+        ),
+        watchdog=watchdog,
+        sbd_disk=sbd_disk,
+    )
 
 
 def watchdog_of(running: Cib) -> tuple[str, str]:
@@ -219,8 +248,12 @@ def watchdog_of(running: Cib) -> tuple[str, str]:
 
 def is_mta(resource: Resource) -> bool:
     """Return True if a resource runs the MTA."""
-    return POSTFIX.runs(resource) or resource.type == "postfix" \
-        or resource.agent == SERVICES_AGENT and resource.value("part") == MTA
+    return (
+        POSTFIX.runs(resource)
+        or resource.type == "postfix"
+        or resource.agent == SERVICES_AGENT
+        and resource.value("part") == MTA
+    )
 
 
 def backing_disks(resource_file: str, nodes: Collection[str] = ()) -> dict[str, list[str]]:
@@ -238,29 +271,58 @@ def backing_disks(resource_file: str, nodes: Collection[str] = ()) -> dict[str, 
 
 def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:
     """Return the disks among these Filesystem resources, each with its bind mounts."""
-    bound = {mount.value("directory"): mount.value("device") for mount in mounts
-             if "bind" in mount.value("options").split(",")}
-    return [Volume(mount.value("device"), place,
-                   [directory for directory, source in {**bound, **listed.mounts}.items()
-                    if source.startswith(f"{place}/")], mount.identifier)
-            for mount in mounts if mount.value("directory") not in bound
-            for place in [mount.value("directory").rstrip("/")]]
+    bound = {
+        mount.value("directory"): mount.value("device")
+        for mount in mounts
+        if "bind" in mount.value("options").split(",")
+    }
+    return [
+        Volume(
+            mount.value("device"),
+            place,
+            [
+                directory
+                for directory, source in {**bound, **listed.mounts}.items()
+                if source.startswith(f"{place}/")
+            ],
+            mount.identifier,
+        )
+        for mount in mounts
+        if mount.value("directory") not in bound
+        for place in [mount.value("directory").rstrip("/")]
+    ]
 
 
 def _to_primitive(resource: Resource) -> Primitive:
-    operations = [" ".join([operation.get("name", ""), *(
-        f"{name}={value}" for name in ("interval", "timeout")
-        for value in [operation.get(name, "0s")] if not cib.is_zero(value)), *(
-        f"{pair.get('name')}={pair.get('value')}" for pair in operation.iter("nvpair"))])
-        for operation in resource.operations()]
+    operations = [
+        " ".join(
+            [
+                operation.get("name", ""),
+                *(
+                    f"{name}={value}"
+                    for name in ("interval", "timeout")
+                    for value in [operation.get(name, "0s")]
+                    if not cib.is_zero(value)
+                ),
+                *(f"{pair.get('name')}={pair.get('value')}" for pair in operation.iter("nvpair")),
+            ]
+        )
+        for operation in resource.operations()
+    ]
     priority = cib.only_value(resource.meta("priority"))
-    return Primitive(resource.identifier, resource.agent, operations, resource.parameters(),
-                     {"priority": priority} if priority else {})
+    return Primitive(
+        resource.identifier,
+        resource.agent,
+        operations,
+        resource.parameters(),
+        {"priority": priority} if priority else {},
+    )
 
 
 def _parameter(running: Cib, agent: str, name: str) -> str:
-    return next((resource.value(name) for resource in all_resources(running)
-                 if resource.agent == agent), "")
+    return next(
+        (resource.value(name) for resource in all_resources(running) if resource.agent == agent), ""
+    )
 
 
 def fence_target(resource: Resource) -> str:
@@ -274,10 +336,23 @@ def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
     for resource in all_resources(running):
         parameters = resource.parameters()
         target = fence_target(resource)
-        if resource.standard == "stonith" and resource.type != SBD and target \
-                and not re.search(r"[ ,;]", target):
+        if (
+            resource.standard == "stonith"
+            and resource.type != SBD
+            and target
+            and not re.search(r"[ ,;]", target)
+        ):
             node, _, plug = target.partition(":")
-            devices.setdefault(node, []).append(FencingDevice(resource.type, node, {
-                name: value for name, value in parameters.items()
-                if name not in _FENCER_PARAMETERS}, plug))
+            devices.setdefault(node, []).append(
+                FencingDevice(
+                    resource.type,
+                    node,
+                    {
+                        name: value
+                        for name, value in parameters.items()
+                        if name not in _FENCER_PARAMETERS
+                    },
+                    plug,
+                )
+            )
     return devices

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Sequence
 
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 from mailha.services.contents import Contents
 from mailha.site import handshake, units
 from mailha.site.handshake import PROTOCOLS, SMTP, TLS_FIRST
@@ -40,13 +40,13 @@ def public_ports(site: Contents) -> set[int]:
     return ports
 
 
-@remote
+@remote("observation.listeners")
 def listeners(machine: Machine) -> dict[str, list[str]]:
     """Return the listening sockets of each unit."""
     return units.listeners(machine)
 
 
-@remote
+@remote("observation.reachable")
 def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]:
     """Return the ports at an address that accept a connection from this node."""
     def accepts(port: int) -> bool:
@@ -60,7 +60,7 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
         return [port for port, is_open in zip(ports, pool.map(accepts, ports)) if is_open]
 
 
-@remote
+@remote("observation.banners")
 def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequence[str]
             ) -> dict[str, str]:
     """Return the banner and the certificate of each port, keyed by a description.

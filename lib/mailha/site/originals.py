@@ -17,7 +17,8 @@ from typing import Collection, Iterable, Iterator, Sequence
 
 from mailha.node import documents, mounts
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, remote
+from mailha.pair.calls import remote
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site.packages import PackageDatabase
 from mailha.site.places import is_within, topmost
 from mailha.sync import safe_paths
@@ -38,14 +39,14 @@ class Originals:
     renamed: dict[str, float] = field(default_factory=dict)
 
 
-@remote
+@remote("originals.with_mounts")
 def with_mounts(machine: Machine, directories: Sequence[str]) -> list[str]:
     """Return the directories that cannot be renamed, because a mount is at or below them."""
     table = mounts.mounts(machine)
     return [directory for directory in directories if table.at(directory) or table.below(directory)]
 
 
-@remote
+@remote("originals.set_aside")
 def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] = ()) -> list[str]:
     """Rename each directory with data to *.before-mailha, and return the renamed directories.
 

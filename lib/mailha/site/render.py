@@ -12,7 +12,7 @@ from typing import Any, Mapping, Sequence
 
 from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster import watchdog
-from mailha.cluster.cib import Cib, Node, Resource, all_resources
+from mailha.cluster.cib import Cib, CibNode, Resource, all_resources
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.common import errors
@@ -297,7 +297,7 @@ def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
     return patch
 
 
-def power_devices(running: Cib, node: Node) -> list[str]:
+def power_devices(running: Cib, node: CibNode) -> list[str]:
     """Return the fencing devices of a node that need no watchdog."""
     by_name = devices(running)
     return sorted(name for name in configured_devices(running, node) if by_name[name].agent != SBD)

@@ -15,7 +15,7 @@ from typing import Iterator, NamedTuple, Sequence
 from mailha.common import errors
 from mailha.node import routes
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 from mailha.products.postfix import settings as postfix
 from mailha.site import addresses, dns_records
 from mailha.site.dns_records import AddressRecords
@@ -135,13 +135,13 @@ def _is_private(address: str) -> bool:
     return any(ipaddress.ip_address(address) in network for network in _BEHIND_NAT)
 
 
-@remote
+@remote("senders.own_sources")
 def own_sources(machine: Machine, floating: Sequence[str]) -> list[str]:
     """Return the addresses from which this node sends, unless the MTA binds another one."""
     return routes.own_sources(machine, floating)
 
 
-@remote
+@remote("senders.remarks_before_binding")
 def remarks_before_binding(machine: Machine, sources: Sequence[str]) -> list[str]:
     """Return setup's warnings and notes about future source addresses."""
     try:

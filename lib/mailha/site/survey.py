@@ -13,7 +13,8 @@ from mailha.cluster.cib import Cib
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, without_included
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.agent import DEFAULT_QUEUE
@@ -91,7 +92,7 @@ def conflicts(site: Inventory, standby: Inventory) -> list[str]:
     return [unit.name for unit in standby_only_units(site, standby) if unit.ports & ports]
 
 
-def survey_node(node: SiteNode, **arguments: Any) -> SiteSurvey:
+def survey_node(node: Node, **arguments: Any) -> SiteSurvey:
     """Return the survey of a node.
 
     arguments: passed to collect().
@@ -102,7 +103,7 @@ def survey_node(node: SiteNode, **arguments: Any) -> SiteSurvey:
     return SiteSurvey(Inventory.of(members.pop("inventory")), **members)
 
 
-@remote
+@remote("survey.describe")
 def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
     """Return the result of collect() as JSON."""
     return asdict(collect(machine, **arguments))
@@ -195,7 +196,7 @@ def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
             if row[1:] and row[1] not in ("alias", "masked")]
 
 
-@remote
+@remote("survey.count_files")
 def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
     """Count the messages and the files in the directories, for a few seconds at most."""
     deadline, counts = time.monotonic() + COUNT_SECONDS, [0, 0]
@@ -207,7 +208,7 @@ def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
     return counts
 
 
-@remote
+@remote("survey.primitives")
 def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
                names: Sequence[str]) -> list[dict[str, Any]]:
     """Return the resources of a product.
@@ -222,7 +223,7 @@ def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
     return [asdict(resource) for resource in resources]
 
 
-def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: SiteSurvey
+def resources(node: Node, agent: str, volumes: Sequence[Volume], survey: SiteSurvey
               ) -> list[Primitive]:
     """Return the resources of a product on a node, in their order. Raises errors.Failed."""
     return [Primitive(**members) for members in node.call(

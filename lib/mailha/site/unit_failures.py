@@ -10,7 +10,8 @@ from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
 from mailha.site import units
 
 MAX_RESTARTS = 3
@@ -33,14 +34,14 @@ _REMEDIES = (
     ("", "correct that, or answer that the service belongs to the machine"))
 
 
-@remote
+@remote("unit_failures.not_loaded")
 def not_loaded(machine: Machine, names: Sequence[str]) -> dict[str, str]:
     """Return the state of each unit that is missing, masked or invalid."""
     return {unit["Id"]: unit["LoadState"] for unit in units.show(machine, names, "Id,LoadState")
             if unit["LoadState"] != "loaded"}
 
 
-@remote
+@remote("unit_failures.failed")
 def failed(machine: Machine, names: Sequence[str]) -> list[str]:
     """Return those of the units for which waiting is useless."""
     return [unit["Id"] for unit in units.show(machine, names, "Id,ActiveState,SubState,NRestarts")
@@ -48,7 +49,7 @@ def failed(machine: Machine, names: Sequence[str]) -> list[str]:
             and int(unit.get("NRestarts", 0)) >= MAX_RESTARTS]
 
 
-@remote
+@remote("unit_failures.log")
 def _log(machine: Machine, unit: str, since: int) -> list[str]:
     """Return what a unit has logged, or else what systemd has logged about it."""
     for match in (f"_SYSTEMD_UNIT={unit}", f"--unit={unit}"):
@@ -61,7 +62,7 @@ def _log(machine: Machine, unit: str, since: int) -> list[str]:
     return [" ".join(line.split()) for line in os.fsdecode(output).splitlines() if line.strip()]
 
 
-def explain(node: SiteNode, unit: str, problem: str, since: int) -> errors.Failed:
+def explain(node: Node, unit: str, problem: str, since: int) -> errors.Failed:
     """Return the error for a unit, with its first error, its last log line, and a remedy.
 
     since: the time before its start; 0 if that is unknown.

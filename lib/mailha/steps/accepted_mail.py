@@ -20,7 +20,9 @@ from typing import Iterator, Mapping, Sequence
 from mailha.common import errors
 from mailha.node import editor
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY
 from mailha.site import messages
 from mailha.site.model import Pair
 from mailha.steps import data
@@ -40,11 +42,15 @@ _HEADER = re.compile(rb"(?im)^(?:Received|Message-ID|Date|Subject):.*(?:\n[ \t].
 
 def record(pair: Pair, queues: Sequence[str], since: int, tests: Sequence[tuple[int, int]]) -> None:
     """Record that the copy must be searched. See save() for the arguments."""
-    pair.active.write(RECORD, json.dumps({"mounts": pair.site.contents.mounts, "queues": queues,
-                                          "since": since, "tests": tests}))
+    pair.active.write(
+        RECORD,
+        json.dumps(
+            {"mounts": pair.site.contents.mounts, "queues": queues, "since": since, "tests": tests}
+        ),
+    )
 
 
-def forget(original: SiteNode) -> None:
+def forget(original: Node) -> None:
     """Record that the copy needs no search."""
     original.run(f"rm -f {RECORD}; sync {DIRECTORY}")
 
@@ -60,19 +66,27 @@ class SaveAcceptedMail(Uncommitted):
     def apply(self) -> str | None:
         """Save the messages on the original node, and say where they are."""
         with data.mounted(self.pair):
-            places = self.node.call(save, timeout=data.COPY_TIMEOUT,
-                                    **json.loads(self.node.run(f"cat {RECORD}")))
+            places = self.node.call(
+                save, timeout=data.COPY_TIMEOUT, **json.loads(self.node.run(f"cat {RECORD}"))
+            )
         forget(self.node)
         if not places:
             return None
-        return (f"warning: a message reached {errors.one_line(errors.join_names(places))} during "
-                f"the rehearsal. It is saved in {SAVED} on {self.node.name}; read it, and deliver "
-                "it again if it matters")
+        return (
+            f"warning: a message reached {errors.one_line(errors.join_names(places))} during "
+            f"the rehearsal. It is saved in {SAVED} on {self.node.name}; read it, and deliver "
+            "it again if it matters"
+        )
 
 
-@remote
-def save(machine: Machine, mounts: Mapping[str, str], queues: Sequence[str], since: int,
-         tests: Sequence[tuple[int, int]]) -> list[str]:
+@remote("accepted_mail.save")
+def save(
+    machine: Machine,
+    mounts: Mapping[str, str],
+    queues: Sequence[str],
+    since: int,
+    tests: Sequence[tuple[int, int]],
+) -> list[str]:
     """Save the messages that only the copy has, and return their directories.
 
     mounts: for each directory, its copy.
@@ -85,7 +99,7 @@ def save(machine: Machine, mounts: Mapping[str, str], queues: Sequence[str], sin
         if not os.path.isdir(machine.root + copy):
             continue
         for path, _, names, parent in os.fwalk(machine.root + copy):
-            directory = top + path[len(machine.root + copy):]
+            directory = top + path[len(machine.root + copy) :]
             if any(fnmatch.fnmatch(f"{directory}/", f"{queue}/*") for queue in queues):
                 new = _queued(parent, names)
             else:
@@ -111,8 +125,14 @@ def _queued(parent: int, names: Sequence[str]) -> Iterator[tuple[str, bytes]]:
             yield name, text
 
 
-def _delivered(machine: Machine, directory: str, parent: int, names: Sequence[str], since: int,
-               tests: Sequence[tuple[int, int]]) -> Iterator[tuple[str, bytes]]:
+def _delivered(
+    machine: Machine,
+    directory: str,
+    parent: int,
+    names: Sequence[str],
+    since: int,
+    tests: Sequence[tuple[int, int]],
+) -> Iterator[tuple[str, bytes]]:
     """Yield each new message in one directory, with the name of its file."""
     is_maildir = directory.endswith(("/cur", "/new"))
     if is_maildir and os.stat(parent).st_ctime < since:
@@ -125,8 +145,10 @@ def _delivered(machine: Machine, directory: str, parent: int, names: Sequence[st
         if changed < since:
             continue
         known = set()
-        with contextlib.suppress(OSError), \
-                editor.locate(machine.root, f"{directory}/{name}") as (old_parent, old_name):
+        with (
+            contextlib.suppress(OSError),
+            editor.locate(machine.root, f"{directory}/{name}") as (old_parent, old_name),
+        ):
             known = set(map(_identity, _read_messages(old_name, old_parent)))
         is_counted = any(begin <= changed <= end for begin, end in tests)
         for text in _read_messages(name, parent):
@@ -140,10 +162,13 @@ def _maildir_names(machine: Machine, folder: str) -> set[str]:
     """Return the names of a folder's messages without their flags."""
     names: set[str] = set()
     for part in ("new", "cur"):
-        with contextlib.suppress(OSError), \
-                editor.locate(machine.root, f"{folder}/{part}/.") as (directory, _):
-            names.update(name.partition(":")[0]
-                         for name in os.listdir(f"/proc/self/fd/{directory}"))
+        with (
+            contextlib.suppress(OSError),
+            editor.locate(machine.root, f"{folder}/{part}/.") as (directory, _),
+        ):
+            names.update(
+                name.partition(":")[0] for name in os.listdir(f"/proc/self/fd/{directory}")
+            )
     return names
 
 
@@ -152,8 +177,12 @@ def _read_messages(name: str, parent: int) -> Iterator[bytes]:
     status = os.lstat(name, dir_fd=parent)
     if not stat.S_ISREG(status.st_mode) or not status.st_size:
         return
-    with open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent),
-              "rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as text:
+    with (
+        open(
+            os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent), "rb"
+        ) as file,
+        mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as text,
+    ):
         if text[:5] == b"From ":
             starts = [0, *(match.end() for match in _MBOX_START.finditer(text))]
         else:

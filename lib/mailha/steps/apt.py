@@ -14,7 +14,8 @@ from typing import Any, Iterator, Sequence
 from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildResult
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, DIRECTORY, remote
+from mailha.pair.calls import remote
+from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY
 from mailha.steps import repositories as repository_files
 
 SCRATCH = f"{DIRECTORY}/apt"
@@ -77,7 +78,7 @@ def details(machine: Machine) -> dict[str, dict[str, Any]]:
     return packages
 
 
-@remote
+@remote("apt.repositories")
 def repositories(machine: Machine) -> dict[str, Any]:
     """Return this machine's repositories with their keys, credentials and pins."""
     return repository_files.read_apt(machine)
@@ -99,7 +100,7 @@ def cause(output: str) -> str:
     return errors.one_line("; ".join(reasons[:3] or lines[-1:]))
 
 
-@remote
+@remote("apt.simulate")
 def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> dict[str, Any]:
     """Simulate the installation with a scratch copy of apt's configuration and package lists.
 
@@ -166,7 +167,7 @@ def _read_debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
     return {record["Name"]: record for record in records if "Name" in record}
 
 
-@remote
+@remote("apt.debconf_selections")
 def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> str:
     """Return the input for debconf-set-selections on the other node.
 
@@ -189,7 +190,7 @@ def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> 
     return "".join(f"{line}\n" for line in lines)
 
 
-@remote
+@remote("apt.running_units")
 def running_units(machine: Machine, packages: list[str]) -> list[str]:
     """Return the active services, timers and sockets of these packages."""
     paths = _output(machine, "dpkg-query", "--listfiles", *packages) if packages else ""
@@ -262,7 +263,7 @@ def _run_or_fail(machine: Machine, action: str, *argv: str, stdin: str = "") -> 
                             remedy=f"see {LOG}, fix the cause and repeat the command")
 
 
-@remote
+@remote("apt.repair")
 def repair(machine: Machine) -> None:
     """Resume an interrupted dpkg. install() handles the packages that dpkg cannot configure."""
     with no_service_starts(machine):
@@ -275,7 +276,7 @@ def _read_unfinished_tasks(machine: Machine) -> dict[str, list[str]]:
     return dict(json.loads(machine.files.read(UNFINISHED)))
 
 
-@remote
+@remote("apt.install")
 def install(machine: Machine, requests: dict[str, str], remove: list[str], files: dict[str, Any],
             selections: str, automatic: list[str], start: list[str]) -> None:
     """Add the repositories, then download and install the packages.
@@ -301,14 +302,14 @@ def install(machine: Machine, requests: dict[str, str], remove: list[str], files
         _run_or_fail(machine, "install the packages", *command)
 
 
-@remote
+@remote("apt.hold")
 def hold(machine: Machine, names: list[str]) -> None:
     """Keep apt from upgrading these packages."""
     _make_directory(machine)
     _run_or_fail(machine, "hold the packages", "apt-mark", "hold", *names)
 
 
-@remote
+@remote("apt.finish")
 def finish(machine: Machine) -> str:
     """Mark the dependencies as automatic, and start the base system's new services.
 

@@ -13,7 +13,7 @@ import time
 from typing import NamedTuple
 
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 
 CHUNK_SIZE = 4 << 20
 """The size of one read, in bytes."""
@@ -38,7 +38,7 @@ class BlockScan(NamedTuple):
     has_data: bool
 
 
-@remote
+@remote("blocks.read")
 def read(machine: Machine, path: str, seconds: float) -> BlockScan:
     """Run scan() on this node, and return its result."""
     return scan(path, seconds)
@@ -72,7 +72,7 @@ def scan(path: str, seconds: float) -> BlockScan:
         os.close(file)
 
 
-@remote
+@remote("blocks.fingerprint")
 def fingerprint(machine: Machine, path: str) -> str:
     """Return a hash of a disk's size, its start with the superblocks, and samples of the rest."""
     with open(path, "rb", buffering=0) as file:

@@ -10,7 +10,8 @@ from mailha.common import errors
 from mailha.fencing.deadline import ACTION_TIMEOUT, Deadline
 from mailha.fencing.ipmi import APPLICATION, LEVELS, PORT, IpmiLogin, IpmiSession
 from mailha.node.machine import Machine
-from mailha.pair.node import TIMEOUT, NodeUnreachable, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import TIMEOUT, Node, NodeUnreachable
 from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, FencingDevice, ReportsOff
 
@@ -40,7 +41,7 @@ class SeveralSystems(errors.Failed):
         self.systems = _SYSTEM.findall(reason)
 
 
-def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") -> FencingDevice:
+def probe(peer: Node, node: str, address: str, user: str, system: str = "") -> FencingDevice:
     """Return the fencing device for a node's BMC, tested from the peer.
 
     Only this address is tried: over IPMI, then over Redfish, then over IPMI with the
@@ -53,13 +54,15 @@ def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") 
     login = {"ip": address, "username": user}
     common = {"password_script": BMC_PASSWORD, "node": node}
     if system:
-        return with_certificate(peer, FencingDevice(
-            REDFISH, node, {**login, "systems_uri": system, **common}))
+        return with_certificate(
+            peer, FencingDevice(REDFISH, node, {**login, "systems_uri": system, **common})
+        )
     failures: dict[str, str] = {}
     for name, device in (
-            ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "operator", **common})),
-            ("Redfish", FencingDevice(REDFISH, node, {**login, **common})),
-            ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "administrator", **common}))):
+        ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "operator", **common})),
+        ("Redfish", FencingDevice(REDFISH, node, {**login, **common})),
+        ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "administrator", **common})),
+    ):
         try:
             if name == "Redfish":
                 return with_certificate(peer, device)
@@ -76,13 +79,15 @@ def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") 
             # Drop any other remedy: it names options of the agent, which setup does not offer.
             failures.setdefault(name, reason)
             if WRONG_PASSWORD in reason:
-                break           # a few more tries would lock the user out
-    raise errors.Failed("; ".join(f"over {name}: {reason}" for name, reason in failures.items()),
-                        remedy="correct the address, user or password, or enable IPMI over LAN "
-                               "or Redfish in the BMC")
+                break  # a few more tries would lock the user out
+    raise errors.Failed(
+        "; ".join(f"over {name}: {reason}" for name, reason in failures.items()),
+        remedy="correct the address, user or password, or enable IPMI over LAN "
+        "or Redfish in the BMC",
+    )
 
 
-def with_certificate(peer: SiteNode, device: FencingDevice) -> FencingDevice:
+def with_certificate(peer: Node, device: FencingDevice) -> FencingDevice:
     """Return the device with its BMC's certificate pinned, and verify that it reports "on".
 
     Most BMCs have a self-signed certificate, so the first certificate seen is trusted. The fencing
@@ -115,9 +120,10 @@ def read_guid(credentials: IpmiLogin) -> str:
     return data[:16].hex() if not code and len(data) >= 16 and any(data) else ""
 
 
-@remote
-def query_guid(machine: Machine, address: str, user: str, privilege: str,
-               program: str = BMC_PASSWORD) -> str:
+@remote("bmc.query_guid")
+def query_guid(
+    machine: Machine, address: str, user: str, privilege: str, program: str = BMC_PASSWORD
+) -> str:
     """Return the system GUID of a BMC.
 
     program: the script that prints the password on this node.
@@ -126,10 +132,10 @@ def query_guid(machine: Machine, address: str, user: str, privilege: str,
     return read_guid(login(address, user, password, privilege))
 
 
-def local_bmc_address(node: SiteNode) -> str:
+def local_bmc_address(node: Node) -> str:
     """Return the address of a node's BMC as read on that node, or "" if it cannot be read."""
     address = node.query("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
-    return "" if address == "0.0.0.0" else address      # a BMC that has no address yet
+    return "" if address == "0.0.0.0" else address  # a BMC that has no address yet
 
 
 def matches_uuid(guid: str, machine_uuid: str) -> bool:
@@ -141,5 +147,6 @@ def matches_uuid(guid: str, machine_uuid: str) -> bool:
         uuid = UUID(machine_uuid)
     except ValueError:
         return False
-    return bytes.fromhex(guid) in {variant for raw in (uuid.bytes, uuid.bytes_le)
-                                   for variant in (raw, raw[::-1])}
+    return bytes.fromhex(guid) in {
+        variant for raw in (uuid.bytes, uuid.bytes_le) for variant in (raw, raw[::-1])
+    }

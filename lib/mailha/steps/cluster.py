@@ -15,9 +15,13 @@ from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import closure, orders
 from mailha.cluster.devices import devices
 from mailha.common import errors
-from mailha.pair.node import DIRECTORY, SiteNode, install_hint, wait_until
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY
+from mailha.pair.software import install_hint
+from mailha.pair.waiting import wait_until
 from mailha.prove import scheduler
-from mailha.site import model, render
+from mailha.site import render
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.steps import drbd, transitions
@@ -32,82 +36,113 @@ DRAFT = f"{DIRECTORY}/new.xml"
 MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
 
 
-def is_old_pacemaker(node: SiteNode) -> bool:
+def is_old_pacemaker(node: Node) -> bool:
     """Return True if Pacemaker is older than 2.1."""
     version = re.search(r"(\d+)\.(\d+)", node.run("crm_mon --version || :"))
     return version is not None and (int(version[1]), int(version[2])) < (2, 1)
 
 
-def require_agents(nodes: Sequence[SiteNode], agents: Collection[str]) -> None:
+def require_agents(nodes: Sequence[Node], agents: Collection[str]) -> None:
     """Raise errors.Failed if a node lacks a resource agent or fence agent.
 
     agents: names such as "ocf:heartbeat:IPaddr2" or "stonith:fence_ipmi".
     """
-    paths = {f"/usr/sbin/{name}" if standard == "stonith" else
-             f"/usr/lib/ocf/resource.d/{name.replace(':', '/')}" for agent in agents
-             for standard, _, name in [agent.partition(":")] if standard in ("stonith", "ocf")}
+    paths = {
+        f"/usr/sbin/{name}"
+        if standard == "stonith"
+        else f"/usr/lib/ocf/resource.d/{name.replace(':', '/')}"
+        for agent in agents
+        for standard, _, name in [agent.partition(":")]
+        if standard in ("stonith", "ocf")
+    }
     for node in nodes:
         for path in sorted(paths):
             if not node.test(f"[ -x {path} ]"):
-                package = "mailha" if "/mailha/" in path else "drbd-utils" if "/linbit/" in path \
-                    else "pacemaker" if "/pacemaker/" in path \
-                    else "fence-agents" if "/sbin/" in path else "resource-agents"
-                elsewhere = {"resource-agents": " (on Ubuntu: resource-agents-extra)",
-                             "drbd-utils": " (in LINBIT's repository: drbd-pacemaker)"}
-                raise errors.Failed(f"{path} does not exist on {node.name}",
-                                    remedy=install_hint(node, package) + elsewhere.get(package, ""))
+                package = (
+                    "mailha"
+                    if "/mailha/" in path
+                    else "drbd-utils"
+                    if "/linbit/" in path
+                    else "pacemaker"
+                    if "/pacemaker/" in path
+                    else "fence-agents"
+                    if "/sbin/" in path
+                    else "resource-agents"
+                )
+                elsewhere = {
+                    "resource-agents": " (on Ubuntu: resource-agents-extra)",
+                    "drbd-utils": " (in LINBIT's repository: drbd-pacemaker)",
+                }
+                raise errors.Failed(
+                    f"{path} does not exist on {node.name}",
+                    remedy=install_hint(node, package) + elsewhere.get(package, ""),
+                )
 
 
-def draft(node: SiteNode, patch: Patch) -> str:
+def draft(node: Node, patch: Patch) -> str:
     """Return the CIB with a patch applied, and save it as DRAFT on the node.
 
     Raises errors.Failed if the result is not valid.
     """
-    document = node.run(f"umask 077; mkdir -p {DIRECTORY}; cibadmin --query >{DRAFT}\n"
-                        f"CIB_file={DRAFT} {MODIFY}; cat {DRAFT}", stdin=str(patch),
-                        timeout=SIMULATION_TIMEOUT)
+    document = node.run(
+        f"umask 077; mkdir -p {DIRECTORY}; cibadmin --query >{DRAFT}\n"
+        f"CIB_file={DRAFT} {MODIFY}; cat {DRAFT}",
+        stdin=str(patch),
+        timeout=SIMULATION_TIMEOUT,
+    )
     render.validate(document)
     return document
 
 
-def require_harmless(node: SiteNode, patch: Patch, allowed_resources: Collection[str] = ()) -> None:
+def require_harmless(node: Node, patch: Patch, allowed_resources: Collection[str] = ()) -> None:
     """Raise errors.Failed if a patch would disturb existing resources, or prevent a failover.
 
     allowed_resources: the resources that Pacemaker may start, stop or move.
     """
     draft(node, patch)
-    if "invalid transition" in node.query(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
-                                          '--node-fail "$(crm_node --name)" 2>&1 || :',
-                                          timeout=SIMULATION_TIMEOUT).lower():
-        raise errors.Failed("the new constraints would create an ordering loop, so no failover "
-                            "would be possible", remedy="order the disks before all other "
-                            f"resources; {DRAFT} contains the simulated configuration")
+    if (
+        "invalid transition"
+        in node.query(
+            f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
+            '--node-fail "$(crm_node --name)" 2>&1 || :',
+            timeout=SIMULATION_TIMEOUT,
+        ).lower()
+    ):
+        raise errors.Failed(
+            "the new constraints would create an ordering loop, so no failover would be possible",
+            remedy="order the disks before all other "
+            f"resources; {DRAFT} contains the simulated configuration",
+        )
     graph = f"{DIRECTORY}/graph"
     transition = node.run(
         f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
-        f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}", timeout=SIMULATION_TIMEOUT)
-    affected = {action.resource or f"{action.operation} {action.node}"
-                for action in scheduler.parse(transition.encode()).actions
-                if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
-                } - {*patch.resources(), *allowed_resources}
+        f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}",
+        timeout=SIMULATION_TIMEOUT,
+    )
+    affected = {
+        action.resource or f"{action.operation} {action.node}"
+        for action in scheduler.parse(transition.encode()).actions
+        if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
+    } - {*patch.resources(), *allowed_resources}
     if affected:
         raise errors.Failed(
             f"Pacemaker would also start, stop or move {errors.join_names(sorted(affected))}",
             remedy="see 'crm_mon -1rf' and 'mailha check', and run 'mailha setup' again when the "
-                   "cluster is idle")
+            "cluster is idle",
+        )
 
 
-def wait_for_devices(node: SiteNode) -> None:
+def wait_for_devices(node: Node) -> None:
     """Wait until Pacemaker has acted on a change of the fencing devices. Raises errors.Failed."""
-    transitions.wait_for(node, (), companions=devices(model.configuration(node)))
+    transitions.wait_for(node, (), companions=devices(Cluster(node).configuration()))
 
 
-def has_element(node: SiteNode, identifier: str) -> bool:
+def has_element(node: Node, identifier: str) -> bool:
     """Return True if the configuration contains the element with this id.
 
     Raises errors.Failed if the cluster is not running.
     """
-    return model.configuration(node).by_id(identifier) is not None
+    return Cluster(node).configuration().by_id(identifier) is not None
 
 
 class ApplyPatch(Step):
@@ -116,14 +151,14 @@ class ApplyPatch(Step):
     patch: a function that builds the patch when it is needed.
     """
 
-    def __init__(self, node: SiteNode, title: str, patch: Callable[[], Patch]) -> None:
+    def __init__(self, node: Node, title: str, patch: Callable[[], Patch]) -> None:
         super().__init__(node)
         self.title = title
         self._patch = patch
 
     def done(self) -> bool:
         """Return True if the cluster has all parts of the patch."""
-        running = model.configuration(self.node)
+        running = Cluster(self.node).configuration()
         return all(running.by_id(name) is not None for name in self._patch().parts())
 
     def apply(self) -> None:
@@ -140,29 +175,40 @@ class ChangeResources(Step):
     values: the new parameters of each resource.
     """
 
-    def __init__(self, node: SiteNode, title: str, values: Mapping[str, Mapping[str, str]]) -> None:
+    def __init__(self, node: Node, title: str, values: Mapping[str, Mapping[str, str]]) -> None:
         super().__init__(node)
         self.title = title
         self._values = values
 
     def done(self) -> bool:
         """Return True if the resources already have the new values."""
-        return all(resource.value(name) == value
-                   for resource in all_resources(model.configuration(self.node))
-                   for name, value in self._values.get(resource.identifier, {}).items())
+        return all(
+            resource.value(name) == value
+            for resource in all_resources(Cluster(self.node).configuration())
+            for name, value in self._values.get(resource.identifier, {}).items()
+        )
 
     def _restarted(self) -> set[str]:
-        return closure(self._values, orders(model.configuration(self.node)))
+        return closure(self._values, orders(Cluster(self.node).configuration()))
 
     def simulate(self) -> Patch:
         """Return the patch. Raises errors.Failed if it would restart unrelated resources."""
-        running, patch = model.configuration(self.node), Patch(old=is_old_pacemaker(self.node))
+        running, patch = Cluster(self.node).configuration(), Patch(old=is_old_pacemaker(self.node))
         for name, values in self._values.items():
             render.set_parameters(patch, running, name, values)
         # Pacemaker may restart a failing fencing device at any time, so allow that, too.
-        require_harmless(self.node, patch, [*self._restarted(), *(
-            resource.identifier for resource in all_resources(running)
-            if resource.standard == "stonith")])
+        require_harmless(
+            self.node,
+            patch,
+            [
+                *self._restarted(),
+                *(
+                    resource.identifier
+                    for resource in all_resources(running)
+                    if resource.standard == "stonith"
+                ),
+            ],
+        )
         return patch
 
     def apply(self) -> None:
@@ -184,8 +230,10 @@ class LoadSite(Step):
         """Return True if the cluster has the site's group. After a boot, wait for the cluster."""
         if not self.node.exists(COMMITTED):
             return False
-        wait_until(SIMULATION_TIMEOUT,
-                   lambda: self.node.test("cibadmin --query --scope nodes | grep uname"))
+        wait_until(
+            SIMULATION_TIMEOUT,
+            lambda: self.node.test("cibadmin --query --scope nodes | grep uname"),
+        )
         return has_element(self.node, self._site.contents.group)
 
     def apply(self) -> None:
@@ -195,15 +243,23 @@ class LoadSite(Step):
         self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION_TIMEOUT)
 
 
-def serving_node(node: SiteNode, site: Site) -> str:
+def serving_node(node: Node, site: Site) -> str:
     """Return the node that is running all of a site's resources, or "" if there is none."""
-    required = {resource.name for resource in render.start_order(site)
-                if site.needs_database or resource is not site.database} | {site.sync}
+    required = {
+        resource.name
+        for resource in render.start_order(site)
+        if site.needs_database or resource is not site.database
+    } | {site.sync}
     status = ElementTree.fromstring(node.query("crm_mon -1r --output-as=xml") or "<none/>")
-    started = {element.get("id"): place.get("name", "") for element in status.iter("resource")
-               for place in element.findall("node") if element.get("id") in required
-               and element.get("role") == "Started" and element.get("failed") != "true"
-               and element.get("pending") in (None, "Monitoring")}
+    started = {
+        element.get("id"): place.get("name", "")
+        for element in status.iter("resource")
+        for place in element.findall("node")
+        if element.get("id") in required
+        and element.get("role") == "Started"
+        and element.get("failed") != "true"
+        and element.get("pending") in (None, "Monitoring")
+    }
     places = set(started.values())
     return places.pop() if len(started) == len(required) and len(places) == 1 else ""
 
@@ -224,11 +280,14 @@ class WaitForSite(Step):
     def apply(self) -> str:
         """Wait, and remove the constraint."""
         if not wait_until(SERVING_TIMEOUT, lambda: serving_node(self.node, self._site)):
-            raise errors.Failed(f"{self._site.title} is not running in the cluster after "
-                                f"{SERVING_TIMEOUT:.0f} s",
-                                remedy="'mailha check' and 'crm_mon -1rf' show why")
-        self.node.run(f"rm -f {STOPPED}; cibadmin --delete --xml-text "
-                      f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'")
+            raise errors.Failed(
+                f"{self._site.title} is not running in the cluster after {SERVING_TIMEOUT:.0f} s",
+                remedy="'mailha check' and 'crm_mon -1rf' show why",
+            )
+        self.node.run(
+            f"rm -f {STOPPED}; cibadmin --delete --xml-text "
+            f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'"
+        )
         return f"Clients are being served again, at {self._site.ip}."
 
 
@@ -237,7 +296,7 @@ class GuardProducts(Step):
 
     title = "check the guards of the mail server, the database and the MTA"
 
-    def __init__(self, node: SiteNode, resources: Sequence[str]) -> None:
+    def __init__(self, node: Node, resources: Sequence[str]) -> None:
         super().__init__(node)
         self._resources = resources
 
@@ -257,7 +316,7 @@ class Switchover(Step):
     title = "test a switchover to this node; clients are disconnected for a moment"
     interruptible = False
 
-    def __init__(self, node: SiteNode, site: Site) -> None:
+    def __init__(self, node: Node, site: Site) -> None:
         super().__init__(node)
         self._site = site
 
@@ -268,10 +327,13 @@ class Switchover(Step):
     def apply(self) -> None:
         """Switch over, and wait. Raises errors.Failed if the site does not start here."""
         if behind := self._site.mirror and drbd.why_behind(self.node):
-            raise errors.Failed(f"the mirrored disk is not up to date ({behind})",
-                                remedy="run 'mailha setup' again when it is synchronised")
+            raise errors.Failed(
+                f"the mirrored disk is not up to date ({behind})",
+                remedy="run 'mailha setup' again when it is synchronised",
+            )
         MailPlacement(self.node, self._site.server[-1].name).move(self.node.name)
         if not self.done():
-            raise errors.Failed(f"the site did not start on {self.node.name}",
-                                remedy="'mailha check' shows where it is running, and 'mailha why' "
-                                       "shows the cause")
+            raise errors.Failed(
+                f"the site did not start on {self.node.name}",
+                remedy="'mailha check' shows where it is running, and 'mailha why' shows the cause",
+            )

@@ -22,7 +22,11 @@ from mailha.common import errors
 from mailha.node import editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
+from mailha.pair.calls import remote
+from mailha.pair.copying import rsync
+from mailha.pair.node import Node
+from mailha.pair.paths import BACKUP_SUFFIX, KEY, KNOWN_HOSTS
+from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.products.programs import Program
 from mailha.services import contents
@@ -48,8 +52,21 @@ SCAN_TIMEOUT = 600.0
 MAX_SIZE = 1 << 20
 
 _COMMENT = re.compile(rb"(^|\s)#.*$|^\s*(;|//).*$", re.MULTILINE)
-_is_unused = matcher(("*.bak", "*.orig", "*.old", "*.save", "*.dist", "*.sample", "*.example",
-                      "*.20[0-9][0-9]*", "*.log", "/root/*", "/var/lib/mailha*"))
+_is_unused = matcher(
+    (
+        "*.bak",
+        "*.orig",
+        "*.old",
+        "*.save",
+        "*.dist",
+        "*.sample",
+        "*.example",
+        "*.20[0-9][0-9]*",
+        "*.log",
+        "/root/*",
+        "/var/lib/mailha*",
+    )
+)
 _SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\w.-]+)")
 
 
@@ -66,9 +83,10 @@ def _copied_text_files(machine: Machine, listed: str) -> Iterator[tuple[str, byt
                 yield path, _COMMENT.sub(b"", text)
 
 
-@remote
-def bound_files(machine: Machine, listed: str, others: Sequence[str], running: Sequence[str]
-                ) -> dict[str, str]:
+@remote("configuration.bound_files")
+def bound_files(
+    machine: Machine, listed: str, others: Sequence[str], running: Sequence[str]
+) -> dict[str, str]:
     """Return the files that mention this node's address but not the peer's, with that address.
 
     others: the peer's addresses.
@@ -83,22 +101,30 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
         return bool(sources) and sources.isdisjoint(running)
 
     local = node_identity.Identity(
-        "", node_identity.read_identity(machine, contents.parse(listed).floating).addresses)
+        "", node_identity.read_identity(machine, contents.parse(listed).floating).addresses
+    )
     peer = node_identity.Identity("", others)
     # Ignore an address with a prefix length other than /32, because it means a whole network.
-    return {path: address for path, text in _copied_text_files(machine, listed)
-            for address in [local.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
-            if address and not peer.found_in(text) and not is_leftover(path)}
+    return {
+        path: address
+        for path, text in _copied_text_files(machine, listed)
+        for address in [local.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
+        if address and not peer.found_in(text) and not is_leftover(path)
+    }
 
 
-@remote
+@remote("configuration.node_specific_files")
 def node_specific_files(machine: Machine, listed: str) -> list[str]:
     """Return the files outside the site's packages that contain one of this node's addresses."""
     site = contents.parse(listed)
-    local = node_identity.Identity("",
-                                   node_identity.read_identity(machine, site.floating).addresses)
-    return [path for path, text in _copied_text_files(machine, listed)
-            if not is_within(path, site.owned) and local.found_in(text)]
+    local = node_identity.Identity(
+        "", node_identity.read_identity(machine, site.floating).addresses
+    )
+    return [
+        path
+        for path, text in _copied_text_files(machine, listed)
+        if not is_within(path, site.owned) and local.found_in(text)
+    ]
 
 
 def exclude_node_specific_files(pair: Pair) -> list[str]:
@@ -108,25 +134,35 @@ def exclude_node_specific_files(pair: Pair) -> list[str]:
     both nodes would have the same address after the next boot.
     """
     listed = pair.site.contents
-    first, second = (node.call(node_specific_files, listed=listed.to_json(), timeout=SCAN_TIMEOUT)
-                     for node in pair.nodes)
-    paths = [path for path in first if path in second and len({
-        node.run(f"sha256sum <{shlex.quote(path)}") for node in pair.nodes}) > 1]
+    first, second = (
+        node.call(node_specific_files, listed=listed.to_json(), timeout=SCAN_TIMEOUT)
+        for node in pair.nodes
+    )
+    paths = [
+        path
+        for path in first
+        if path in second
+        and len({node.run(f"sha256sum <{shlex.quote(path)}") for node in pair.nodes}) > 1
+    ]
     pair.site.contents = listed._replace(
         machine=sorted({*listed.machine, *paths}),
-        excluded=sorted({*listed.excluded, *(glob.escape(path) for path in paths)}))
+        excluded=sorted({*listed.excluded, *(glob.escape(path) for path in paths)}),
+    )
     return paths
 
 
-@remote
+@remote("configuration.own_files")
 def _own_files(machine: Machine, listed: str) -> dict[str, str]:
     return own_files.find(machine, selection.select_site(machine, contents.parse(listed)))
 
 
-@remote
+@remote("configuration.used_by_site")
 def _used_by_site(machine: Machine, listed: str, paths: Sequence[str]) -> dict[str, str]:
-    return own_files.used_by_site(machine, selection.select_site(machine, contents.parse(listed)),
-                                  [path for path in paths if os.path.lexists(path)])
+    return own_files.used_by_site(
+        machine,
+        selection.select_site(machine, contents.parse(listed)),
+        [path for path in paths if os.path.lexists(path)],
+    )
 
 
 def describe_own_files(pair: Pair) -> list[str]:
@@ -144,36 +180,56 @@ def _conflicts(pair: Pair, listed: str, own: dict[str, str]) -> list[str]:
     if not own:
         return []
     users = pair.active.call(_used_by_site, listed=listed, paths=list(own), timeout=SCAN_TIMEOUT)
-    return [f"warning: both {own[path]} and {user} use {path}. A machine keeps its version, so the "
-            "site may find a different one after a failover; give each its own file"
-            for path, user in users.items()]
+    return [
+        f"warning: both {own[path]} and {user} use {path}. A machine keeps its version, so the "
+        "site may find a different one after a failover; give each its own file"
+        for path, user in users.items()
+    ]
 
 
-@remote
+@remote("configuration.remote_servers")
 def remote_servers(machine: Machine, listed: str) -> list[str]:
     """Return the addresses of the remote LDAP and SQL servers that the site uses.
 
     The open connections may not show every server, because they can be short-lived. So the
     settings of the mail programs are searched as well.
     """
-    names = {os.fsdecode(name) for path, text in _copied_text_files(machine, listed)
-             if re.match(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)", path)
-             and re.search(rb"ldap|sql|dbname|search_base", os.fsencode(path) + text)
-             for name in _SERVER.findall(text)}
+    names = {
+        os.fsdecode(name)
+        for path, text in _copied_text_files(machine, listed)
+        if re.match(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)", path)
+        and re.search(rb"ldap|sql|dbname|search_base", os.fsencode(path) + text)
+        for name in _SERVER.findall(text)
+    }
     ports = " or ".join(f"dport = :{port}" for port in (88, 389, 636, 3268, 3306, 5432, 6379))
     table = machine.children.run(["ss", "-Htna", f"( {ports} )"], timeout=30).stdout
-    names |= {row.split()[-1].rpartition(":")[0].strip("[]").removeprefix("::ffff:")
-              for row in os.fsdecode(table).splitlines()}
-    addresses = {row.split()[0] for name in names for row in os.fsdecode(machine.children.run(
-        ["getent", "ahosts", "--", name], timeout=60, accept=(0, 2)).stdout).splitlines()}
-    return sorted(address for address in addresses - machine.sockets.local_addresses()
-                  if not address.startswith(("127.", "0.")))
+    names |= {
+        row.split()[-1].rpartition(":")[0].strip("[]").removeprefix("::ffff:")
+        for row in os.fsdecode(table).splitlines()
+    }
+    addresses = {
+        row.split()[0]
+        for name in names
+        for row in os.fsdecode(
+            machine.children.run(["getent", "ahosts", "--", name], timeout=60, accept=(0, 2)).stdout
+        ).splitlines()
+    }
+    return sorted(
+        address
+        for address in addresses - machine.sockets.local_addresses()
+        if not address.startswith(("127.", "0."))
+    )
 
 
 def fixed_addresses(pair: Pair) -> list[str]:
     """Return the IPv4 addresses of both nodes."""
-    return [address for node in pair.nodes for card in corosync.cards(node)
-            for address in [str(card.interface.ip)] if address != pair.site.ip]
+    return [
+        address
+        for node in pair.nodes
+        for card in corosync.cards(node)
+        for address in [str(card.interface.ip)]
+        if address != pair.site.ip
+    ]
 
 
 def configure(pair: Pair, rows: Sequence[Program]) -> str:
@@ -184,8 +240,12 @@ def configure(pair: Pair, rows: Sequence[Program]) -> str:
         warnings += pair.active.call(senders.remarks_before_binding, sources=[pair.site.ip])
     with edited_files.preserved(pair.active, files_of(rows)):
         for script in [row.configure for row in rows if row.configure]:
-            warnings.append(pair.active.run_editor(programs.with_variables(
-                script, pair.site.ip, node_addresses), timeout=SCAN_TIMEOUT))
+            warnings.append(
+                pair.active.run_editor(
+                    programs.with_variables(script, pair.site.ip, node_addresses),
+                    timeout=SCAN_TIMEOUT,
+                )
+            )
     return "\n".join(filter(None, warnings))
 
 
@@ -194,7 +254,7 @@ def files_of(rows: Sequence[Program]) -> list[str]:
     return list(dict.fromkeys(itertools.chain.from_iterable(row.files for row in rows)))
 
 
-def back_up(node: SiteNode, rows: Sequence[Program]) -> None:
+def back_up(node: Node, rows: Sequence[Program]) -> None:
     """Back up the files that these rows change, unless an earlier setup has done so."""
     node.call(edited_files.back_up, patterns=files_of(rows))
 
@@ -212,7 +272,7 @@ class Configure(Uncommitted):
         return configure(self.pair, rows)
 
 
-def restore(node: SiteNode) -> None:
+def restore(node: Node) -> None:
     """Undo the changes made by Configure. Raises errors.Failed."""
     node.call(edited_files.restore)
 
@@ -231,7 +291,7 @@ class KeepReplaced(Step):
         self.node.call(edited_files.keep)
 
 
-@remote
+@remote("configuration.selected")
 def _selected(machine: Machine, listed: str) -> list[str]:
     """Return the paths that are copied."""
     scan = Scanner(machine, _select(machine, listed)).scan()
@@ -239,7 +299,7 @@ def _selected(machine: Machine, listed: str) -> list[str]:
     return [*scan.entries, *large]
 
 
-@remote
+@remote("configuration.remove_others")
 def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
     """Move away the files that only this node has in the site's package directories."""
     site, selected = contents.parse(listed), set(paths)
@@ -249,7 +309,7 @@ def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
             _move_away(machine, path)
 
 
-@remote
+@remote("configuration.make_way_for_links")
 def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
     """Move away each local directory whose path is a symbolic link on the other node."""
     for path in links:
@@ -261,24 +321,36 @@ def _move_away(machine: Machine, path: str) -> None:
     """Move a path to OVERWRITTEN, where an earlier copy may have put a user's link."""
     try:
         for parent in sorted(selection.ancestors([path]))[1:]:
-            with safe_paths.parent(OVERWRITTEN, parent) as (directory, name), \
-                    suppress(FileExistsError):
+            with (
+                safe_paths.parent(OVERWRITTEN, parent) as (directory, name),
+                suppress(FileExistsError),
+            ):
                 os.mkdir(name, dir_fd=directory)
-        with editor.locate("", f"{os.path.dirname(path)}/") as (source, _), \
-                safe_paths.parent(OVERWRITTEN, path) as (target, name):
+        with (
+            editor.locate("", f"{os.path.dirname(path)}/") as (source, _),
+            safe_paths.parent(OVERWRITTEN, path) as (target, name),
+        ):
             opened = f"/proc/{os.getpid()}/fd"
-            machine.children.run(["mv", "-T", "--backup=numbered", f"{opened}/{source}/{name}",
-                                  f"{opened}/{target}/{name}"], timeout=SCAN_TIMEOUT)
+            machine.children.run(
+                [
+                    "mv",
+                    "-T",
+                    "--backup=numbered",
+                    f"{opened}/{source}/{name}",
+                    f"{opened}/{target}/{name}",
+                ],
+                timeout=SCAN_TIMEOUT,
+            )
     except OSError as error:
         raise failure("move", f"{path} to {OVERWRITTEN}", error) from None
 
 
-@remote
+@remote("configuration.accounts")
 def _accounts(machine: Machine, listed: str) -> str:
     return accounts.snapshot(machine, contents.parse(listed))
 
 
-@remote
+@remote("configuration.receive_accounts")
 def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
     return accounts.receive(machine, contents.parse(listed), text)
 
@@ -294,25 +366,50 @@ def copy(pair: Pair, site: Contents) -> str:
     # rsync still copies the attributes of a directory in which it has a file to copy.
     selected = [path for path in selected if path not in kept and not is_within(path, own)]
     standby.call(_remove_others, listed=listed, paths=[*selected, *kept], timeout=SCAN_TIMEOUT)
-    standby.call(_make_way_for_links, timeout=SCAN_TIMEOUT,
-                 links=[path for path in site.files if not path.endswith("/") and path not in kept])
+    standby.call(
+        _make_way_for_links,
+        timeout=SCAN_TIMEOUT,
+        links=[path for path in site.files if not path.endswith("/") and path not in kept],
+    )
     # Owners are copied by name, because operating system accounts keep their own ids.
-    rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
-                            "--checksum", "--force", "--backup", f"--backup-dir={OVERWRITTEN}",
-                            f"--suffix={suffix}"],
-          "/", "/", stdin="\0".join(selected), timeout=COPY_TIMEOUT)
-    failures = standby.call(skeleton.create, timeout=SCAN_TIMEOUT,
-                            copies=active.call(skeleton.collect, timeout=SCAN_TIMEOUT))
+    rsync(
+        active,
+        standby,
+        [
+            "-dlptgoAXR",
+            "--from0",
+            "--files-from=-",
+            "--ignore-missing-args",
+            "--checksum",
+            "--force",
+            "--backup",
+            f"--backup-dir={OVERWRITTEN}",
+            f"--suffix={suffix}",
+        ],
+        "/",
+        "/",
+        stdin="\0".join(selected),
+        timeout=COPY_TIMEOUT,
+    )
+    failures = standby.call(
+        skeleton.create,
+        timeout=SCAN_TIMEOUT,
+        copies=active.call(skeleton.collect, timeout=SCAN_TIMEOUT),
+    )
     host_names.record(pair)
-    warnings = standby.call(_receive_accounts, listed=listed,
-                            text=active.call(_accounts, listed=listed))
+    warnings = standby.call(
+        _receive_accounts, listed=listed, text=active.call(_accounts, listed=listed)
+    )
     warnings += _conflicts(pair, listed, own)
     if failures:
         warnings.append(f"warning: cannot create {errors.join_names(failures)}")
     standby.call(units.repair_guards)
-    standby.run("systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
-                "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
-                " || :; sync", timeout=SCAN_TIMEOUT)
+    standby.run(
+        "systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
+        "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
+        " || :; sync",
+        timeout=SCAN_TIMEOUT,
+    )
     return "\n".join(warnings)
 
 
@@ -334,41 +431,65 @@ class PairNodes(Step):
 
     title = "exchange the config-sync keys with the other node"
 
-    def __init__(self, node: SiteNode, peer: SiteNode) -> None:
+    def __init__(self, node: Node, peer: Node) -> None:
         super().__init__(node)
         self._peer = peer
 
     def done(self) -> bool:
         """Return True if each node can reach the other one with its key."""
-        return all(node.exists(f"{peers.PEERS}/{peer.name}")
-                   and node.test(f"mailha sync pair {peer.name} --list")
-                   for node, peer in ((self.node, self._peer), (self._peer, self.node)))
+        return all(
+            node.exists(f"{peers.PEERS}/{peer.name}")
+            and node.test(f"mailha sync pair {peer.name} --list")
+            for node, peer in ((self.node, self._peer), (self._peer, self.node))
+        )
 
     def apply(self) -> None:
         """Pair the nodes, using setup's SSH login."""
-        options = ("BatchMode=yes", f"IdentityFile={KEY}", "StrictHostKeyChecking=accept-new",
-                   f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts")
+        options = (
+            "BatchMode=yes",
+            f"IdentityFile={KEY}",
+            "StrictHostKeyChecking=accept-new",
+            f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
+        )
         # config-sync does not read ssh_config, where the login may have its address and port.
         address, port = _ssh_destination(self.node, self._peer.address)
-        self.node.run(shlex.join(["mailha", "sync", "pair", self._peer.name, "--address", address,
-                                  "--port", port, "--own-port", _sshd_port(self.node, port),
-                                  "--login", self._peer.address,
-                                  *(f"--ssh-option={option}" for option in options)]))
+        self.node.run(
+            shlex.join(
+                [
+                    "mailha",
+                    "sync",
+                    "pair",
+                    self._peer.name,
+                    "--address",
+                    address,
+                    "--port",
+                    port,
+                    "--own-port",
+                    _sshd_port(self.node, port),
+                    "--login",
+                    self._peer.address,
+                    *(f"--ssh-option={option}" for option in options),
+                ]
+            )
+        )
 
 
-def _ssh_destination(node: SiteNode, address: str) -> tuple[str, str]:
+def _ssh_destination(node: Node, address: str) -> tuple[str, str]:
     """Return the host and the port to which ssh connects for an address."""
     output = node.query(shlex.join(["ssh", "-G", "-l", "root", "--", address]))
     settings = dict(re.findall(r"(?m)^(hostname|port) (\S+)$", output))
     return settings.get("hostname", address), settings.get("port", str(peers.SSH_PORT))
 
 
-def _sshd_port(node: SiteNode, preferred: str) -> str:
+def _sshd_port(node: Node, preferred: str) -> str:
     """Return a port of a node's SSH server, for which systemd may listen."""
-    output = node.query("if systemctl is-active --quiet ssh.socket; then "
-                        "systemctl show --property=Listen ssh.socket; else sshd -T; fi")
-    ports: list[str] = re.findall(r"(?m)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b",
-                                  output)
+    output = node.query(
+        "if systemctl is-active --quiet ssh.socket; then "
+        "systemctl show --property=Listen ssh.socket; else sshd -T; fi"
+    )
+    ports: list[str] = re.findall(
+        r"(?m)^(?:listenaddress |Listen=)(?!127\.|\[::1])\S+:(\d+)\b", output
+    )
     return ports[0] if ports and preferred not in ports else preferred
 
 
@@ -377,7 +498,7 @@ class RelayLocalMail(Step):
 
     title = "relay mail from the node's local programs through the floating address"
 
-    def __init__(self, node: SiteNode, pair: Pair, rows: Sequence[Program]) -> None:
+    def __init__(self, node: Node, pair: Pair, rows: Sequence[Program]) -> None:
         super().__init__(node)
         self._pair = pair
         self._rows = [row for row in rows if row.standby]
@@ -389,8 +510,11 @@ class RelayLocalMail(Step):
     def apply(self) -> None:
         """Configure and enable the null client."""
         for row in self._rows:
-            self.node.run(programs.with_variables(row.standby, self._pair.site.ip, [],
-                                                  _origin(self._pair.active)))
+            self.node.run(
+                programs.with_variables(
+                    row.standby, self._pair.site.ip, [], _origin(self._pair.active)
+                )
+            )
 
 
 class SetRelayOrigin(Step):
@@ -402,22 +526,24 @@ class SetRelayOrigin(Step):
 
     title = "send root's mail from the standby to the address that the active node uses"
 
-    def __init__(self, node: SiteNode, active: SiteNode) -> None:
+    def __init__(self, node: Node, active: Node) -> None:
         super().__init__(node)
         self._active = active
 
     def done(self) -> bool:
         """Return True if the node has no relay for local mail, or the relay has this myorigin."""
-        return not self.node.exists(programs.STANDBY_POSTFIX_FILE) \
-            or self.node.query(programs.READ_RELAY_ORIGIN) == _origin(self._active)
+        return not self.node.exists(programs.STANDBY_POSTFIX_FILE) or self.node.query(
+            programs.READ_RELAY_ORIGIN
+        ) == _origin(self._active)
 
     def apply(self) -> None:
         """Change the relay's settings. The relay runs only while its node is the standby."""
-        self.node.run(programs.with_variables(programs.CHANGE_RELAY_ORIGIN, "", [],
-                                              _origin(self._active)))
+        self.node.run(
+            programs.with_variables(programs.CHANGE_RELAY_ORIGIN, "", [], _origin(self._active))
+        )
 
 
-def _origin(active: SiteNode) -> str:
+def _origin(active: Node) -> str:
     """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
     return active.query(programs.READ_ORIGIN) or "$myhostname"
 
@@ -441,13 +567,20 @@ class PushConfiguration(Step):
 
         def is_pushed() -> bool:
             try:
-                self.node.run(f"mailha sync push {self._resource} --timeout {SCAN_TIMEOUT:.0f}",
-                              timeout=SCAN_TIMEOUT + 30)
+                self.node.run(
+                    f"mailha sync push {self._resource} --timeout {SCAN_TIMEOUT:.0f}",
+                    timeout=SCAN_TIMEOUT + 30,
+                )
             except errors.Failed as error:
                 failures.append(error)
                 return False
             return True
 
-        return None if wait_until(SENDER_TIMEOUT, is_pushed) else (
-            f"warning: part of the configuration is missing on the standby: {failures[-1]}; "
-            "'mailha sync status' shows more")
+        return (
+            None
+            if wait_until(SENDER_TIMEOUT, is_pushed)
+            else (
+                f"warning: part of the configuration is missing on the standby: {failures[-1]}; "
+                "'mailha sync status' shows more"
+            )
+        )

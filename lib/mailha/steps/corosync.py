@@ -12,7 +12,8 @@ from typing import Callable, NamedTuple, Sequence
 
 from mailha.cluster import boot, quorum
 from mailha.common import errors
-from mailha.pair.node import SiteNode, wait_until
+from mailha.pair.node import Node
+from mailha.pair.waiting import wait_until
 from mailha.steps.step import Step
 
 FILE = "/etc/corosync/corosync.conf"
@@ -57,69 +58,84 @@ class CommonNetwork(NamedTuple):
     cards: tuple[NetworkCard, ...]
 
 
-def cards(host: SiteNode) -> list[NetworkCard]:
+def cards(host: Node) -> list[NetworkCard]:
     """Return the addresses of a machine. The interface of the default route comes first."""
-    addresses = [NetworkCard(link["ifname"],
-                             ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
-                 for link in json.loads(host.run("ip -json -4 address show scope global"))
-                 for info in link.get("addr_info", []) if info.get("local")
-                 and not info.get("secondary")]
+    addresses = [
+        NetworkCard(link["ifname"], ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
+        for link in json.loads(host.run("ip -json -4 address show scope global"))
+        for info in link.get("addr_info", [])
+        if info.get("local") and not info.get("secondary")
+    ]
     default_interface = _default_route(host).get("dev", "")
     return sorted(addresses, key=lambda card: card.name != default_interface)
 
 
-def common_networks(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
+def common_networks(hosts: Sequence[Node]) -> list[CommonNetwork]:
     """Return the networks in which all machines have an address. The clients' network is first.
 
     Docker and libvirt bridges are left out, because they do not connect the machines. They
     usually have the same address on every machine.
     """
-    by_host = [{card.interface.network: card for card in reversed(_external_cards(host))}
-               for host in hosts]
-    networks = [CommonNetwork(card.interface.network,
-                              tuple(host_cards[card.interface.network] for host_cards in by_host))
-                for card in cards(hosts[0])
-                if all(card.interface.network in host_cards for host_cards in by_host)]
-    return [network for network in networks
-            if len({card.interface for card in network.cards}) == len(hosts)]
+    by_host = [
+        {card.interface.network: card for card in reversed(_external_cards(host))} for host in hosts
+    ]
+    networks = [
+        CommonNetwork(
+            card.interface.network,
+            tuple(host_cards[card.interface.network] for host_cards in by_host),
+        )
+        for card in cards(hosts[0])
+        if all(card.interface.network in host_cards for host_cards in by_host)
+    ]
+    return [
+        network
+        for network in networks
+        if len({card.interface for card in network.cards}) == len(hosts)
+    ]
 
 
-def _external_cards(host: SiteNode) -> list[NetworkCard]:
+def _external_cards(host: Node) -> list[NetworkCard]:
     """Return the addresses of a machine, except on bridges without a physical interface."""
     links = json.loads(host.run("ip -json -details link show"))
     kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
     # In a container the external interface is a veth, too, so the default route's always counts.
-    external = {_default_route(host).get("dev"),
-                *(link.get("master")
-                  for link in links if kinds[link["ifname"]] not in VIRTUAL_TYPES)}
-    return [card for card in cards(host)
-            if kinds.get(card.name) != "bridge" or card.name in external]
+    external = {
+        _default_route(host).get("dev"),
+        *(link.get("master") for link in links if kinds[link["ifname"]] not in VIRTUAL_TYPES),
+    }
+    return [
+        card for card in cards(host) if kinds.get(card.name) != "bridge" or card.name in external
+    ]
 
 
-def gateway(host: SiteNode) -> str:
+def gateway(host: Node) -> str:
     """Return the gateway of a machine's default route, "" if it has none."""
     return _default_route(host).get("gateway", "")
 
 
-def _default_route(host: SiteNode) -> dict[str, str]:
+def _default_route(host: Node) -> dict[str, str]:
     """Return a machine's default route as `ip` reports it, or {} if there is none."""
     routes: list[dict[str, str]] = json.loads(host.run("ip -json -4 route show default") or "[]")
     return routes[0] if routes else {}
 
 
-def is_virtual(node: SiteNode) -> bool:
+def is_virtual(node: Node) -> bool:
     """Return True if a node is a virtual machine."""
     return node.query("systemd-detect-virt --vm") not in ("", "none")
 
 
-def render_config(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
+def render_config(hosts: Sequence[Node], links: Sequence[CommonNetwork]) -> str:
     """Return the text of corosync.conf. All other settings keep Corosync's defaults."""
     nodes = ""
     for number, host in enumerate(hosts):
-        addresses = "".join(f"        ring{ring}_addr: {link.cards[number].interface.ip}\n"
-                            for ring, link in enumerate(links[:MAX_LINKS]))
-        nodes += (f"    node {{\n        name: {host.name}\n        nodeid: {number + 1}\n"
-                  f"{addresses}    }}\n")
+        addresses = "".join(
+            f"        ring{ring}_addr: {link.cards[number].interface.ip}\n"
+            for ring, link in enumerate(links[:MAX_LINKS])
+        )
+        nodes += (
+            f"    node {{\n        name: {host.name}\n        nodeid: {number + 1}\n"
+            f"{addresses}    }}\n"
+        )
     return f"""# Made by 'mailha setup'; the same on both nodes.
 totem {{
     version: 2
@@ -138,7 +154,7 @@ nodelist {{
 """
 
 
-def settings(node: SiteNode) -> dict[str, str]:
+def settings(node: Node) -> dict[str, str]:
     """Return the values in the corosync.conf of a node, by their dotted names."""
     return quorum.settings(node.query(f"cat {FILE}"))[0]
 
@@ -157,12 +173,15 @@ def split_section(text: str, name: str) -> tuple[str, str, str]:
             first = number
         depth += line.endswith("{") - (line == "}")
         if first is not None and not depth:
-            return ("".join(lines[:first]), "".join(lines[first:number + 1]),
-                    "".join(lines[number + 1:]))
+            return (
+                "".join(lines[:first]),
+                "".join(lines[first : number + 1]),
+                "".join(lines[number + 1 :]),
+            )
     raise errors.Failed(f"{FILE} has no section '{name}'", remedy="add one on both nodes")
 
 
-def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
+def edit(nodes: Sequence[Node], change: Callable[[str], str]) -> None:
     """Change corosync.conf on both nodes, and reload Corosync. Raises errors.Failed."""
     texts = [change(node.run(f"cat {FILE}") + "\n") for node in nodes]
     for node, changed in zip(nodes, texts):
@@ -170,29 +189,33 @@ def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
     nodes[0].run("corosync-cfgtool -R >&2")
 
 
-def members(host: SiteNode) -> set[str]:
+def members(host: Node) -> set[str]:
     """Return the nodes that a machine sees online. The set is empty if no cluster is running."""
-    output = host.query("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
-                        "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
+    output = host.query(
+        "timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
+        "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'"
+    )
     return set(output.split())
 
 
-def is_up(hosts: Sequence[SiteNode]) -> bool:
+def is_up(hosts: Sequence[Node]) -> bool:
     """Return True if the machines already form a cluster."""
     names = {host.name for host in hosts}
     return all(members(host) == names for host in hosts)
 
 
-def both_online(nodes: Sequence[SiteNode]) -> bool:
+def both_online(nodes: Sequence[Node]) -> bool:
     """Return True if each node sees two nodes online and in service, regardless of name."""
     return all(len(members(node)) == 2 for node in nodes)
 
 
-def require_both(nodes: Sequence[SiteNode]) -> None:
+def require_both(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed unless both nodes are online and in service."""
     if not both_online(nodes):
-        raise errors.Failed(f"{' and '.join(node.name for node in nodes)} are not both online and "
-                            "in service", remedy="'mailha status' shows what to do")
+        raise errors.Failed(
+            f"{' and '.join(node.name for node in nodes)} are not both online and in service",
+            remedy="'mailha status' shows what to do",
+        )
 
 
 class ConfigureCorosync(Step):
@@ -203,20 +226,22 @@ class ConfigureCorosync(Step):
 
     title = "configure Corosync"
 
-    def __init__(self, node: SiteNode, nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]
-                 ) -> None:
+    def __init__(self, node: Node, nodes: Sequence[Node], links: Sequence[CommonNetwork]) -> None:
         super().__init__(node)
         self._nodes = nodes
         self._links = links
 
     def done(self) -> bool:
         """Return True if the node has both nodes' addresses, and the first node's key."""
-        configured = set(re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.query(f"cat {FILE}"),
-                                    re.MULTILINE))
-        expected = {str(card.interface.ip) for link in self._links[:MAX_LINKS]
-                    for card in link.cards}
-        own_key, first_key = (node.query(f"sha256sum {KEY}")
-                              for node in (self.node, self._nodes[0]))
+        configured = set(
+            re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.query(f"cat {FILE}"), re.MULTILINE)
+        )
+        expected = {
+            str(card.interface.ip) for link in self._links[:MAX_LINKS] for card in link.cards
+        }
+        own_key, first_key = (
+            node.query(f"sha256sum {KEY}") for node in (self.node, self._nodes[0])
+        )
         return configured == expected and own_key == first_key != ""
 
     def apply(self) -> None:
@@ -226,8 +251,11 @@ class ConfigureCorosync(Step):
         """
         require_no_resources(self.node)
         first = self._nodes[0]
-        key, configuration = (secrets.token_hex(128), render_config(self._nodes, self._links)) \
-            if self.node is first else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
+        key, configuration = (
+            (secrets.token_hex(128), render_config(self._nodes, self._links))
+            if self.node is first
+            else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
+        )
         self.node.back_up(FILE)
         self.node.back_up(KEY)
         # Debian starts a one-node cluster, "node1", when the packages are installed. Remove it.
@@ -236,12 +264,14 @@ class ConfigureCorosync(Step):
         self.node.write(FILE, configuration)
 
 
-def require_no_resources(node: SiteNode) -> None:
+def require_no_resources(node: Node) -> None:
     """Raise errors.Failed if a node is in a cluster with resources."""
     if node.test(f"grep -q '<primitive' {CIB}/cib.xml"):
-        raise errors.Failed(f"{node.name} has resources from another cluster",
-                            remedy="if that is the mail cluster, start Pacemaker; otherwise add "
-                                   "the mail server by hand: see /usr/share/doc/mailha/examples")
+        raise errors.Failed(
+            f"{node.name} has resources from another cluster",
+            remedy="if that is the mail cluster, start Pacemaker; otherwise add "
+            "the mail server by hand: see /usr/share/doc/mailha/examples",
+        )
 
 
 class StartCluster(Step):
@@ -251,14 +281,18 @@ class StartCluster(Step):
 
     def done(self) -> bool:
         """Return True if both units are enabled and active."""
-        return self.node.test("for unit in corosync pacemaker; do systemctl is-enabled --quiet "
-                              "$unit; systemctl is-active --quiet $unit; done")
+        return self.node.test(
+            "for unit in corosync pacemaker; do systemctl is-enabled --quiet "
+            "$unit; systemctl is-active --quiet $unit; done"
+        )
 
     def apply(self) -> None:
         """Enable and start both units."""
-        self.node.run("for unit in corosync pacemaker; do systemctl is-enabled --quiet $unit "
-                      "|| systemctl enable --quiet $unit; done\nsystemctl start corosync pacemaker",
-                      timeout=STOP_TIMEOUT)
+        self.node.run(
+            "for unit in corosync pacemaker; do systemctl is-enabled --quiet $unit "
+            "|| systemctl enable --quiet $unit; done\nsystemctl start corosync pacemaker",
+            timeout=STOP_TIMEOUT,
+        )
 
 
 class DelayBoot(Step):
@@ -280,7 +314,7 @@ class WaitForCluster(Step):
 
     title = "wait until the nodes see each other"
 
-    def __init__(self, nodes: Sequence[SiteNode]) -> None:
+    def __init__(self, nodes: Sequence[Node]) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
 
@@ -295,4 +329,5 @@ class WaitForCluster(Step):
                 f"{' and '.join(node.name for node in self._nodes)} did not see each other within "
                 f"{START_TIMEOUT:.0f} s",
                 remedy="see 'journalctl -u corosync -u pacemaker' on both nodes, and check that "
-                       "the firewall allows UDP 5405 and 5406; then run 'mailha setup' again")
+                "the firewall allows UDP 5405 and 5406; then run 'mailha setup' again",
+            )

@@ -15,7 +15,9 @@ from typing import Iterator, Mapping, Sequence
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.product import Volume
 from mailha.services.contents import SINGLE_FILE, SINGLE_UNIT
 from mailha.site import originals, source_mounts
@@ -37,20 +39,27 @@ MOVED = ".mailha-moved"
 """The file that marks the mail on a disk as the valid copy. It contains the setup id."""
 
 
-def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
+def size(node: Node, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
     """Return the size of these directories in MiB, or UNKNOWN.
 
     kept: paths to leave out.
     """
     excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
-    output = node.query("timeout 20 du --total --summarize --block-size=1M "
-                        f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
-                        "| sed -n 's/\\ttotal$//p'") if directories else "0"
+    output = (
+        node.query(
+            "timeout 20 du --total --summarize --block-size=1M "
+            f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
+            "| sed -n 's/\\ttotal$//p'"
+        )
+        if directories
+        else "0"
+    )
     return int(output) if output.isdigit() else UNKNOWN_SIZE
 
 
-def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequence[int],
-                  kept: Sequence[str]) -> None:
+def require_space(
+    node: Node, volumes: Sequence[Volume], capacities: Sequence[int], kept: Sequence[str]
+) -> None:
     """Raise errors.Failed if a disk is too small.
 
     capacities: the size of each disk, in bytes.
@@ -62,10 +71,11 @@ def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequenc
                 f"{volume.device} holds only {capacity >> 20} MiB, but {node.name} has {needed} "
                 f"MiB in {errors.join_names(list(volume.directories))}",
                 remedy="specify a larger disk or several disks, or answer that a large directory "
-                       "belongs to the machine")
+                "belongs to the machine",
+            )
 
 
-def clock(node: SiteNode) -> int:
+def clock(node: Node) -> int:
     """Return the time on a node in seconds since 1970."""
     return int(node.run("date +%s"))
 
@@ -73,7 +83,7 @@ def clock(node: SiteNode) -> int:
 class CopyMeter:
     """Reports how far copy() is."""
 
-    def __init__(self, node: SiteNode) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._places: Sequence[str] = ()
         self._total = self._used_before = 0
@@ -102,8 +112,14 @@ class CopyMeter:
         self.position, self._places = "", ()
 
 
-def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0,
-         meter: CopyMeter | None = None) -> None:
+def copy(
+    node: Node,
+    sources: Mapping[str, str],
+    kept: Sequence[str],
+    *,
+    since: int = 0,
+    meter: CopyMeter | None = None,
+) -> None:
     """Copy each directory to the mail disk, and delete all other files in its copy.
 
     The caller must have proof that it owns the copies: see mounted() and reserve().
@@ -120,25 +136,39 @@ def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, sin
         meter.position = f"directory {number} of {len(sources)}, {directory}"
         rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
         paths = shlex.join([f"{directory}/", f"{source}/"])
-        prune = "".join(f"-path {shlex.quote(_escape_pattern(path))} -prune -o " for path in kept
-                        if path.startswith(f"{directory}/"))
+        prune = "".join(
+            f"-path {shlex.quote(_escape_pattern(path))} -prune -o "
+            for path in kept
+            if path.startswith(f"{directory}/")
+        )
         # Exit code 24 means that files have vanished, which is harmless. A file that is truncated
         # meanwhile makes rsync fail, so retry once. rsync's first error line gives the cause.
-        node.run(f"""mkdir -p {shlex.quote(source)}
-copy() {{ said=$({'' if since else 'ionice -c 3 '}{rsync} "$@" {paths} 2>&1) || [ $? = 24 ]; }}
+        node.run(
+            f"""mkdir -p {shlex.quote(source)}
+copy() {{ said=$({"" if since else "ionice -c 3 "}{rsync} "$@" {paths} 2>&1) || [ $? = 24 ]; }}
 fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
 copy --delete || copy --delete || fail
-""" + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - MMAP_WRITE_DELAY} \
+"""
+            + (
+                f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - MMAP_WRITE_DELAY} \
 -printf '%P\\0' |
     {{ copy --ignore-times --from0 --files-from=- || fail; }}
-sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY_TIMEOUT)
+sync -f {shlex.quote(source)}"""
+                if since
+                else ""
+            ),
+            timeout=COPY_TIMEOUT,
+        )
     meter.finish()
 
 
 def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
     """Return the rsync options that exclude the paths that stay on the machine."""
-    return [f"--exclude={_escape_pattern(path[len(directory):])}/**" for path in kept
-            if path.startswith(f"{directory}/")]
+    return [
+        f"--exclude={_escape_pattern(path[len(directory) :])}/**"
+        for path in kept
+        if path.startswith(f"{directory}/")
+    ]
 
 
 def _escape_pattern(path: str) -> str:
@@ -146,7 +176,7 @@ def _escape_pattern(path: str) -> str:
     return re.sub(r"([*?\[\\])", r"\\\1", path)
 
 
-def require_no_undone_pair(nodes: Sequence[SiteNode]) -> None:
+def require_no_undone_pair(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed if a machine runs its site from the disk of an earlier pair.
 
     That is so even while the disk is not mounted: the site's directories are empty then.
@@ -155,8 +185,10 @@ def require_no_undone_pair(nodes: Sequence[SiteNode]) -> None:
         if node.exists(SINGLE_FILE):
             raise errors.Failed(
                 f"{node.name} has its mail on the disk of an earlier pair, which {SINGLE_UNIT} "
-                "mounts", remedy="move the mail off that disk first: see 'A new pair after --undo' "
-                                 "in /usr/share/doc/mailha/docs/disks.md")
+                "mounts",
+                remedy="move the mail off that disk first: see 'A new pair after --undo' "
+                "in /usr/share/doc/mailha/docs/disks.md",
+            )
 
 
 @contextlib.contextmanager
@@ -168,22 +200,29 @@ def mounted(pair: Pair) -> Iterator[None]:
     node = pair.active
     claim(pair, node)
     for volume in pair.site.volumes:
-        node.run(f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
-                 f"mount {shlex.quote(volume.device)} {volume.place}")
-        names = node.call(_list_disk, device=volume.device, place=volume.place,
-                          directories=list(pair.site.contents.mounts))
+        node.run(
+            f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
+            f"mount {shlex.quote(volume.device)} {volume.place}"
+        )
+        names = node.call(
+            _list_disk,
+            device=volume.device,
+            place=volume.place,
+            directories=list(pair.site.contents.mounts),
+        )
         if MOVED in names or not proofs.owns_file_system(node, volume.device):
             if names:
                 raise errors.Failed(
                     f"{volume.device} holds files that this setup may not delete: "
                     f"{errors.join_names(names)}",
-                    remedy="run 'mailha setup' again; it asks before it erases the disk")
+                    remedy="run 'mailha setup' again; it asks before it erases the disk",
+                )
             proofs.record(node, proofs.file_system(node, volume.device))
     yield
     unmount(pair.site, node)
 
 
-@remote
+@remote("data.list_disk")
 def _list_disk(machine: Machine, device: str, place: str, directories: Sequence[str]) -> list[str]:
     """Return the top-level names on a mounted disk.
 
@@ -193,18 +232,25 @@ def _list_disk(machine: Machine, device: str, place: str, directories: Sequence[
     own = table.find(os.path.realpath(place))
     is_expected = os.stat(place).st_dev == number and own.root == "/"
     for mount in table.below(own.mount_point) if is_expected else [own]:
-        raise errors.Failed(f"{mount.source} is mounted at {mount.mount_point}, where setup needs "
-                            f"{device}", remedy="unmount it, and run 'mailha setup' again")
+        raise errors.Failed(
+            f"{mount.source} is mounted at {mount.mount_point}, where setup needs {device}",
+            remedy="unmount it, and run 'mailha setup' again",
+        )
     resolved = [os.path.realpath(directory) for directory in directories]
     for path in source_mounts.trees(table, resolved, ()):
         if table.find(path).device == own.device:
-            raise errors.Failed(f"{path} is on {device} already, so it cannot be copied there",
-                                remedy="specify a different disk")
-    return [name for name in sorted(os.listdir(place))
-            if name != "lost+found" or os.listdir(f"{place}/{name}")]
+            raise errors.Failed(
+                f"{path} is on {device} already, so it cannot be copied there",
+                remedy="specify a different disk",
+            )
+    return [
+        name
+        for name in sorted(os.listdir(place))
+        if name != "lost+found" or os.listdir(f"{place}/{name}")
+    ]
 
 
-def reserve(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str]) -> None:
+def reserve(node: Node, sources: Mapping[str, str], kept: Sequence[str]) -> None:
     """Create the directories for copy() on a mail disk that is in use.
 
     Raises errors.Failed if one exists, and has files that the copy would destroy.
@@ -213,37 +259,46 @@ def reserve(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str]) -> 
     for directory, source in sources.items():
         node.run(f"mkdir -p {shlex.quote(source)}")
         subject = proofs.directory(node, source)
-        compare = shlex.join(["rsync", "-rl", "--dry-run", "--out-format=%n", f"{source}/",
-                              f"{directory}/"])
-        if not proofs.has(node, subject) \
-                and node.run(f"{compare} 2>&1 | head -n 1", timeout=COPY_TIMEOUT):
-            raise errors.Failed(f"{source} exists on {node.name}, and has files that {directory} "
-                                "lacks", remedy="move it away, and run 'mailha setup' again")
+        compare = shlex.join(
+            ["rsync", "-rl", "--dry-run", "--out-format=%n", f"{source}/", f"{directory}/"]
+        )
+        if not proofs.has(node, subject) and node.run(
+            f"{compare} 2>&1 | head -n 1", timeout=COPY_TIMEOUT
+        ):
+            raise errors.Failed(
+                f"{source} exists on {node.name}, and has files that {directory} lacks",
+                remedy="move it away, and run 'mailha setup' again",
+            )
         proofs.record(node, subject)
 
 
-def _require_no_alias(node: SiteNode, directories: Sequence[str], kept: Sequence[str]) -> None:
+def _require_no_alias(node: Node, directories: Sequence[str], kept: Sequence[str]) -> None:
     source_mounts.require_no_alias(
-        node.call(source_mounts.aliases, directories=directories, kept=kept))
+        node.call(source_mounts.aliases, directories=directories, kept=kept)
+    )
 
 
-def claim(pair: Pair, node: SiteNode) -> None:
+def claim(pair: Pair, node: Node) -> None:
     """Ensure that only this node can write to the mail disks. No cluster enforces that yet."""
     peer = pair.standby if node is pair.active else pair.active
     for volume in pair.site.volumes:
         if peer.query(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
-            raise errors.Failed(f"{volume.device} is mounted on {peer.name}",
-                                remedy="unmount it there")
+            raise errors.Failed(
+                f"{volume.device} is mounted on {peer.name}", remedy="unmount it there"
+            )
     if pair.site.mirror:
         drbd.make_primary(node, peer)
 
 
-def unmount(site: Site, node: SiteNode) -> None:
+def unmount(site: Site, node: Node) -> None:
     """Unmount the mail disks on a node, but no other disk in their place. Raises errors.Failed."""
     for volume in site.volumes:
-        node.run(f"""mountpoint -q {volume.place} || exit 0
+        node.run(
+            f"""mountpoint -q {volume.place} || exit 0
 [ "$(mountpoint -d {volume.place})" != "$(mountpoint -x {shlex.quote(volume.device)})" ] ||
-    umount {volume.place}""", timeout=COPY_TIMEOUT)
+    umount {volume.place}""",
+            timeout=COPY_TIMEOUT,
+        )
 
 
 class CopyState:
@@ -285,8 +340,10 @@ class FirstCopy(CopyStep):
             for volume in self.site.volumes:
                 _remove_stale(self.node, volume, self.site.contents.machine)
             listed = self.site.contents
-            self.meter.expect(size(self.node, list(listed.mounts), listed.machine),
-                              [volume.place for volume in self.site.volumes])
+            self.meter.expect(
+                size(self.node, list(listed.mounts), listed.machine),
+                [volume.place for volume in self.site.volumes],
+            )
             copy(self.node, listed.mounts, listed.machine, meter=self.meter)
 
 
@@ -307,16 +364,24 @@ class LastCopy(CopyStep):
         """Copy all directories again."""
         _require_no_writer(self.pair)
         with mounted(self.pair):
-            copy(self.node, self.site.contents.mounts, self.site.contents.machine,
-                 since=self.copy.start_time, meter=self.meter)
+            copy(
+                self.node,
+                self.site.contents.mounts,
+                self.site.contents.machine,
+                since=self.copy.start_time,
+                meter=self.meter,
+            )
             for volume in self.site.volumes:
                 _remove_extra_files(self.node, volume)
                 queues = " ".join(volume.place + pattern for pattern in self._queues)
                 # A symbolic link in the copy may lead to the original queue.
-                self.node.run(f"""disk=$(realpath {volume.place})
+                self.node.run(
+                    f"""disk=$(realpath {volume.place})
 for queue in {queues}; do
     case $(realpath -eq "$queue") in "$disk"/*) find "$queue" -type f -delete ;; esac
-done""", timeout=COPY_TIMEOUT)
+done""",
+                    timeout=COPY_TIMEOUT,
+                )
 
 
 def _require_no_writer(pair: Pair) -> str | None:
@@ -331,40 +396,66 @@ class DiscardRehearsal(CopyStep):
 
     def apply(self) -> None:
         """Delete each file that a rehearsal has changed, and copy what is missing."""
-        changed = " -o ".join(f"-newerct @{begin - 1} ! -newerct @{end + 1}"
-                              for begin, end in self.copy.rehearsals)
+        changed = " -o ".join(
+            f"-newerct @{begin - 1} ! -newerct @{end + 1}" for begin, end in self.copy.rehearsals
+        )
         listed = self.site.contents
         with mounted(self.pair):
             for volume in self.site.volumes:
                 _remove_extra_files(self.node, volume)
-                self.node.run(f"find {volume.place} -type f \\( {changed} \\) -delete",
-                              timeout=COPY_TIMEOUT)
-            copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0],
-                 meter=self.meter)
+                self.node.run(
+                    f"find {volume.place} -type f \\( {changed} \\) -delete", timeout=COPY_TIMEOUT
+                )
+            copy(
+                self.node,
+                listed.mounts,
+                listed.machine,
+                since=self.copy.rehearsals[0][0],
+                meter=self.meter,
+            )
 
 
-def _remove_extra_files(node: SiteNode, volume: Volume) -> None:
+def _remove_extra_files(node: Node, volume: Volume) -> None:
     """Remove everything from a disk, even the agents' state files, but the copied directories."""
     spared = {"/lost+found", *volume.directories}
-    parents = {path[:match.start()] for path in spared for match in re.finditer("/", path)}
+    parents = {path[: match.start()] for path in spared for match in re.finditer("/", path)}
     for parent in sorted(parents):
-        others = " ".join(f"! -name {shlex.quote(_escape_pattern(os.path.basename(path)))}"
-                          for path in sorted(spared | parents) if path.rpartition("/")[0] == parent
-                          and path)
+        others = " ".join(
+            f"! -name {shlex.quote(_escape_pattern(os.path.basename(path)))}"
+            for path in sorted(spared | parents)
+            if path.rpartition("/")[0] == parent and path
+        )
         place = shlex.quote(volume.place + parent)
-        node.run(f"[ ! -d {place} ] || find {place} -mindepth 1 -maxdepth 1 {others} "
-                 "-exec rm -rf {} +", timeout=COPY_TIMEOUT)
+        node.run(
+            f"[ ! -d {place} ] || find {place} -mindepth 1 -maxdepth 1 {others} "
+            "-exec rm -rf {} +",
+            timeout=COPY_TIMEOUT,
+        )
 
 
-def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
+def _remove_stale(node: Node, volume: Volume, kept: Sequence[str]) -> None:
     """Remove obsolete files from an earlier copy, because they may fill the disk."""
     _remove_extra_files(node, volume)
     for directory in volume.directories:
         source = volume.place + directory
         # With these options rsync only deletes. The copy that follows reports any error.
-        node.query(f"[ ! -d {shlex.quote(source)} ] || " + shlex.join([
-            "rsync", "-r", "--existing", "--ignore-existing", "--delete", "--delete-excluded",
-            *_excludes(directory, kept), f"{directory}/", f"{source}/"]), timeout=COPY_TIMEOUT)
+        node.query(
+            f"[ ! -d {shlex.quote(source)} ] || "
+            + shlex.join(
+                [
+                    "rsync",
+                    "-r",
+                    "--existing",
+                    "--ignore-existing",
+                    "--delete",
+                    "--delete-excluded",
+                    *_excludes(directory, kept),
+                    f"{directory}/",
+                    f"{source}/",
+                ]
+            ),
+            timeout=COPY_TIMEOUT,
+        )
 
 
 class Commit(Uncommitted):
@@ -404,16 +495,25 @@ class SetAside(Step):
     def done(self) -> bool:
         """Return True if the cluster manages the site, and so may have mounted the directories."""
         # cibadmin is not used, because the cluster may not respond yet after a power cut.
-        return self.node.test(f"grep -q 'id=\"{self._listed.resource('mounts')}\"' "
-                              "/var/lib/pacemaker/cib/cib.xml")
+        return self.node.test(
+            f"grep -q 'id=\"{self._listed.resource('mounts')}\"' /var/lib/pacemaker/cib/cib.xml"
+        )
 
     def apply(self) -> str | None:
         """Rename the directories, and report those that cannot be renamed."""
         directories = list(self._listed.mounts)
         proofs.forget_all(self.node)
-        self.node.call(originals.set_aside, directories=directories, kept=self._listed.machine,
-                       timeout=COPY_TIMEOUT)
-        return "\n".join(
-            f"note: {directory} has a mount or a mounted subvolume, and keeps its name. Its old "
-            f"files stay under the mail disk, and are visible while {self.node.name} is the standby"
-            for directory in self.node.call(originals.with_mounts, directories=directories)) or None
+        self.node.call(
+            originals.set_aside,
+            directories=directories,
+            kept=self._listed.machine,
+            timeout=COPY_TIMEOUT,
+        )
+        return (
+            "\n".join(
+                f"note: {directory} has a mount or a mounted subvolume, and keeps its name. Its old "
+                f"files stay under the mail disk, and are visible while {self.node.name} is the standby"
+                for directory in self.node.call(originals.with_mounts, directories=directories)
+            )
+            or None
+        )

@@ -17,7 +17,9 @@ from typing import Iterator, Sequence
 from mailha.node import editing, editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, TIMEOUT, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import TIMEOUT, Node
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.steps.state import REPLACED
 from mailha.sync import safe_paths
 
@@ -25,7 +27,7 @@ LIST = f"{REPLACED}/list"
 """The paths, one on each line. One without a copy in REPLACED did not exist."""
 
 
-@remote
+@remote("edited_files.save")
 def save(machine: Machine, patterns: Sequence[str]) -> None:
     """Copy the files to REPLACED, for a rollback."""
     shutil.rmtree(REPLACED, ignore_errors=True)
@@ -38,7 +40,7 @@ def save(machine: Machine, patterns: Sequence[str]) -> None:
     machine.files.write_atomic(LIST, os.fsencode(editor.join(paths)))
 
 
-@remote
+@remote("edited_files.restore")
 def restore(machine: Machine) -> None:
     """Bring back the files as save() has found them."""
     for path in _saved(machine):
@@ -49,7 +51,7 @@ def restore(machine: Machine) -> None:
     _forget(machine)
 
 
-@remote
+@remote("edited_files.keep")
 def keep(machine: Machine) -> None:
     """Put the saved copy of each changed file next to it."""
     for path in _saved(machine):
@@ -60,7 +62,7 @@ def keep(machine: Machine) -> None:
     _forget(machine)
 
 
-@remote
+@remote("edited_files.back_up")
 def back_up(machine: Machine, patterns: Sequence[str]) -> None:
     """Put a copy next to each file that has none."""
     for path in _with_targets(patterns):
@@ -69,7 +71,7 @@ def back_up(machine: Machine, patterns: Sequence[str]) -> None:
 
 
 @contextmanager
-def preserved(node: SiteNode, patterns: Sequence[str]) -> Iterator[None]:
+def preserved(node: Node, patterns: Sequence[str]) -> Iterator[None]:
     """Make `postconf -e` as careful as the editor.
 
     It joins a new setting to a last line without a newline, and replaces a link with a file.
@@ -81,7 +83,7 @@ def preserved(node: SiteNode, patterns: Sequence[str]) -> Iterator[None]:
         node.call(_restore_states, states=states)
 
 
-@remote
+@remote("edited_files.prepare")
 def _prepare(machine: Machine, patterns: Sequence[str]) -> list[tuple[str, str, int, int, int]]:
     states = []
     for path in filter(os.path.exists, _with_targets(patterns)):
@@ -93,7 +95,7 @@ def _prepare(machine: Machine, patterns: Sequence[str]) -> list[tuple[str, str, 
     return states
 
 
-@remote
+@remote("edited_files.restore_states")
 def _restore_states(machine: Machine, states: Sequence[tuple[str, str, int, int, int]]) -> None:
     for path, link, uid, gid, mode in states:
         with _parent(path) as (directory, name):

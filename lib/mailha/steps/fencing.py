@@ -14,8 +14,9 @@ from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import (DIRECTORY, TESTED_DEVICES, CommandFailed, NodeUnreachable, SiteNode,
-                              wait_until)
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable
+from mailha.pair.paths import DIRECTORY, TESTED_DEVICES
+from mailha.pair.waiting import wait_until
 from mailha.services.contents import Contents
 from mailha.site import devices
 from mailha.site.devices import FencingDevice
@@ -51,11 +52,12 @@ class SwappedDevices(errors.Failed):
     """A fencing device belongs to a different machine."""
 
     def __init__(self, place: str, belongs_to: str, node: str) -> None:
-        super().__init__(f"{place} belongs to {belongs_to}, not to {node}",
-                         remedy="swap the answers")
+        super().__init__(
+            f"{place} belongs to {belongs_to}, not to {node}", remedy="swap the answers"
+        )
 
 
-def compare_guids(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevice]) -> None:
+def compare_guids(hosts: Mapping[str, Node], bmcs: Mapping[str, FencingDevice]) -> None:
     """Raise SwappedDevices if a BMC reports the GUID of another machine.
 
     Many BMCs report an unrelated GUID, which proves nothing. Only IPMI devices are queried.
@@ -68,9 +70,12 @@ def compare_guids(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevic
             continue
         peer = next(host for name, host in hosts.items() if name != node)
         try:
-            guid = peer.call(bmc.query_guid, address=device.parameters["ip"],
-                             user=device.parameters["username"],
-                             privilege=device.parameters["privlvl"])
+            guid = peer.call(
+                bmc.query_guid,
+                address=device.parameters["ip"],
+                user=device.parameters["username"],
+                privilege=device.parameters["privlvl"],
+            )
         except CommandFailed:
             continue
         for name, uuid in uuids.items():
@@ -78,13 +83,15 @@ def compare_guids(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevic
                 raise SwappedDevices(device.place, name, node)
 
 
-def read_boot_ids(hosts: Mapping[str, SiteNode]) -> dict[str, str]:
+def read_boot_ids(hosts: Mapping[str, Node]) -> dict[str, str]:
     """Return an id of the current boot for each node that responds."""
     boot_ids = {}
     for name, host in hosts.items():
-        with contextlib.suppress(NodeUnreachable):      # the test may have powered it off
-            boot_ids[name] = host.query("systemctl show --value -p UserspaceTimestampMonotonic -p "
-                                        "UserspaceTimestamp", timeout=15)
+        with contextlib.suppress(NodeUnreachable):  # the test may have powered it off
+            boot_ids[name] = host.query(
+                "systemctl show --value -p UserspaceTimestampMonotonic -p UserspaceTimestamp",
+                timeout=15,
+            )
     return {name: boot for name, boot in boot_ids.items() if boot}
 
 
@@ -98,8 +105,10 @@ def is_tested(machine: Machine, node: str, where: str = "") -> bool:
 
     where: the result of place(). If it is given, only these devices count.
     """
-    return any(entry == f"{node} {where}" if where else entry.startswith(f"{node} ")
-               for entry in _tested(machine))
+    return any(
+        entry == f"{node} {where}" if where else entry.startswith(f"{node} ")
+        for entry in _tested(machine)
+    )
 
 
 def _tested(machine: Machine) -> set[str]:
@@ -110,21 +119,29 @@ def _tested(machine: Machine) -> set[str]:
         return set()
 
 
-def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
-                node_devices: Sequence[FencingDevice]) -> None:
+def power_cycle(
+    machine: Machine, hosts: Mapping[str, Node], node: str, node_devices: Sequence[FencingDevice]
+) -> None:
     """Power-cycle a node with all its devices, and verify that the right node restarts.
 
     Raises errors.Failed if it does not. If the local machine restarts, the next run of setup
     evaluates the test with finish().
     """
-    on_commands = "\n".join(f"{device.command('on')} >/dev/null 2>&1 || :"
-                            for device in node_devices)
+    on_commands = "\n".join(
+        f"{device.command('on')} >/dev/null 2>&1 || :" for device in node_devices
+    )
     for host in hosts.values():
-        host.write(f"/run/{POWER_ON}", f"sleep {POWER_ON_DELAY}\nwhile :; do\n{on_commands}\n"
-                   f"sleep {POWER_ON_INTERVAL}\ndone\n", 0o600)
-        host.run(f"systemctl stop {POWER_ON} 2>/dev/null || :\n"
-                 f"systemd-run --quiet --collect --unit={POWER_ON} "
-                 f"-p RuntimeMaxSec={POWER_ON_DURATION} sh /run/{POWER_ON}")
+        host.write(
+            f"/run/{POWER_ON}",
+            f"sleep {POWER_ON_DELAY}\nwhile :; do\n{on_commands}\n"
+            f"sleep {POWER_ON_INTERVAL}\ndone\n",
+            0o600,
+        )
+        host.run(
+            f"systemctl stop {POWER_ON} 2>/dev/null || :\n"
+            f"systemd-run --quiet --collect --unit={POWER_ON} "
+            f"-p RuntimeMaxSec={POWER_ON_DURATION} sh /run/{POWER_ON}"
+        )
         # Either machine may lose its power now.
         host.run("sync")
     record = {"node": node, "address": place(node_devices), "boots": read_boot_ids(hosts)}
@@ -140,14 +157,16 @@ def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
             raise
     if not wait_until(RESTART_TIMEOUT, lambda: finish(machine, hosts)):
         machine.files.remove(PENDING_TEST)
-        raise errors.Failed(f"no machine restarted within {RESTART_TIMEOUT:.0f} s after "
-                            f"{place(node_devices)} was powered off and on",
-                            remedy="a second power supply or a UPS may have kept it running; if a "
-                                   "machine stays off, set it to start when the power returns "
-                                   "(BIOS: after power failure)")
+        raise errors.Failed(
+            f"no machine restarted within {RESTART_TIMEOUT:.0f} s after "
+            f"{place(node_devices)} was powered off and on",
+            remedy="a second power supply or a UPS may have kept it running; if a "
+            "machine stays off, set it to start when the power returns "
+            "(BIOS: after power failure)",
+        )
 
 
-def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
+def finish(machine: Machine, hosts: Mapping[str, Node]) -> bool:
     """Return True if the last test is over, and record its result.
 
     Raises SwappedDevices if the wrong machine restarted.
@@ -185,8 +204,14 @@ class VerifyFencing(Step):
         stopped first.
     """
 
-    def __init__(self, machine: Machine, node: SiteNode, nodes: Mapping[str, SiteNode],
-                 node_devices: Sequence[FencingDevice], listed: Contents | None = None) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        node: Node,
+        nodes: Mapping[str, Node],
+        node_devices: Sequence[FencingDevice],
+        listed: Contents | None = None,
+    ) -> None:
         super().__init__(node)
         self._machine = machine
         self._nodes = nodes
@@ -205,5 +230,7 @@ class VerifyFencing(Step):
             if self._listed is not None:
                 stack.enter_context(units.paused(self.node, self._listed))
             power_cycle(self._machine, self._nodes, self.node.name, self._devices)
-        return f"{self.place} is the right device for {self.node.name}: it restarted " \
+        return (
+            f"{self.place} is the right device for {self.node.name}: it restarted "
             f"{self.node.name}, and not the other machine."
+        )

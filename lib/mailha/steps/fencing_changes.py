@@ -13,7 +13,8 @@ from typing import Sequence
 
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
-from mailha.pair.node import CommandFailed, SiteNode
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import CommandFailed, Node
 from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
@@ -27,7 +28,7 @@ NEW_PASSWORD_SUFFIX = ".next"
 CERTIFICATE = "certificate_sha256"
 
 
-def nodes_of(pair: Pair, device: FencingDevice) -> tuple[SiteNode, SiteNode]:
+def nodes_of(pair: Pair, device: FencingDevice) -> tuple[Node, Node]:
     """Return the node that a device powers off, and the node that uses the device."""
     is_active = device.node.partition(".")[0].lower() == pair.active.name.lower()
     return pair.nodes if is_active else (pair.standby, pair.active)
@@ -36,12 +37,17 @@ def nodes_of(pair: Pair, device: FencingDevice) -> tuple[SiteNode, SiteNode]:
 def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevice:
     """Return the device with the new password script, if its current script is in "programs"."""
     program = device.parameters.get("password_script", "")
-    return replace(device, parameters={**device.parameters, "password_script": program
-                                       + NEW_PASSWORD_SUFFIX}) \
-        if program in programs else device
+    return (
+        replace(
+            device,
+            parameters={**device.parameters, "password_script": program + NEW_PASSWORD_SUFFIX},
+        )
+        if program in programs
+        else device
+    )
 
 
-def read_power(peer: SiteNode, device: FencingDevice, *, has_moved: bool) -> dict[str, str]:
+def read_power(peer: Node, device: FencingDevice, *, has_moved: bool) -> dict[str, str]:
     """Raise errors.Failed unless a device reports "on". Return the extra parameters it needs.
 
     has_moved: True if the device's address is new. Only then is a new BMC certificate accepted.
@@ -62,58 +68,80 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
     """
     node, peer = nodes_of(pair, device)
     address, node_uuid, peer_uuid = (
-        device.parameters["ip"], node.query(f"cat {UUID}"), peer.query(f"cat {UUID}"))
+        device.parameters["ip"],
+        node.query(f"cat {UUID}"),
+        peer.query(f"cat {UUID}"),
+    )
     guid = _read_guid(peer, device)
     can_compare_guid = bool(guid) and node_uuid != peer_uuid
     bmc_addresses = _resolve(peer, address)
     manages_one_machine = "systems_uri" not in device.parameters
-    if can_compare_guid and bmc.matches_uuid(guid, peer_uuid) or manages_one_machine and (
+    if (
+        can_compare_guid
+        and bmc.matches_uuid(guid, peer_uuid)
+        or manages_one_machine
+        and (
             bmc.local_bmc_address(peer) in bmc_addresses
             or peer_device
-            and bmc_addresses & _resolve(peer, peer_device.parameters.get("ip", ""))):
-        raise errors.Failed(f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
-                            remedy=f"correct the address; 'ipmitool lan print' on {node.name} "
-                                   "shows it")
-    if can_compare_guid and bmc.matches_uuid(guid, node_uuid) \
-            or manages_one_machine and bmc.local_bmc_address(node) in bmc_addresses:
+            and bmc_addresses & _resolve(peer, peer_device.parameters.get("ip", ""))
+        )
+    ):
+        raise errors.Failed(
+            f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
+            remedy=f"correct the address; 'ipmitool lan print' on {node.name} shows it",
+        )
+    if (
+        can_compare_guid
+        and bmc.matches_uuid(guid, node_uuid)
+        or manages_one_machine
+        and bmc.local_bmc_address(node) in bmc_addresses
+    ):
         return True
     # Some vendors give all their BMCs the same GUID. So equal GUIDs do not prove that this is the
     # peer's BMC, but they are reason enough to refuse it.
     if guid and peer_device and guid == _read_guid(node, peer_device):
-        raise errors.Failed(f"the BMC at {address} has the same GUID as the BMC of {peer.name}",
-                            remedy=f"correct the address; if it is right, install ipmitool on "
-                                   f"{node.name}, so that setup can read it there")
+        raise errors.Failed(
+            f"the BMC at {address} has the same GUID as the BMC of {peer.name}",
+            remedy=f"correct the address; if it is right, install ipmitool on "
+            f"{node.name}, so that setup can read it there",
+        )
     return False
 
 
-def _resolve(node: SiteNode, name: str) -> set[str]:
+def _resolve(node: Node, name: str) -> set[str]:
     return set(node.query(f"getent ahosts {shlex.quote(name)} | cut -d ' ' -f 1").split())
 
 
-def _read_guid(peer: SiteNode, device: FencingDevice) -> str:
+def _read_guid(peer: Node, device: FencingDevice) -> str:
     """Return the GUID of a BMC, "" if it has none or does not speak IPMI."""
     if device.agent != bmc.IPMI:
         return ""
     try:
-        return peer.call(bmc.query_guid, address=device.parameters["ip"],
-                         user=device.parameters["username"],
-                         privilege=device.parameters.get("privlvl", "administrator"),
-                         program=device.parameters["password_script"])
+        return peer.call(
+            bmc.query_guid,
+            address=device.parameters["ip"],
+            user=device.parameters["username"],
+            privilege=device.parameters.get("privlvl", "administrator"),
+            program=device.parameters["password_script"],
+        )
     except (CommandFailed, KeyError):
         return ""
 
 
-def resource_of(node: SiteNode, device: FencingDevice) -> str:
+def resource_of(node: Node, device: FencingDevice) -> str:
     """Return the resource of a node's only fencing device."""
-    return next(resource.identifier for resource in all_resources(model.configuration(node))
-                if resource.agent == f"stonith:{device.agent}"
-                and model.fence_target(resource).partition(":")[0] == device.node)
+    return next(
+        resource.identifier
+        for resource in all_resources(Cluster(node).configuration())
+        if resource.agent == f"stonith:{device.agent}"
+        and model.fence_target(resource).partition(":")[0] == device.node
+    )
 
 
 class SetPassword(Step):
     """Make the fence agents of a node use the new password."""
 
-    def __init__(self, node: SiteNode, program: str) -> None:
+    def __init__(self, node: Node, program: str) -> None:
         super().__init__(node)
         self.title = f"write the new password to {program}"
         self._program = program
@@ -125,9 +153,9 @@ class SetPassword(Step):
     def apply(self) -> None:
         """Replace the password script."""
         devices.back_up_foreign(self.node, self._program)
-        self.node.write(self._program, self.node.run("cat "
-                                                     f"{self._program}{NEW_PASSWORD_SUFFIX}")
-                        + "\n", 0o700)
+        self.node.write(
+            self._program, self.node.run(f"cat {self._program}{NEW_PASSWORD_SUFFIX}") + "\n", 0o700
+        )
 
 
 class RetryDevices(Step):
@@ -141,8 +169,10 @@ class RetryDevices(Step):
 
     def apply(self) -> None:
         """Clean up their failures."""
-        for resource in all_resources(model.configuration(self.node)):
+        for resource in all_resources(Cluster(self.node).configuration()):
             if resource.standard == "stonith":
-                self.node.run(f"crm_resource --quiet --cleanup --resource {resource.identifier}",
-                              timeout=transitions.SIMULATION_TIMEOUT)
+                self.node.run(
+                    f"crm_resource --quiet --cleanup --resource {resource.identifier}",
+                    timeout=transitions.SIMULATION_TIMEOUT,
+                )
         cluster.wait_for_devices(self.node)

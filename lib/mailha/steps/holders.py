@@ -18,7 +18,9 @@ from mailha.node import mounts
 from mailha.node.disks import REMOVED
 from mailha.node.machine import Machine
 from mailha.node.mounts import MountTable
-from mailha.pair.node import SiteNode, remote, wait_until
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
+from mailha.pair.waiting import wait_until
 from mailha.site import units
 from mailha.site.places import MAILBOXES, is_within
 from mailha.site.source_mounts import location, paths_to, trees
@@ -39,7 +41,7 @@ _LOGIN = re.compile(r"-?(\S*/)?((ba|da|z|k|t?c|fi)?sh( -[il]| --login)*|"
 _MAILHA = re.compile(r"(^|[ /'\"])mailha ")
 
 
-def require_none(node: SiteNode, directories: Sequence[str], kept: Sequence[str]) -> str | None:
+def require_none(node: Node, directories: Sequence[str], kept: Sequence[str]) -> str | None:
     """Raise errors.Failed if a process can write to the directories. Their units are stopped.
 
     A login does not count, because setup is often started from one. Returns a note about those.
@@ -62,7 +64,7 @@ def require_none(node: SiteNode, directories: Sequence[str], kept: Sequence[str]
         "after the setup" if logins else None
 
 
-@remote
+@remote("holders.find")
 def find(machine: Machine, directories: Sequence[str], kept: Sequence[str]
          ) -> list[tuple[str, bool]]:
     """Describe each process that holds one of the directories, with True if it is tolerated."""

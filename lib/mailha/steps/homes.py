@@ -9,7 +9,7 @@ import stat
 from typing import Sequence
 
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 from mailha.site.model import Pair
 from mailha.sync import safe_paths
 
@@ -23,7 +23,7 @@ def add_standby_homes(pair: Pair) -> None:
         pair.active.call(_create_homes, directory=source, homes=homes)
 
 
-@remote
+@remote("homes.read_homes")
 def _read_homes(machine: Machine) -> list[tuple[str, int, int, str]]:
     """Return the name, uid, gid and keys of each home directory that has keys."""
     homes = []
@@ -39,7 +39,7 @@ def _read_homes(machine: Machine) -> list[tuple[str, int, int, str]]:
     return homes
 
 
-@remote
+@remote("homes.create_homes")
 def _create_homes(machine: Machine, directory: str, homes: Sequence[tuple[str, int, int, str]]
                   ) -> None:
     for name, uid, gid, keys in homes:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 from mailha.services import contents
 from mailha.site.model import Pair
 from mailha.sync import hosts
@@ -35,17 +35,17 @@ def record(pair: Pair) -> None:
     pair.active.call(_record, of_peer=pair.standby.call(_read))
 
 
-@remote
+@remote("host_names.read")
 def _read(machine: Machine) -> str:
     return hosts.read(machine)
 
 
-@remote
+@remote("host_names.own_names")
 def _own_names(machine: Machine, listed: str, of_peer: str) -> dict[str, str]:
     return hosts.own_names(machine, contents.parse(listed), of_peer)
 
 
-@remote
+@remote("host_names.record")
 def _record(machine: Machine, of_peer: str) -> None:
     directory = os.path.dirname(hosts.OF_PEER)
     machine.files.make_directory(os.path.dirname(directory))

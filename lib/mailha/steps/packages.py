@@ -16,7 +16,8 @@ from typing import Any, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
 from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, kind_of, matcher
 from mailha.site.places import matches
 from mailha.steps import apt, progress, repositories, rpm, rpm_repositories
@@ -80,7 +81,7 @@ class NodeSoftware:
                 for name in self._providers.get(alternative, ())]
 
 
-@remote
+@remote("packages.list_software")
 def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any]:
     """Return the arguments of NodeSoftware for this machine."""
     database = PackageDatabase(machine)
@@ -113,12 +114,12 @@ def _missing_repositories(machine: Machine, files: dict[str, Any]) -> dict[str, 
         else rpm_repositories.missing(machine, files)
 
 
-@remote
+@remote("packages.lacks_repositories")
 def _lacks_repositories(machine: Machine, files: dict[str, Any]) -> bool:
     return bool(_missing_repositories(machine, files))
 
 
-@remote
+@remote("packages.add_repositories")
 def _add_repositories(machine: Machine, files: dict[str, Any]) -> None:
     repositories.write(machine, _missing_repositories(machine, files))
 
@@ -191,7 +192,7 @@ class _Comparison:
     present: the software of the standby.
     """
 
-    def __init__(self, source: SiteNode, standby: SiteNode, needed: Sequence[str],
+    def __init__(self, source: Node, standby: Node, needed: Sequence[str],
                  machine_sources: Sequence[str]) -> None:
         self._source, self._standby = source, standby
         self.model, self.present = (
@@ -282,7 +283,7 @@ class _Comparison:
                 f"on {standby}", remedy=f"install the kernel on {standby} yourself")
 
 
-def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
+def plan(source: Node, standby: Node, needed: Sequence[str],
          machine_sources: Sequence[str]) -> PackagePlan:
     """Return what InstallPackages will do. Only scratch files are written.
 
@@ -294,7 +295,7 @@ def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
     return _Comparison(source, standby, needed, machine_sources).simulate()
 
 
-@remote
+@remote("packages.install_named")
 def install_named(machine: Machine, names: list[str]) -> None:
     """Install packages from this machine's own repositories, and start none of their services."""
     if machine.files.exists(f"{DPKG}/status"):
@@ -310,7 +311,7 @@ class InstallPackages(Step):
     title = "install the same package versions"
     interruptible = False
 
-    def __init__(self, standby: SiteNode, source: SiteNode, needed: Sequence[str],
+    def __init__(self, standby: Node, source: Node, needed: Sequence[str],
                  machine_sources: Sequence[str]) -> None:
         super().__init__(standby)
         self._source = source

@@ -20,8 +20,8 @@ from mailha.cluster import constraints, pacemaker
 from mailha.cluster.cib import Cib
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common import errors
-from mailha.pair.node import SiteNode
-from mailha.site import model
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
 from mailha.site import service as mail_service
 from mailha.site.model import ADDRESS, SYNC, is_mta
 from mailha.site.service import MailService
@@ -59,8 +59,8 @@ class MailPlacement:
     server: the mail server's resource, if the cluster may have several.
     """
 
-    def __init__(self, node: SiteNode, server: str = "") -> None:
-        configuration = model.configuration(node)
+    def __init__(self, node: Node, server: str = "") -> None:
+        configuration = Cluster(node).configuration()
         service = mail_service.find(configuration, server)
         if service is None:
             raise errors.Failed("this cluster has no mail server")
@@ -72,8 +72,9 @@ class MailPlacement:
             if (is_address or is_mta(member)) and not member.is_stopped:
                 self._needed.add(member.identifier)
         self._awaited = constraints.needed_by(configuration, self._needed)
-        self._companions = constraints.started_after(configuration, service.server) \
-            | {member.identifier for member in service.members}
+        self._companions = constraints.started_after(configuration, service.server) | {
+            member.identifier for member in service.members
+        }
 
     def status(self) -> Status:
         """Return what crm_mon shows."""
@@ -83,8 +84,11 @@ class MailPlacement:
         """Return the node that runs the mail server, the MTA and the address; "" if none does."""
         node = self.service.node(status) or ""
         for name in self._needed:
-            if node not in status.places.get(name, ()) or name in status.failed \
-                    or name in status.changing:
+            if (
+                node not in status.places.get(name, ())
+                or name in status.failed
+                or name in status.changing
+            ):
                 return ""
         return node
 
@@ -113,9 +117,13 @@ class MailPlacement:
         else:
             if self.serving(status) == target and not self._has_lost_address(before, status):
                 return self._describe_companions(status, target)
-            failures = [failure for failure in status.failures if failure not in before.failures
-                        and failure.resource in self._awaited | self._companions
-                        and failure.code not in DEGRADED]
+            failures = [
+                failure
+                for failure in status.failures
+                if failure not in before.failures
+                and failure.resource in self._awaited | self._companions
+                and failure.code not in DEGRADED
+            ]
             cause = _why_not(status, target, failures)
             if self.serving(status) == target and origin in status.online:
                 self._retry_on(origin, failures)
@@ -123,9 +131,10 @@ class MailPlacement:
         try:
             node = self.restore(origin)
         except NoNodeServes as error:
-            raise NoNodeServes(f"the switchover to {target} has failed, and {error.reason}",
-                               remedy=error.remedy) from None
-        if node == target and not failures:     # the start was only slow
+            raise NoNodeServes(
+                f"the switchover to {target} has failed, and {error.reason}", remedy=error.remedy
+            ) from None
+        if node == target and not failures:  # the start was only slow
             return self._describe_companions(self.status(), target)
         state = f"they are running on {node} {'again' if node == origin else 'now'}"
         raise MovedBack(f"{reason}; {state}", remedy=CLEANUP_REMEDY if failures else "")
@@ -142,14 +151,19 @@ class MailPlacement:
         except errors.Failed as error:
             if self.serving(self.status()):
                 raise
-            raise NoNodeServes(f"no node is running the mail services: {error.reason}",
-                               remedy=error.remedy) from None
+            raise NoNodeServes(
+                f"no node is running the mail services: {error.reason}", remedy=error.remedy
+            ) from None
         bars = self._bars(status)
         failed_nodes = {failure.node for failure in bars}
         for name in sorted(status.nodes, key=lambda name: (name in failed_nodes, name != home)):
             is_stranded = name == home and self.service.node(status) not in (None, home)
-            if not self.serving(status) and (bars or is_stranded) and name in status.online \
-                    and name not in status.standby:
+            if (
+                not self.serving(status)
+                and (bars or is_stranded)
+                and name in status.online
+                and name not in status.standby
+            ):
                 status = self._retry_on(name, bars)
                 bars += self._bars(status)
         if not self.serving(status):
@@ -163,9 +177,10 @@ class MailPlacement:
             Pacemaker repeat the start on the node where it has failed.
         """
         try:
-            if self.service.node(self.status()) != target:      # crm_resource would refuse
-                self._crm_resource(self.service.server, "--move", "--node", target,
-                                   "--lifetime", "PT30M")
+            if self.service.node(self.status()) != target:  # crm_resource would refuse
+                self._crm_resource(
+                    self.service.server, "--move", "--node", target, "--lifetime", "PT30M"
+                )
             for resource, name in sorted({(failure.resource, failure.node) for failure in cleared}):
                 self._crm_resource(resource, "--cleanup", "--node", name)
             self.wait()
@@ -176,8 +191,11 @@ class MailPlacement:
     def _retry_on(self, name: str, failures: Sequence[Failure]) -> Status:
         """Clear the failures that bar a node, start the services there, and return the status."""
         own = [failure for failure in failures if failure.node == name]
-        fatal = [failure for failure in failures
-                 if failure.node != name and failure.code == FATAL_EXIT_CODE]
+        fatal = [
+            failure
+            for failure in failures
+            if failure.node != name and failure.code == FATAL_EXIT_CODE
+        ]
         status = self._start_on(name, [*own, *fatal])
         for failure in fatal:
             if failure.node not in status.places.get(failure.resource, ()):
@@ -186,26 +204,35 @@ class MailPlacement:
 
     def _count_failure(self, failure: Failure) -> None:
         """Record a failed start on one node, so that no status says that the node can take over."""
-        attributes = {pacemaker.FAIL_COUNT_SET: "true",
-                      f"last-failure-{failure.resource}#start_0": f"{time.time():.0f}",
-                      f"fail-count-{failure.resource}#start_0": "INFINITY"}
+        attributes = {
+            pacemaker.FAIL_COUNT_SET: "true",
+            f"last-failure-{failure.resource}#start_0": f"{time.time():.0f}",
+            f"fail-count-{failure.resource}#start_0": "INFINITY",
+        }
         for name, value in attributes.items():
-            self._run(pacemaker.ATTRIBUTES, "--node", failure.node, "--name", name,
-                      "--update", value)
+            self._run(
+                pacemaker.ATTRIBUTES, "--node", failure.node, "--name", name, "--update", value
+            )
 
     def _release(self) -> None:
-        if pending_switchover(model.configuration(self._node), self.service):
+        if pending_switchover(Cluster(self._node).configuration(), self.service):
             self._crm_resource(self.service.server, "--clear")
 
     def _bars(self, status: Status) -> list[Failure]:
         """Return the failures that keep the services from a node. A failed stop needs fencing."""
-        return [failure for failure in status.failures if failure.resource in self._awaited
-                and failure.action != "stop" and is_barring(status, failure)]
+        return [
+            failure
+            for failure in status.failures
+            if failure.resource in self._awaited
+            and failure.action != "stop"
+            and is_barring(status, failure)
+        ]
 
     def _has_lost_address(self, before: Status, status: Status) -> bool:
         """Return True if a floating address, such as that for IPv6, has not followed the others."""
-        addresses = [member.identifier for member in self.service.members
-                     if member.agent == ADDRESS]
+        addresses = [
+            member.identifier for member in self.service.members if member.agent == ADDRESS
+        ]
         return any(before.places.get(name) and not status.places.get(name) for name in addresses)
 
     def _describe_companions(self, status: Status, node: str) -> str:
@@ -257,5 +284,7 @@ def _why_not(status: Status, node: str, failures: Sequence[Failure]) -> str:
 def _no_node_serves(status: Status, bars: Sequence[Failure]) -> NoNodeServes:
     stops = [failure for failure in status.failures if failure.action == "stop"]
     reasons = "; ".join(_why_not(status, node, [*stops, *bars]) for node in status.nodes)
-    return NoNodeServes(f"no node can run the mail services: {reasons}",
-                        remedy=CLEANUP_REMEDY if bars else "'mailha status' shows what to do")
+    return NoNodeServes(
+        f"no node can run the mail services: {reasons}",
+        remedy=CLEANUP_REMEDY if bars else "'mailha status' shows what to do",
+    )

@@ -17,7 +17,10 @@ from mailha.common import errors
 from mailha.node import editor
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.pair.node import CommandFailed, install_hint, remote, rsync
+from mailha.pair.calls import remote
+from mailha.pair.copying import rsync
+from mailha.pair.node import CommandFailed
+from mailha.pair.software import install_hint
 from mailha.products import programs
 from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
@@ -66,17 +69,21 @@ def require_movable_queue(pair: Pair) -> None:
     """Raise errors.Failed if a queue directory is a mount point: the agent mounts over it."""
     for node in pair.nodes:
         if node.test(f"mountpoint -q {DEFAULT_QUEUE}"):
-            raise errors.Failed(f"{DEFAULT_QUEUE} on {node.name} is a separate file system",
-                                remedy="stop Postfix, copy the contents into the directory under "
-                                       "the mount, and remove the mount from /etc/fstab")
+            raise errors.Failed(
+                f"{DEFAULT_QUEUE} on {node.name} is a separate file system",
+                remedy="stop Postfix, copy the contents into the directory under "
+                "the mount, and remove the mount from /etc/fstab",
+            )
 
 
-@remote
+@remote("postfix.require_no_link_of_user")
 def _require_no_link_of_user(machine: Machine, paths: Sequence[str]) -> None:
     for path in paths:
         try:
-            with contextlib.suppress(FileNotFoundError), \
-                    editor.locate(machine.root, path, links_of_root=True):
+            with (
+                contextlib.suppress(FileNotFoundError),
+                editor.locate(machine.root, path, links_of_root=True),
+            ):
                 pass
         except OSError as error:
             raise failure("mount", path, error) from None
@@ -106,34 +113,48 @@ class CopyQueueMounts(Step):
             try:
                 self._add(source, target, options)
             except CommandFailed as error:
-                warnings.append(f"warning: {self._active.name} binds {source} to {target}, but "
-                                f"that fails {error.reason}; add this mount to /etc/fstab there")
+                warnings.append(
+                    f"warning: {self._active.name} binds {source} to {target}, but "
+                    f"that fails {error.reason}; add this mount to /etc/fstab there"
+                )
         return "\n".join(warnings) or None
 
     def _missing(self) -> list[list[str]]:
         """Return the source, target and options of each mount that only the active node has."""
-        on_active, on_standby = ([line.split()
-                                  for line in node.query(LIST_BIND_MOUNTS).splitlines()]
-                                 for node in (self._active, self.node))
-        return [row for row in on_active if row[1] not in [target for _, target, _ in on_standby]
-                and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")]
+        on_active, on_standby = (
+            [line.split() for line in node.query(LIST_BIND_MOUNTS).splitlines()]
+            for node in (self._active, self.node)
+        )
+        return [
+            row
+            for row in on_active
+            if row[1] not in [target for _, target, _ in on_standby]
+            and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")
+        ]
 
     def _add(self, source: str, target: str, options: str) -> None:
         """Add one mount. A missing directory gets the same owner and mode as on the active node."""
         self.node.call(_require_no_link_of_user, paths=[source, target])
         paths = f"source={shlex.quote(source)}; target={shlex.quote(target)}\n"
         owner = self._active.query(
-            paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """)
-        make = f'[ -e "$source" ] || install -d {owner} "$source"; mkdir -p "$target"' if owner \
+            paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """
+        )
+        make = (
+            f'[ -e "$source" ] || install -d {owner} "$source"; mkdir -p "$target"'
+            if owner
             else 'stat "$source"; [ -e "$target" ] || install -D -m 644 /dev/null "$target"'
+        )
         # A missing source must not stop the boot.
         if "nofail" not in options.split(","):
             options += ",nofail"
         self.node.back_up(FSTAB)
-        self.node.run_editor(f"""{paths}{make}
+        self.node.run_editor(
+            f"""{paths}{make}
 mountpoint -q "$target" || mount -o {shlex.quote(options)} "$source" "$target"
 edit {FSTAB} append "$source $target none "{shlex.quote(options)}" 0 0"
-systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
+systemctl daemon-reload""",
+            timeout=units.RELOAD_TIMEOUT,
+        )
 
 
 class AddPostfix(Step):
@@ -150,12 +171,16 @@ class AddPostfix(Step):
         self._pair = pair
         # Use the disk with the most free space: the queue grows while the mail server is down.
         places = shlex.join(volume.place for volume in pair.site.volumes)
-        largest = self.node.run(f"df --output=avail,target {places} | tail -n +2 | sort -rn "
-                                "| head -n 1").partition(" ")[2].strip()
+        largest = (
+            self.node.run(f"df --output=avail,target {places} | tail -n +2 | sort -rn | head -n 1")
+            .partition(" ")[2]
+            .strip()
+        )
         volume = next((volume for volume in pair.site.volumes if volume.place == largest), None)
         if volume is None:
-            raise errors.Failed(f"no mail disk is mounted on {self.node.name}",
-                                remedy="'mailha check' may show why")
+            raise errors.Failed(
+                f"no mail disk is mounted on {self.node.name}", remedy="'mailha check' may show why"
+            )
         self.queue = f"{volume.place}/{PRODUCT.resource}"
         self._resource = PRODUCT.primitive({"queue_dir": self.queue})
         self._patch = render.Patch(old=cluster.is_old_pacemaker(self.node))
@@ -170,8 +195,10 @@ class AddPostfix(Step):
         """Start Postfix on the mail disk, and add it to the cluster."""
         standby = self._pair.standby
         if not standby.test(f"command -v postconf && [ -e {DEFAULT_QUEUE} ]"):
-            raise errors.Failed(f"Postfix is not installed on {standby.name}",
-                                remedy=install_hint(standby, "postfix"))
+            raise errors.Failed(
+                f"Postfix is not installed on {standby.name}",
+                remedy=install_hint(standby, "postfix"),
+            )
         require_movable_queue(self._pair)
         cluster.require_harmless(self.node, self._patch)
         warning = CopyQueueMounts(self._pair).apply()
@@ -182,10 +209,14 @@ class AddPostfix(Step):
             if self.node.test("postfix status"):
                 raise
             raise errors.Failed(
-                str(error), remedy=f"Postfix is stopped on {self.node.name}: if 'crm_mon -1rf' "
-                "does not show it, run 'systemctl start postfix' there") from None
-        return f"Postfix is in the cluster, on {self.node.name}. The MX record must point to " \
+                str(error),
+                remedy=f"Postfix is stopped on {self.node.name}: if 'crm_mon -1rf' "
+                "does not show it, run 'systemctl start postfix' there",
+            ) from None
+        return (
+            f"Postfix is in the cluster, on {self.node.name}. The MX record must point to "
             f"{self._pair.site.ip}." + (f"\n{warning}" if warning else "")
+        )
 
     def _start_on_the_disk(self) -> str:
         """Start Postfix on the mail disk, and return warnings. On failure, start it as before."""
@@ -211,22 +242,32 @@ class AddPostfix(Step):
         standby, maildrop = self._pair.standby, f"{DEFAULT_QUEUE}/maildrop"
         units.stop(standby, PRODUCT.units)
         if standby.run(TO_MAILDROP, timeout=units.STOP_TIMEOUT):
-            rsync(standby, self.node, ["--archive", f"--include={MOVED}*", "--exclude=*"],
-                  f"{maildrop}/", f"{maildrop}/", timeout=data.COPY_TIMEOUT)
+            rsync(
+                standby,
+                self.node,
+                ["--archive", f"--include={MOVED}*", "--exclude=*"],
+                f"{maildrop}/",
+                f"{maildrop}/",
+                timeout=data.COPY_TIMEOUT,
+            )
             standby.run(f"find {maildrop} -name '{MOVED}*' -delete")
 
     def _roll_back(self) -> None:
         """Start Postfix on both nodes as before."""
         with contextlib.suppress(errors.Failed):
             rehearsal.call_agent(self.node, self._resource, "stop")
-        self.node.query(f"systemctl stop {STANDBY}\n"
-                        + RESTORE_QUEUE.format(queue=shlex.quote(self.queue)),
-                        timeout=units.STOP_TIMEOUT)
+        self.node.query(
+            f"systemctl stop {STANDBY}\n" + RESTORE_QUEUE.format(queue=shlex.quote(self.queue)),
+            timeout=units.STOP_TIMEOUT,
+        )
         for node in self._pair.nodes:
-            node.query(f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
-                       "for unit in $(systemctl list-unit-files --plain --no-legend "
-                       f"--state=enabled {shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do "
-                       "systemctl start $unit; done", timeout=units.STOP_TIMEOUT)
+            node.query(
+                f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
+                "for unit in $(systemctl list-unit-files --plain --no-legend "
+                f"--state=enabled {shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do "
+                "systemctl start $unit; done",
+                timeout=units.STOP_TIMEOUT,
+            )
 
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""
@@ -235,15 +276,19 @@ class AddPostfix(Step):
         # profile from an earlier release config-sync skips such files.
         table = programs.POSTFIX.files[-1]
         pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
-        self.node.run(cluster.MODIFY, stdin=str(self._patch),
-                      timeout=transitions.SIMULATION_TIMEOUT)
+        self.node.run(
+            cluster.MODIFY, stdin=str(self._patch), timeout=transitions.SIMULATION_TIMEOUT
+        )
         transitions.wait_for(self.node, [PRODUCT.resource], [pair.site.sync])
         if model.locate(self.node, PRODUCT.resource) != self.node.name:
-            raise errors.Failed("Postfix is not running in the cluster",
-                                remedy="'crm_mon -1rf' shows why")
+            raise errors.Failed(
+                "Postfix is not running in the cluster", remedy="'crm_mon -1rf' shows why"
+            )
         for node in pair.nodes:
-            node.run(f"mailha guards on {PRODUCT.resource}\n"
-                     f"systemctl disable --quiet {shlex.join(PRODUCT.units)} 2>/dev/null || :")
+            node.run(
+                f"mailha guards on {PRODUCT.resource}\n"
+                f"systemctl disable --quiet {shlex.join(PRODUCT.units)} 2>/dev/null || :"
+            )
         if pair.site.sync:
             self.node.run(f"mailha sync push {pair.site.sync} --timeout 600", timeout=630)
             return

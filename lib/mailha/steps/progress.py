@@ -13,7 +13,7 @@ import time
 from typing import Callable, Iterator
 
 from mailha.common import errors
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 
 SHORTEST_PAUSE, LONGEST_PAUSE = 10.0, 60.0
 """Seconds between two reports. Within these limits, the pause is a tenth of the time so far."""
@@ -37,8 +37,9 @@ def reported(report: Callable[[str], None], describe: Callable[[], str]) -> Iter
             seconds = time.monotonic() - begin
             with printing:
                 if not ended.is_set():
-                    report(f"  [{seconds // 60:.0f}:{int(seconds % 60):02}] "
-                           f"{text or 'in progress'}")
+                    report(
+                        f"  [{seconds // 60:.0f}:{int(seconds % 60):02}] {text or 'in progress'}"
+                    )
             pause = min(max(seconds / 10, SHORTEST_PAUSE), LONGEST_PAUSE)
 
     threading.Thread(target=keep_reporting, daemon=True).start()
@@ -49,15 +50,16 @@ def reported(report: Callable[[str], None], describe: Callable[[], str]) -> Iter
             ended.set()
 
 
-def of_apt(node: SiteNode, log: str) -> str:
+def of_apt(node: Node, log: str) -> str:
     """Return how far the last command in a log of apt-get is."""
     output = node.query(f"cat {log}").rpartition("\n$ ")[2]
     summary = re.search(r"(?m)^(\d+ upgraded, .*) \d+ to remove", output)
     if summary is None:
         return ""
     total = sum(map(int, re.findall(r"\d+", summary[1])))
-    downloaded, unpacked, configured = (min(total, output.count(f"\n{start}"))
-                                        for start in ("Get:", "Unpacking ", "Setting up "))
+    downloaded, unpacked, configured = (
+        min(total, output.count(f"\n{start}")) for start in ("Get:", "Unpacking ", "Setting up ")
+    )
     if downloaded and not unpacked:
         return f"downloading package {downloaded} of {total}"
     return f"{unpacked} of {total} packages unpacked, {configured} configured"

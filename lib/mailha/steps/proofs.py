@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import shlex
 
-from mailha.pair.node import DIRECTORY, KEY, SiteNode
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY, KEY
 from mailha.steps import blocks
 
 PROOFS = f"{DIRECTORY}/proofs"
@@ -18,17 +19,17 @@ READ_TIMEOUT = 300.0
 """In seconds. It allows for a slow disk that DRBD is copying."""
 
 
-def record(node: SiteNode, subject: str) -> None:
+def record(node: Node, subject: str) -> None:
     """Record that the data may be destroyed. subject: the result of one of the functions below."""
     node.run(f"umask 077; mkdir -p {PROOFS}; touch {_path(subject)}; sync {PROOFS}")
 
 
-def has(node: SiteNode, subject: str) -> bool:
+def has(node: Node, subject: str) -> bool:
     """Return True if the data may be destroyed."""
     return bool(node.query(f"ls {_path(subject)}"))
 
 
-def forget_all(node: SiteNode) -> None:
+def forget_all(node: Node) -> None:
     """Withdraw all records, because the copies become the valid data."""
     node.run(f"[ ! -e {PROOFS} ] || {{ rm -r {PROOFS}; sync {DIRECTORY}; }}")
 
@@ -37,28 +38,30 @@ def _path(subject: str) -> str:
     return shlex.quote(f"{PROOFS}/{subject}")
 
 
-def disk_contents(node: SiteNode, device: str) -> str:
+def disk_contents(node: Node, device: str) -> str:
     """Identify what a disk holds now. Mounting its file system for writing changes the result."""
     return f"disk-{node.call(blocks.fingerprint, path=device, timeout=READ_TIMEOUT)}"
 
 
-def file_system(node: SiteNode, device: str) -> str:
+def file_system(node: Node, device: str) -> str:
     """Identify the file system on a disk, by its UUID."""
     return "uuid-" + node.query(f"blkid -p -s UUID -o value {shlex.quote(device)}")
 
 
-def directory(node: SiteNode, path: str) -> str:
+def directory(node: Node, path: str) -> str:
     """Identify a directory, by its inode and the time of its creation."""
     return "directory-" + node.run(f"stat -c %i-%.9W -- {shlex.quote(path)}")
 
 
-def owns_file_system(node: SiteNode, device: str) -> bool:
+def owns_file_system(node: Node, device: str) -> bool:
     """Return True if the unfinished setup has created a file system, or has found it empty."""
     # An earlier release kept no record. It formatted between creating its key and its first copy.
-    return has(node, file_system(node, device)) or bool(node.query(f"""\
+    return has(node, file_system(node, device)) or bool(
+        node.query(f"""\
 created=$(TZ=UTC dumpe2fs -h {shlex.quote(device)} | sed -n 's/^Filesystem created: *//p')
 created=$(date -u -d "${{created:?}}" +%s)
 [ "$(stat -c %Y {KEY})" -le "$created" ]
 [ "$created" -le "$(stat -c %Y {DIRECTORY}/move.log)" ]
 [ ! -e {PROOFS} ]
-echo yes"""))
+echo yes""")
+    )

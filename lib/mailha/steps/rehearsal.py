@@ -19,7 +19,8 @@ from dataclasses import dataclass, field
 from typing import Any, Mapping, Sequence
 
 from mailha.common import errors
-from mailha.pair.node import CommandFailed, NodeUnreachable, SiteNode, wait_until
+from mailha.pair.node import CommandFailed, Node, NodeUnreachable
+from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
@@ -68,7 +69,7 @@ def queues(site: Site) -> list[str]:
     return [pattern for row in programs.rows_for_site(site.contents) for pattern in row.queues]
 
 
-def require_lockout(node: SiteNode, peer: SiteNode, address: str) -> None:
+def require_lockout(node: Node, peer: Node, address: str) -> None:
     """Raise errors.Failed unless systemd can cut a unit off the network.
 
     Without kernel support, systemd accepts IPAddressDeny= and does nothing.
@@ -76,12 +77,15 @@ def require_lockout(node: SiteNode, peer: SiteNode, address: str) -> None:
     address: the peer's address.
     """
     connect = shlex.quote(f"import socket; socket.create_connection(('{address}', 22), 1)")
-    if node.test(f"systemd-run --quiet --wait --collect -p IPAddressDeny=any /usr/bin/python3 -c "
-                 f"{connect}"):
+    if node.test(
+        f"systemd-run --quiet --wait --collect -p IPAddressDeny=any /usr/bin/python3 -c {connect}"
+    ):
         raise errors.Failed(
             f"systemd on {node.name} cannot lock clients out: a unit with IPAddressDeny=any still "
-            f"reaches {peer.name}", remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
-            "cgroup v2, such as the distribution's standard kernel")
+            f"reaches {peer.name}",
+            remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
+            "cgroup v2, such as the distribution's standard kernel",
+        )
 
 
 class Baseline(Uncommitted):
@@ -93,8 +97,9 @@ class Baseline(Uncommitted):
 
     title = "probe the single server"
 
-    def __init__(self, pair: Pair, findings: RehearsalResults, address: str, network: Sequence[str]
-                 ) -> None:
+    def __init__(
+        self, pair: Pair, findings: RehearsalResults, address: str, network: Sequence[str]
+    ) -> None:
         super().__init__(pair.active, pair)
         self._findings = findings
         self._address = address
@@ -105,38 +110,70 @@ class Baseline(Uncommitted):
         site, findings = self.site, self._findings
         # If the inventory was taken just after a boot, it may have missed a slow service's ports.
         listening = self.node.call(observation.listeners)
-        site.contents = listed = site.contents._replace(units=[
-            unit._replace(listens=listening.get(unit.name, unit.listens)) if unit.daemon else unit
-            for unit in site.contents.units])
+        site.contents = listed = site.contents._replace(
+            units=[
+                unit._replace(listens=listening.get(unit.name, unit.listens))
+                if unit.daemon
+                else unit
+                for unit in site.contents.units
+            ]
+        )
         ports = sorted(observation.public_ports(listed).intersection(observation.STANDARD_PORTS))
-        findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
-                                                  ports=ports)
-        findings.single = self.node.call(observation.banners, address=self._address, ports=ports,
-                                         nodes=site.nodes, timeout=4 * observation.REPLY_TIMEOUT)
+        findings.reached = self.pair.standby.call(
+            observation.reachable, address=self._address, ports=ports
+        )
+        findings.single = self.node.call(
+            observation.banners,
+            address=self._address,
+            ports=ports,
+            nodes=site.nodes,
+            timeout=4 * observation.REPLY_TIMEOUT,
+        )
         findings.recipients = self.node.call(
-            messages.recipients, server=listed.server, address=self._address,
-            directories=list(listed.mounts), timeout=messages.COUNT_TIMEOUT)
-        servers = self.node.call(configuration.remote_servers, listed=listed.to_json(),
-                                 timeout=configuration.SCAN_TIMEOUT)
-        resolvers = [address for node in self.pair.nodes for address in node.query(
-            "cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null "
-            "| awk '$1 == \"nameserver\" && $2 !~ /%/ { print $2 }'").split()]
-        findings.allowed = [site.ip, *configuration.fixed_addresses(self.pair), *resolvers,
-                            *servers]
+            messages.recipients,
+            server=listed.server,
+            address=self._address,
+            directories=list(listed.mounts),
+            timeout=messages.COUNT_TIMEOUT,
+        )
+        servers = self.node.call(
+            configuration.remote_servers,
+            listed=listed.to_json(),
+            timeout=configuration.SCAN_TIMEOUT,
+        )
+        resolvers = [
+            address
+            for node in self.pair.nodes
+            for address in node.query(
+                "cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null "
+                "| awk '$1 == \"nameserver\" && $2 !~ /%/ { print $2 }'"
+            ).split()
+        ]
+        findings.allowed = [
+            site.ip,
+            *configuration.fixed_addresses(self.pair),
+            *resolvers,
+            *servers,
+        ]
         remarks = []
         if servers or self._network:
             findings.recipients = []
-            remarks.append("No test message will be sent: it could leave traces on "
-                           f"{errors.join_names([*servers, *self._network])}, which cannot be "
-                           "discarded.")
+            remarks.append(
+                "No test message will be sent: it could leave traces on "
+                f"{errors.join_names([*servers, *self._network])}, which cannot be "
+                "discarded."
+            )
         elif not findings.recipients:
-            remarks.append("No test message will be sent: port 25 accepts none of the users that "
-                           "were tried.")
+            remarks.append(
+                "No test message will be sent: port 25 accepts none of the users that were tried."
+            )
         if not findings.single.get("the banner on port 25", "220").startswith("220"):
-            remarks.append("warning: port 25 sends no 220 banner, as with the PROXY protocol. Mail "
-                           "from the standby's local programs will wait: on both nodes, give the "
-                           f"relay in {programs.STANDBY_POSTFIX_FILE} or {programs.STANDBY_EXIM} "
-                           "another port.")
+            remarks.append(
+                "warning: port 25 sends no 220 banner, as with the PROXY protocol. Mail "
+                "from the standby's local programs will wait: on both nodes, give the "
+                f"relay in {programs.STANDBY_POSTFIX_FILE} or {programs.STANDBY_EXIM} "
+                "another port."
+            )
         return "\n".join(remarks) or None
 
 
@@ -149,8 +186,7 @@ class Rehearse(Uncommitted):
 
     title = "rehearse: run the site from the copy, with clients locked out"
 
-    def __init__(self, node: SiteNode, pair: Pair, findings: RehearsalResults,
-                 copy: CopyState) -> None:
+    def __init__(self, node: Node, pair: Pair, findings: RehearsalResults, copy: CopyState) -> None:
         super().__init__(node, pair)
         self._peer = pair.standby if node is pair.active else pair.active
         self._findings = findings
@@ -169,9 +205,12 @@ class Rehearse(Uncommitted):
         require_listeners(self.node, self.site.contents, begin)
         self._require_ports()
         observed = self._findings.observed[self.node.name] = self.node.call(
-            observation.banners, address=self.site.ip, nodes=self.site.nodes,
+            observation.banners,
+            address=self.site.ip,
+            nodes=self.site.nodes,
             ports=sorted(observation.public_ports(self.site.contents)),
-            timeout=4 * observation.REPLY_TIMEOUT)
+            timeout=4 * observation.REPLY_TIMEOUT,
+        )
         before = self._count_messages()
         counted_at = data.clock(self.node)
         try:
@@ -189,15 +228,19 @@ class Rehearse(Uncommitted):
         self._copy.rehearsals.append((begin, data.clock(self.node)))
         self._compare_nodes()
         listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
-        counted = f"mailboxes: {len(before)}, messages: {sum(before.values())}" if before else \
-            "found no messages to count"
+        counted = (
+            f"mailboxes: {len(before)}, messages: {sum(before.values())}"
+            if before
+            else "found no messages to count"
+        )
         if before and result and self.node is self.pair.standby:
             counted += " after the first test"
         return f"ports: {listeners}, {counted}{result}"
 
     def _record(self) -> None:
-        accepted_mail.record(self.pair, queues(self.site), min(self._findings.starts),
-                             self._findings.tests)
+        accepted_mail.record(
+            self.pair, queues(self.site), min(self._findings.starts), self._findings.tests
+        )
 
     def _start(self, resource: Primitive, since: int) -> None:
         """Start a resource. Raises errors.Failed, which quotes the log of a failed unit."""
@@ -210,22 +253,27 @@ class Rehearse(Uncommitted):
             # The cause may be a unit of an earlier resource, such as a database.
             names = [unit.name for unit in listed.units if unit.listens]
             for name in self.node.call(unit_failures.failed, names=names):
-                raise unit_failures.explain(self.node, name, f"{error}. {name} has failed",
-                                            since) from None
+                raise unit_failures.explain(
+                    self.node, name, f"{error}. {name} has failed", since
+                ) from None
             raise
 
     def _lock_out(self) -> None:
         allowed = " ".join(["localhost", *dict.fromkeys(self._findings.allowed)])
-        names = [name for name in self.site.contents.guarded
-                 if name.endswith((".service", ".socket"))]
-        self.node.run(f"""mkdir -p {REHEARSAL.rpartition('/')[0]}; touch {REHEARSAL}
+        names = [
+            name for name in self.site.contents.guarded if name.endswith((".service", ".socket"))
+        ]
+        self.node.run(
+            f"""mkdir -p {REHEARSAL.rpartition("/")[0]}; touch {REHEARSAL}
 for unit in {shlex.join(names)}; do
     case $unit in *.socket) section=Socket ;; *) section=Service ;; esac
     mkdir -p "/run/systemd/system/$unit.d"
     printf '[%s]\\nIPAddressDeny=any\\nIPAddressAllow=\\nIPAddressAllow=%s\\n' $section \\
         {shlex.quote(allowed)} >"/run/systemd/system/$unit.d/{LOCKOUT_DROP_IN}"
 done
-systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
+systemctl daemon-reload""",
+            timeout=units.RELOAD_TIMEOUT,
+        )
 
     def _require_ports(self) -> None:
         """Raise errors.Failed unless the single server's ports are open at the floating address."""
@@ -242,24 +290,35 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
         open_locally = self.node.call(observation.reachable, address=ip, ports=closed)
         target = f"port {errors.join_names(list(map(str, closed)))} of {ip} on {self.node.name}"
         if not open_locally:
-            raise errors.Failed(f"nothing is listening on {target}",
-                                remedy="configure the services to listen on all addresses")
-        cloud_hint = "; if they are open, the network might not allow a floating address, as in " \
-            "most clouds"
-        raise errors.Failed(f"{self._peer.name} cannot reach {target}",
-                            remedy=f"open the ports in the firewall on {self.node.name}"
-                                   f"{'' if reached else cloud_hint}")
+            raise errors.Failed(
+                f"nothing is listening on {target}",
+                remedy="configure the services to listen on all addresses",
+            )
+        cloud_hint = (
+            "; if they are open, the network might not allow a floating address, as in most clouds"
+        )
+        raise errors.Failed(
+            f"{self._peer.name} cannot reach {target}",
+            remedy=f"open the ports in the firewall on {self.node.name}"
+            f"{'' if reached else cloud_hint}",
+        )
 
     def _count_messages(self) -> dict[str, int]:
-        return self.node.call(messages.count, server=self.site.contents.server,
-                              directories=self._directories, timeout=2 * messages.COUNT_TIMEOUT)
+        return self.node.call(
+            messages.count,
+            server=self.site.contents.server,
+            directories=self._directories,
+            timeout=2 * messages.COUNT_TIMEOUT,
+        )
 
     def _compare_counts(self, counts: Mapping[str, int]) -> None:
         """Raise errors.Failed unless each user has the messages that the first node showed."""
         first = self.pair.active.name
-        differing = [name for name, number in self._findings.counts.items()
-                     if counts.get(name) != number
-                     and (number or not _is_local_only(self.pair, name))]
+        differing = [
+            name
+            for name, number in self._findings.counts.items()
+            if counts.get(name) != number and (number or not _is_local_only(self.pair, name))
+        ]
         if differing:
             name = differing[0]
             on_this_node = f"{counts[name]} on" if name in counts else "is unknown on"
@@ -267,16 +326,22 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
                 f"{name} has {self._findings.counts[name]} messages on {first} and {on_this_node} "
                 f"{self.node.name}" + (f" ({len(differing)} differ)" if differing[1:] else ""),
                 remedy="if that mail is in a directory that does not move, add it as +PATH at the "
-                       "question about the machine, or with 'move:' in the --answers file")
+                "question about the machine, or with 'move:' in the --answers file",
+            )
 
     def _send_test(self, observed: dict[str, Any]) -> str:
         """Send a test message through all filters, and return the result for the administrator."""
         findings, outcome = self._findings, None
         for recipient in findings.recipients:
             outcome = self.node.call(
-                messages.send_test, server=self.site.contents.server, address=self.site.ip,
-                recipient=recipient, directories=self._directories, queues=queues(self.site),
-                timeout=messages.COUNT_TIMEOUT)
+                messages.send_test,
+                server=self.site.contents.server,
+                address=self.site.ip,
+                recipient=recipient,
+                directories=self._directories,
+                queues=queues(self.site),
+                timeout=messages.COUNT_TIMEOUT,
+            )
             # A user's mail may be forwarded to another server, which is locked out. In that case
             # try the next recipient.
             if outcome["code"] == 250:
@@ -285,20 +350,26 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
             return ""
         findings.recipients = [recipient]
         if outcome["code"] // 100 == 4:
-            raise errors.Failed(f"a test message for {recipient} {outcome['result']} on "
-                                f"{self.node.name}", remedy="see the mail log there")
+            raise errors.Failed(
+                f"a test message for {recipient} {outcome['result']} on {self.node.name}",
+                remedy="see the mail log there",
+            )
         observed["the test message"] = outcome["result"] if outcome["code"] == 250 else "is refused"
-        observed.update({f"the header {name} of the test message": "present"
-                         for name in outcome["headers"]})
+        observed.update(
+            {f"the header {name} of the test message": "present" for name in outcome["headers"]}
+        )
         return f"; a test message for {recipient} {outcome['result']}"
 
     def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
         """Return the current counts. Raises LockoutBreached if a real message has arrived."""
         after = self._count_messages()
-        places = [f"the mailbox {name}" for name, number in after.items()
-                  if number > before.get(name, 0) and number - before.get(name, 0)
-                  > self.node.call(messages.count_tests, mailbox=name,
-                                   timeout=messages.COUNT_TIMEOUT)]
+        places = [
+            f"the mailbox {name}"
+            for name, number in after.items()
+            if number > before.get(name, 0)
+            and number - before.get(name, 0)
+            > self.node.call(messages.count_tests, mailbox=name, timeout=messages.COUNT_TIMEOUT)
+        ]
         if self.node.call(messages.count_queued, queues=queues(self.site)):
             places.append("the queue")
         if places:
@@ -306,22 +377,29 @@ systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
                 f"a message reached {errors.join_names(places)} on {self.node.name} during the "
                 "rehearsal, and exists only in the copy",
                 remedy=f"mount {self.site.volumes[0].device} and save it; the next 'mailha setup' "
-                       "asks before it erases the disk")
+                "asks before it erases the disk",
+            )
         return after
 
     def _compare_nodes(self) -> None:
         """Raise errors.Failed if the standby behaves differently from the original node."""
         first, second = (self._findings.observed.get(node.name) for node in self.pair.nodes)
         if first is not None and second is not None:
-            differences = [f"{item}: '{value}' on {self.pair.active.name}, "
-                           f"'{second.get(item, 'none')}' on {self.pair.standby.name}"
-                           for item, value in first.items() if second.get(item) != value
-                           and not _is_generated(item, self._findings.single.get(item), value,
-                                                 second.get(item))]
+            differences = [
+                f"{item}: '{value}' on {self.pair.active.name}, "
+                f"'{second.get(item, 'none')}' on {self.pair.standby.name}"
+                for item, value in first.items()
+                if second.get(item) != value
+                and not _is_generated(
+                    item, self._findings.single.get(item), value, second.get(item)
+                )
+            ]
             if differences:
-                raise errors.Failed(f"the nodes differ in {'; '.join(differences[:3])}",
-                                    remedy="look for a setting that depends on the node's name, or "
-                                           "for a file that belongs to the machine")
+                raise errors.Failed(
+                    f"the nodes differ in {'; '.join(differences[:3])}",
+                    remedy="look for a setting that depends on the node's name, or "
+                    "for a file that belongs to the machine",
+                )
 
 
 def _is_generated(item: str, *values: str | None) -> bool:
@@ -329,11 +407,14 @@ def _is_generated(item: str, *values: str | None) -> bool:
 
     Such a certificate is generated at each start, as Exim may do, so the difference is harmless.
     """
-    return item.startswith("the certificate") and "none" not in values \
+    return (
+        item.startswith("the certificate")
+        and "none" not in values
         and len(set(filter(None, values))) == len(values)
+    )
 
 
-def require_listeners(node: SiteNode, listed: Contents, since: int = 0) -> None:
+def require_listeners(node: Node, listed: Contents, since: int = 0) -> None:
     """Raise errors.Failed unless each unit is installed, and listens as it did before.
 
     since: the time before the units were started. With it, a failed unit ends the wait.
@@ -341,13 +422,15 @@ def require_listeners(node: SiteNode, listed: Contents, since: int = 0) -> None:
     missing: dict[str, str] = {}
     names = [unit.name for unit in listed.units]
     for name, state in node.call(unit_failures.not_loaded, names=names).items():
-        raise errors.Failed(f"{name} is {state} on {node.name}",
-                            remedy="install or unmask it there, or answer that it belongs to the "
-                                   "machine")
+        raise errors.Failed(
+            f"{name} is {state} on {node.name}",
+            remedy="install or unmask it there, or answer that it belongs to the machine",
+        )
 
     def all_listen() -> bool:
-        listening = {socket for sockets in node.call(observation.listeners).values()
-                     for socket in sockets}
+        listening = {
+            socket for sockets in node.call(observation.listeners).values() for socket in sockets
+        }
         ports = ports_of(listening)
         missing.clear()
         for unit in listed.units:
@@ -364,45 +447,74 @@ def require_listeners(node: SiteNode, listed: Contents, since: int = 0) -> None:
 
     if not wait_until(LISTEN_TIMEOUT, all_listen):
         name, socket = next(iter(missing.items()))
-        raise unit_failures.explain(node, name, f"{name} is not listening on {socket} on "
-                                    f"{node.name}, although it was before", since)
+        raise unit_failures.explain(
+            node,
+            name,
+            f"{name} is not listening on {socket} on {node.name}, although it was before",
+            since,
+        )
 
 
-def end(node: SiteNode, site: Site) -> None:
+def end(node: Node, site: Site) -> None:
     """Stop a rehearsal on a node, if there is one. Raises errors.Failed."""
     if node.exists(REHEARSAL):
         for resource in reversed(render.start_order(site)):
             call_agent(node, resource, "stop")
         # A local connection may have started a unit through its socket.
         units.stop(node, site.contents.guarded)
-        node.run(f"rm -f /run/systemd/system/*.d/{LOCKOUT_DROP_IN}; systemctl daemon-reload\n"
-                 f"systemctl reset-failed -- {shlex.join(site.contents.guarded)} 2>/dev/null || :\n"
-                 f"rm {REHEARSAL}", timeout=units.RELOAD_TIMEOUT)
+        node.run(
+            f"rm -f /run/systemd/system/*.d/{LOCKOUT_DROP_IN}; systemctl daemon-reload\n"
+            f"systemctl reset-failed -- {shlex.join(site.contents.guarded)} 2>/dev/null || :\n"
+            f"rm {REHEARSAL}",
+            timeout=units.RELOAD_TIMEOUT,
+        )
 
 
-def call_agent(node: SiteNode, resource: Primitive, action: str) -> None:
+def call_agent(node: Node, resource: Primitive, action: str) -> None:
     """Call a resource agent as Pacemaker would. Raises errors.Failed with its exit reason."""
-    seconds = max([60, *(int(match[1]) for words in resource.operations
-                         if (match := re.match(rf"{action} .*timeout=(\d+)s", words)))])
+    seconds = max(
+        [
+            60,
+            *(
+                int(match[1])
+                for words in resource.operations
+                if (match := re.match(rf"{action} .*timeout=(\d+)s", words))
+            ),
+        ]
+    )
     _, provider, kind = resource.agent.split(":")
-    variables = {"OCF_ROOT": "/usr/lib/ocf", "OCF_RESOURCE_INSTANCE": resource.name,
-                 "OCF_RESOURCE_PROVIDER": provider, "OCF_RESOURCE_TYPE": kind,
-                 "OCF_EXIT_REASON_PREFIX": "ocf-exit-reason:",
-                 "OCF_RESKEY_CRM_meta_timeout": f"{seconds}000",
-                 **{f"OCF_RESKEY_{name}": value for name, value in resource.parameters.items()}}
-    command = shlex.join(["env", *(f"{name}={value}" for name, value in variables.items()),
-                          f"/usr/lib/ocf/resource.d/{provider}/{kind}", action])
+    variables = {
+        "OCF_ROOT": "/usr/lib/ocf",
+        "OCF_RESOURCE_INSTANCE": resource.name,
+        "OCF_RESOURCE_PROVIDER": provider,
+        "OCF_RESOURCE_TYPE": kind,
+        "OCF_EXIT_REASON_PREFIX": "ocf-exit-reason:",
+        "OCF_RESKEY_CRM_meta_timeout": f"{seconds}000",
+        **{f"OCF_RESKEY_{name}": value for name, value in resource.parameters.items()},
+    }
+    command = shlex.join(
+        [
+            "env",
+            *(f"{name}={value}" for name, value in variables.items()),
+            f"/usr/lib/ocf/resource.d/{provider}/{kind}",
+            action,
+        ]
+    )
     try:
         # The output goes to a file, because IPaddr2 leaves a process that would keep a pipe open.
-        node.run(f"""log=$(mktemp); trap 'rm -f $log' EXIT
+        node.run(
+            f"""log=$(mktemp); trap 'rm -f $log' EXIT
 {command} >$log 2>&1 </dev/null && exit
-{{ cat $log; sed -n 's/^ocf-exit-reason://p' $log; }} >&2; exit 1""", timeout=seconds + 30)
+{{ cat $log; sed -n 's/^ocf-exit-reason://p' $log; }} >&2; exit 1""",
+            timeout=seconds + 30,
+        )
     except CommandFailed as error:
         raise errors.Failed(f"{resource.name} failed to {action} {error.reason}") from None
 
 
 def _is_local_only(pair: Pair, name: str) -> bool:
     """Return True if a user is a system account of the original node, which is not copied."""
-    uid = pair.active.query(f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' "
-                            "/etc/passwd")
+    uid = pair.active.query(
+        f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' /etc/passwd"
+    )
     return uid.isdigit() and not 1000 <= int(uid) < 60000

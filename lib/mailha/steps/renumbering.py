@@ -21,7 +21,8 @@ from mailha.common import errors
 from mailha.node import editing, editor, mounts
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, remote
+from mailha.pair.calls import remote
+from mailha.pair.paths import DIRECTORY
 from mailha.site.packages import SITE, PackageDatabase, matcher
 from mailha.sync import safe_paths
 
@@ -79,19 +80,19 @@ class RenumberingJournal:
         machine.files.write_atomic(JOURNAL, json.dumps(asdict(self)).encode(), 0o600)
 
 
-@remote
+@remote("renumbering.blockers")
 def blockers(machine: Machine, uids: dict[str, int], gids: dict[str, int]) -> list[str]:
     """Return the processes of these accounts that cannot be stopped as a service."""
     return _processes(machine, uids, gids)[1]
 
 
-@remote
+@remote("renumbering.renumber")
 def renumber(machine: Machine, uids: dict[str, int], gids: dict[str, int]) -> list[str]:
     """Give users and groups new ids. Returns remarks for the administrator."""
     return _run(machine, RenumberingJournal(uids, gids))
 
 
-@remote
+@remote("renumbering.resume")
 def resume(machine: Machine) -> list[str]:
     """Finish an interrupted renumbering. Returns remarks for the administrator."""
     return _run(machine, RenumberingJournal(**json.loads(machine.files.read(JOURNAL, 1 << 32))))

@@ -9,7 +9,8 @@ from mailha.cluster import cib, pacemaker
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import local, wait_until
+from mailha.pair.node import local
+from mailha.pair.waiting import wait_until
 from mailha.site.service import MailService
 from mailha.steps import transitions
 from mailha.steps.placement import MailPlacement, describe, pending_switchover
@@ -61,8 +62,10 @@ class FinishSync(ClusterStep):
             else:
                 self.node.run(ssh.PUSH, timeout=PUSH_TIMEOUT)
         except errors.Failed as error:
-            raise errors.Failed(f"config-sync is behind: {error}",
-                                remedy=f"--ignore {CONFIG_SYNC} continues without it") from None
+            raise errors.Failed(
+                f"config-sync is behind: {error}",
+                remedy=f"--ignore {CONFIG_SYNC} continues without it",
+            ) from None
 
 
 class WaitForSync(ClusterStep):
@@ -79,8 +82,11 @@ class WaitForSync(ClusterStep):
         return not self._degraded()
 
     def _degraded(self) -> list[Failure]:
-        return [failure for failure in self._status().failures
-                if failure.resource == self._resource and failure.code in DEGRADED]
+        return [
+            failure
+            for failure in self._status().failures
+            if failure.resource == self._resource and failure.code in DEGRADED
+        ]
 
     def apply(self) -> str:
         """Wait. If config-sync stays degraded, there is another cause, which is returned."""
@@ -99,8 +105,9 @@ class SwitchOverTo(ClusterStep):
 
     def done(self) -> bool:
         """Return True if the target is the active node, and the switchover left no constraint."""
-        return self._service.node(self._status()) == self._target \
-            and not pending_switchover(cib.read(self._machine, QUERY_TIMEOUT), self._service)
+        return self._service.node(self._status()) == self._target and not pending_switchover(
+            cib.read(self._machine, QUERY_TIMEOUT), self._service
+        )
 
     def apply(self) -> str:
         """Switch over, and wait. Raises errors.Failed with the cause if the start fails."""
@@ -115,8 +122,11 @@ class SetService(ClusterStep):
 
     def __init__(self, machine: Machine, name: str, *, in_service: bool) -> None:
         super().__init__(machine)
-        self.title = f"allow {name} to run resources again" if in_service \
+        self.title = (
+            f"allow {name} to run resources again"
+            if in_service
             else f"stop all resources on {name}, and start none there"
+        )
         self.name = name
         self._in_service = in_service
         self.leaves_spare_node = not in_service
@@ -128,6 +138,9 @@ class SetService(ClusterStep):
     def apply(self) -> None:
         """Set or delete the attribute, and wait for Pacemaker."""
         command = f"crm_attribute --quiet --node {shlex.quote(self.name)} --name standby"
-        self.node.run(f"{command} --delete; {command} --lifetime reboot --delete || :"
-                      if self._in_service else f"{command} --update on")
+        self.node.run(
+            f"{command} --delete; {command} --lifetime reboot --delete || :"
+            if self._in_service
+            else f"{command} --update on"
+        )
         transitions.wait_for_node(self.node, self.name)

@@ -13,7 +13,8 @@ from typing import Any
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, remote
+from mailha.pair.calls import remote
+from mailha.pair.paths import DIRECTORY
 from mailha.steps import rpm_repositories
 from mailha.steps import repositories as repository_files
 
@@ -28,7 +29,7 @@ def manager(machine: Machine) -> str:
     return "zypper" if machine.files.exists("/usr/bin/zypper") else "dnf"
 
 
-@remote
+@remote("rpm.repositories")
 def repositories(machine: Machine) -> dict[str, Any]:
     """Return this machine's repository files and keys."""
     return rpm_repositories.read(machine)
@@ -53,7 +54,7 @@ def _make_directory(machine: Machine) -> None:
     machine.files.make_directory(DIRECTORY, 0o700)
 
 
-@remote
+@remote("rpm.simulate")
 def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> None:
     """Raise errors.Failed unless the packages can be installed."""
     tool = manager(machine)
@@ -80,7 +81,7 @@ def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) 
             remedy=f"update the first machine with '{tool} update', or install the same .rpm here")
 
 
-@remote
+@remote("rpm.install")
 def install(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> None:
     """Add the missing repositories and install the packages."""
     tool = manager(machine)

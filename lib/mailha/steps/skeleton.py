@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, Sequence
 
 from mailha.node import editor
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.sync import safe_paths
 
@@ -46,7 +46,7 @@ class EmptyCopy(NamedTuple):
     attributes: dict[str, str]
 
 
-@remote
+@remote("skeleton.collect")
 def collect(machine: Machine) -> list[EmptyCopy]:
     """Return the directories and the current logs, each after its parent."""
     copies = []
@@ -79,7 +79,7 @@ def _describe(path: str, directory: int, name: str) -> EmptyCopy:
     return EmptyCopy(path, status.st_mode, status.st_uid, status.st_gid, user, group, attributes)
 
 
-@remote
+@remote("skeleton.create")
 def create(machine: Machine, copies: Sequence[Sequence[Any]]) -> list[str]:
     """Create what is missing, and set the owners of the directories. Return what has failed."""
     failures = []

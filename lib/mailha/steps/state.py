@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from mailha.pair.node import DIRECTORY, SiteNode
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY
 from mailha.site.model import Pair
 from mailha.steps.step import Step
 
@@ -32,7 +33,7 @@ REPLACED = f"{DIRECTORY}/replaced"
 class Uncommitted(Step):
     """A step before the point of no return. It is done only when the whole move is committed."""
 
-    def __init__(self, node: SiteNode, pair: Pair) -> None:
+    def __init__(self, node: Node, pair: Pair) -> None:
         super().__init__(node)
         self.pair = pair
         self.site = pair.site

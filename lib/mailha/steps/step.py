@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 
 
 class Step:
@@ -21,7 +21,7 @@ class Step:
     interruptible = True
     """False if Ctrl-C must wait for the end of apply(), because a service is stopped meanwhile."""
 
-    def __init__(self, node: SiteNode) -> None:
+    def __init__(self, node: Node) -> None:
         self.node = node
 
     def done(self) -> bool:

@@ -16,7 +16,7 @@ from xml.etree.ElementTree import Element
 from mailha.cluster import status
 from mailha.cluster.probes import PENDING
 from mailha.common import errors
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.prove import scheduler
 from mailha.prove.scheduler import FENCE_OPERATION
 
@@ -50,7 +50,7 @@ class OpenAction(NamedTuple):
     is_recurring: bool
 
 
-def wait_for(node: SiteNode, resources: Collection[str], companions: Collection[str] = ()) -> None:
+def wait_for(node: Node, resources: Collection[str], companions: Collection[str] = ()) -> None:
     """Wait until Pacemaker has nothing left to do for some resources, whether they run or not.
 
     companions: more resources to wait for, but only for COMPANION_TIMEOUT.
@@ -59,12 +59,12 @@ def wait_for(node: SiteNode, resources: Collection[str], companions: Collection[
     _wait(node, lambda action: action.resource in resources, companions)
 
 
-def wait_for_node(node: SiteNode, name: str) -> None:
+def wait_for_node(node: Node, name: str) -> None:
     """Wait until Pacemaker has nothing left to do on the named node. Raises errors.Failed."""
     _wait(node, lambda action: action.node == name, ())
 
 
-def _wait(node: SiteNode, is_awaited: Callable[[OpenAction], bool], companions: Collection[str]
+def _wait(node: Node, is_awaited: Callable[[OpenAction], bool], companions: Collection[str]
           ) -> None:
     begin = last_busy = last_without_fencing = time.monotonic()
     while True:
@@ -90,7 +90,7 @@ def _wait(node: SiteNode, is_awaited: Callable[[OpenAction], bool], companions: 
             return
 
 
-def _open_actions(node: SiteNode) -> Iterator[OpenAction]:
+def _open_actions(node: Node) -> Iterator[OpenAction]:
     """Yield the running actions, and then the planned ones."""
     snapshot = node.run(SNAPSHOT, timeout=SIMULATION_TIMEOUT).encode("utf-8", "replace")
     for state in ElementTree.fromstring(snapshot).iter("node_state"):

@@ -14,7 +14,8 @@ from typing import Collection, Iterator, Sequence
 
 from mailha.cluster import boot_order
 from mailha.node.machine import Machine
-from mailha.pair.node import NodeUnreachable, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node, NodeUnreachable
 from mailha.services import contents, guards
 from mailha.services.contents import JOBS, MTA, Contents
 from mailha.site import unit_guards
@@ -28,12 +29,12 @@ STOP_TIMEOUT = 900.0
 RELOAD_TIMEOUT = 120.0
 
 
-@remote
+@remote("units.lacks_guard")
 def _lacks_guard(machine: Machine, listed: str) -> bool:
     return bool(unit_guards.missing(machine, contents.parse(listed)))
 
 
-@remote
+@remote("units.write_guards")
 def _write_guards(machine: Machine, listed: str) -> None:
     unit_guards.install(machine, contents.parse(listed))
     guards.repair_order(machine)
@@ -41,18 +42,18 @@ def _write_guards(machine: Machine, listed: str) -> None:
     boot_order.require_no_cycle(machine)
 
 
-def write_guards(node: SiteNode, listed: Contents) -> None:
+def write_guards(node: Node, listed: Contents) -> None:
     """Write the guards of all units of a site, and verify the boot. Raises errors.Failed."""
     node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD_TIMEOUT)
 
 
-@remote
+@remote("units.repair_guards")
 def repair_guards(machine: Machine) -> None:
     """Adapt the guards to unit files that have arrived after them. The caller reloads systemd."""
     guards.repair_order(machine)
 
 
-@remote
+@remote("units.remove_guards")
 def _remove_guards(machine: Machine, names: Sequence[str]) -> None:
     for name in names:
         guards.uninstall(machine, name)
@@ -61,26 +62,32 @@ def _remove_guards(machine: Machine, names: Sequence[str]) -> None:
     machine.systemd.reload(timeout=RELOAD_TIMEOUT)
 
 
-def remove_guards(node: SiteNode, names: Collection[str]) -> None:
+def remove_guards(node: Node, names: Collection[str]) -> None:
     """Remove the guards of these units. Raises errors.Failed."""
     node.call(_remove_guards, names=list(names), timeout=2 * RELOAD_TIMEOUT)
 
 
-def running(node: SiteNode, names: Collection[str]) -> list[str]:
+def running(node: Node, names: Collection[str]) -> list[str]:
     """Return the named units that are active. A template stands for its instances."""
     patterns = shlex.join(map(unit_guards.pattern, names))
-    return node.run("systemctl list-units --plain --no-legend --full "
-                    f"--state=active,activating,reloading,deactivating -- {patterns} "
-                    "| cut -d ' ' -f 1").split() if names else []
+    return (
+        node.run(
+            "systemctl list-units --plain --no-legend --full "
+            f"--state=active,activating,reloading,deactivating -- {patterns} "
+            "| cut -d ' ' -f 1"
+        ).split()
+        if names
+        else []
+    )
 
 
-def stop(node: SiteNode, names: Collection[str]) -> None:
+def stop(node: Node, names: Collection[str]) -> None:
     """Stop the named units that are active. Raises errors.Failed."""
     if active := running(node, names):
         node.run(f"systemctl stop -- {shlex.join(active)}", timeout=STOP_TIMEOUT)
 
 
-def start(node: SiteNode, names: Sequence[str]) -> list[str]:
+def start(node: Node, names: Sequence[str]) -> list[str]:
     """Start the units, and return those that failed."""
     if not names or node.test(f"systemctl start -- {shlex.join(names)}", timeout=STOP_TIMEOUT):
         return []
@@ -114,8 +121,9 @@ class GuardStandby(Step):
 
     def done(self) -> bool:
         """Return True if each unit has its guard and is stopped."""
-        return not self.node.call(_lacks_guard, listed=self._listed.to_json()) \
-            and not running(self.node, [*self._listed.guarded, *self._conflicts])
+        return not self.node.call(_lacks_guard, listed=self._listed.to_json()) and not running(
+            self.node, [*self._listed.guarded, *self._conflicts]
+        )
 
     def apply(self) -> None:
         """Write the guards, and stop the running units."""
@@ -134,7 +142,7 @@ class StartOnBoth(Uncommitted):
 
     title = "start the services that run on both nodes"
 
-    def __init__(self, node: SiteNode, pair: Pair, added: Sequence[str] = ()) -> None:
+    def __init__(self, node: Node, pair: Pair, added: Sequence[str] = ()) -> None:
         super().__init__(node, pair)
         self._added = added
 
@@ -146,12 +154,14 @@ class StartOnBoth(Uncommitted):
         """Enable and restart the units."""
         names = shlex.join(self._added or self.site.contents.both)
         # Enable an init script only if the service has no native unit.
-        self.node.run(f"SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet -- {names} || "
-                      f"systemctl enable --quiet -- {names} || :\nsystemctl restart -- {names}",
-                      timeout=STOP_TIMEOUT)
+        self.node.run(
+            f"SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet -- {names} || "
+            f"systemctl enable --quiet -- {names} || :\nsystemctl restart -- {names}",
+            timeout=STOP_TIMEOUT,
+        )
 
 
-def record_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> list[str]:
+def record_running(node: Node, listed: Contents, path: str = STOPPED) -> list[str]:
     """Record the running units in a file for a later restart, and return them.
 
     A running job is left out, but its timer is included.
@@ -162,15 +172,17 @@ def record_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> lis
 
 
 @contextlib.contextmanager
-def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
+def paused(node: Node, listed: Contents) -> Iterator[None]:
     """Keep the single server stopped while its power is cut on purpose.
 
     Some services, such as Redis, keep their latest changes in memory. If the caller dies and the
     node does not restart, a timer starts the units again.
     """
     active = record_running(node, listed, PAUSED)
-    node.query(f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP_TIMEOUT:.0f} "
-               f"systemctl start -- {shlex.join(active)}")
+    node.query(
+        f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP_TIMEOUT:.0f} "
+        f"systemctl start -- {shlex.join(active)}"
+    )
     try:
         stop(node, active)
         yield
@@ -179,7 +191,7 @@ def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
             resume(node)
 
 
-def resume(node: SiteNode) -> None:
+def resume(node: Node) -> None:
     """Start the units that paused() stopped. A reboot would have started only the enabled ones."""
     if node.exists(PAUSED):
         start(node, node.run(f"cat {PAUSED}").split())

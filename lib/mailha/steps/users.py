@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from mailha.common import errors
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.steps import renumbering
 from mailha.steps.step import Step
 from mailha.sync.system_accounts import RESERVED_IDS, is_os_account
@@ -44,8 +44,11 @@ class AccountFiles:
     """The local users and groups of a node, by name."""
 
     def __init__(self, passwd: str, group: str) -> None:
-        self.users = {row[0]: PasswdEntry(int(row[2]), int(row[3]), *row[4:])
-                      for row in _rows(passwd, 7) if row[3].isdigit()}
+        self.users = {
+            row[0]: PasswdEntry(int(row[2]), int(row[3]), *row[4:])
+            for row in _rows(passwd, 7)
+            if row[3].isdigit()
+        }
         self.uids = {name: user.uid for name, user in self.users.items()}
         self.gids = {row[0]: int(row[2]) for row in _rows(group, 4)}
         self.members = {row[0]: row[3].split(",") for row in _rows(group, 4)}
@@ -56,7 +59,7 @@ def _rows(text: str, width: int) -> list[list[str]]:
     return [row for row in rows if len(row) == width and row[2].isdigit()]
 
 
-def _read(node: SiteNode) -> AccountFiles:
+def _read(node: Node) -> AccountFiles:
     return AccountFiles(node.run("cat /etc/passwd"), node.run("cat /etc/group"))
 
 
@@ -95,11 +98,13 @@ def _new_ids(source: dict[str, int], standby: dict[str, int]) -> dict[str, int]:
 
 def compare(source: AccountFiles, standby: AccountFiles) -> UserPlan:
     """Return the changes that make the standby's accounts match those of the source."""
-    changes = UserPlan(uids=_new_ids(source.uids, standby.uids),
-                       gids=_new_ids(source.gids, standby.gids))
+    changes = UserPlan(
+        uids=_new_ids(source.uids, standby.uids), gids=_new_ids(source.gids, standby.gids)
+    )
     changes.renumber = [
         *(f"{name} {standby.uids[name]} -> {uid}" for name, uid in changes.uids.items()),
-        *(f"group {name} {standby.gids[name]} -> {gid}" for name, gid in changes.gids.items())]
+        *(f"group {name} {standby.gids[name]} -> {gid}" for name, gid in changes.gids.items()),
+    ]
     groups = set(standby.gids)
     for name, gid in source.gids.items():
         if name not in groups and not is_os_account(name):
@@ -111,20 +116,40 @@ def compare(source: AccountFiles, standby: AccountFiles) -> UserPlan:
         if name not in standby.users:
             changes.create.append(name)
             # Without --password the account is locked.
-            changes.commands.append([
-                "useradd", *(["--system"] if user.uid < FIRST_REGULAR_UID else []), "--non-unique",
-                "--no-create-home", "--no-user-group", "--no-log-init", "--uid", str(user.uid),
-                "--gid", group_names.get(user.gid, "65534"), "--comment", user.comment,
-                "--home-dir", user.home or "/", "--shell", user.shell, name])
+            changes.commands.append(
+                [
+                    "useradd",
+                    *(["--system"] if user.uid < FIRST_REGULAR_UID else []),
+                    "--non-unique",
+                    "--no-create-home",
+                    "--no-user-group",
+                    "--no-log-init",
+                    "--uid",
+                    str(user.uid),
+                    "--gid",
+                    group_names.get(user.gid, "65534"),
+                    "--comment",
+                    user.comment,
+                    "--home-dir",
+                    user.home or "/",
+                    "--shell",
+                    user.shell,
+                    name,
+                ]
+            )
     for group, members in source.members.items():
         changes.commands += [
-            ["usermod", "--append", "--groups", group, name] for name in members
-            if group in groups and name in users and users[name].is_system
-            and name not in standby.members.get(group, ())]
+            ["usermod", "--append", "--groups", group, name]
+            for name in members
+            if group in groups
+            and name in users
+            and users[name].is_system
+            and name not in standby.members.get(group, ())
+        ]
     return changes
 
 
-def plan(source: SiteNode, standby: SiteNode) -> UserPlan:
+def plan(source: Node, standby: Node) -> UserPlan:
     """Return what CreateUsers will do. Changes nothing; raises errors.Failed if it cannot work."""
     changes = compare(_read(source), _read(standby))
     if changes.renumber:
@@ -134,7 +159,8 @@ def plan(source: SiteNode, standby: SiteNode) -> UserPlan:
                 f"accounts on {standby.name} need a different uid or gid, but have processes "
                 f"outside any service: {errors.join_names(blockers)}",
                 remedy=f"on {standby.name}: end these processes and their login sessions, and log "
-                       "in directly as root if you need a shell there")
+                "in directly as root if you need a shell there",
+            )
     return changes
 
 
@@ -144,7 +170,7 @@ class CreateUsers(Step):
     title = "create the users and groups with the same ids"
     interruptible = False
 
-    def __init__(self, standby: SiteNode, source: SiteNode) -> None:
+    def __init__(self, standby: Node, source: Node) -> None:
         super().__init__(standby)
         self._source = source
 
@@ -160,8 +186,9 @@ class CreateUsers(Step):
             remarks += self.node.call(renumbering.resume, timeout=TIMEOUT)
         changes = plan(self._source, self.node)
         if changes.renumber:
-            remarks += self.node.call(renumbering.renumber, timeout=TIMEOUT,
-                                      uids=changes.uids, gids=changes.gids)
+            remarks += self.node.call(
+                renumbering.renumber, timeout=TIMEOUT, uids=changes.uids, gids=changes.gids
+            )
         if changes.commands:
             # Some releases of useradd refuse a name such as anna@example.org without this option.
             options = re.findall(r"--badnames?", self.node.query("useradd --help"))[:1]
@@ -169,6 +196,9 @@ class CreateUsers(Step):
                 if argv[0] == "useradd" and not re.fullmatch(r"[a-z_][a-z0-9_-]*", argv[-1]):
                     argv[1:1] = options
             # Use stdin, because the commands for thousands of users exceed the argument size limit.
-            self.node.run("sh -eu; sync", timeout=TIMEOUT,
-                          stdin="".join(f"{shlex.join(argv)}\n" for argv in changes.commands))
+            self.node.run(
+                "sh -eu; sync",
+                timeout=TIMEOUT,
+                stdin="".join(f"{shlex.join(argv)}\n" for argv in changes.commands),
+            )
         return "; ".join(remarks) or None

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Callable, Sequence
 
 from mailha.common import errors
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.products.product import Volume
 from mailha.site.model import Pair
 from mailha.steps import disk, drbd
@@ -21,7 +21,7 @@ class CreateMirror(Step):
 
     title = "erase the disk for the mirror, and write the DRBD metadata"
 
-    def __init__(self, node: SiteNode, pair: Pair, resource: Callable[[], str]) -> None:
+    def __init__(self, node: Node, pair: Pair, resource: Callable[[], str]) -> None:
         super().__init__(node)
         self._pair = pair
         self._resource = resource
@@ -39,22 +39,29 @@ class CreateMirror(Step):
         self.node.query(f"drbdadm down {drbd.NAME}")
         for number, answer in enumerate(backing[self.node.name]):
             if not answer.startswith("/"):
-                disk.make_volume(self.node, answer,
-                                 min(disk.capacity(node, backing[node.name][number])
-                                     for node in nodes))
+                disk.make_volume(
+                    self.node,
+                    answer,
+                    min(disk.capacity(node, backing[node.name][number]) for node in nodes),
+                )
         resource = self._resource()
         drbd.require_disks(self.node, resource, self._disks(self.node))
         for names in zip(self._disks(self.node), self._disks(peer)):
             disk.require_free([self.node], names[0])
             # Erase an empty file system, too, or it would reappear on the mirrored disk.
             disk.erase(self.node, names[0])
-            if is_first and disk.exists(peer, names[1]) \
-                    and disk.is_same_disk([self.node, peer], names):
-                raise errors.Failed(f"{names[0]} is a shared disk that both machines see",
-                                    remedy="it does not need DRBD: enter its name as the mail disk")
+            if (
+                is_first
+                and disk.exists(peer, names[1])
+                and disk.is_same_disk([self.node, peer], names)
+            ):
+                raise errors.Failed(
+                    f"{names[0]} is a shared disk that both machines see",
+                    remedy="it does not need DRBD: enter its name as the mail disk",
+                )
         drbd.create_metadata(self.node, resource)
 
-    def _disks(self, node: SiteNode) -> list[str]:
+    def _disks(self, node: Node) -> list[str]:
         return [disk.device(answer) for answer in self._pair.site.backing[node.name]]
 
 
@@ -85,7 +92,7 @@ class FormatDisk(Step):
 
     def __init__(self, pair: Pair, volume: Volume, mark: str, *, journal_data: bool) -> None:
         super().__init__(pair.active)
-        self._nodes: Sequence[SiteNode] = [pair.active] if pair.site.mirror else pair.nodes
+        self._nodes: Sequence[Node] = [pair.active] if pair.site.mirror else pair.nodes
         self._is_mirrored = bool(pair.site.mirror)
         self._device = volume.device
         self._mark = mark
@@ -94,17 +101,21 @@ class FormatDisk(Step):
 
     def done(self) -> bool:
         """Return True if the disk has the file system of this setup, and no commit has begun."""
-        return disk.exists(self.node, self._device) \
+        return (
+            disk.exists(self.node, self._device)
             and disk.describe_contents(self.node, self._device, "") == disk.LABEL
+        )
 
     def apply(self) -> None:
         """Erase the disk, prove that both nodes see the same one, and format it."""
         disk.require_free(self._nodes, self._device)
         if self._is_mirrored and not disk.signature(self.node, self._device):
-            disk.allow_erasing(self.node, self._device)     # the rest of what CreateMirror erased
+            disk.allow_erasing(self.node, self._device)  # the rest of what CreateMirror erased
         disk.erase(self.node, self._device, self._mark)
         if not disk.is_same_disk(self._nodes, [self._device] * len(self._nodes)):
-            raise errors.Failed(f"{self._device} is not the same disk on both machines",
-                                remedy="specify a SAN disk, or answer 'drbd' to mirror a "
-                                       "local disk on each machine")
+            raise errors.Failed(
+                f"{self._device} is not the same disk on both machines",
+                remedy="specify a SAN disk, or answer 'drbd' to mirror a "
+                "local disk on each machine",
+            )
         disk.make_file_system(self.node, self._device, journal_data=self._journal_data)

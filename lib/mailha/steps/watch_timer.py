@@ -11,7 +11,9 @@ from mailha.common import errors
 from mailha.flow import mailbox
 from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
-from mailha.pair.node import WATCH_BEFORE, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
+from mailha.pair.paths import WATCH_BEFORE
 from mailha.site import watch_settings
 from mailha.site.model import Pair
 from mailha.site.watch_settings import FILE, LINK, MODE, TIMER, WatchSettings
@@ -23,7 +25,7 @@ FIRST_PROBE_TIMEOUT = 90.0
 """How long setup waits for the first probe, in seconds."""
 
 
-def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
+def read(nodes: Sequence[Node], *, strict: bool = False) -> WatchSettings:
     """Return the settings of the first node that has any.
 
     strict: raise errors.Failed for a line that is not understood, which a rewrite would lose.
@@ -46,7 +48,7 @@ class WriteWatchSettings(Step):
 
     title = f"write the settings for alerts and the test mailbox to {FILE}"
 
-    def __init__(self, node: SiteNode, peer: SiteNode, answers: Mapping[str, str]) -> None:
+    def __init__(self, node: Node, peer: Node, answers: Mapping[str, str]) -> None:
         super().__init__(node)
         self._nodes = [node, peer]
         self._answers = answers
@@ -58,9 +60,11 @@ class WriteWatchSettings(Step):
     def apply(self) -> None:
         """Save the old file for --undo, and write the new one."""
         settings = replace(read(self._nodes, strict=True), **self._answers)
-        self.node.run(f"umask 077; mkdir -p {os.path.dirname(WATCH_BEFORE)}\n"
-                      f"[ -e {WATCH_BEFORE} ] || [ ! -e {FILE} ] || cp {FILE} {WATCH_BEFORE}\n"
-                      f"touch {WATCH_BEFORE}")
+        self.node.run(
+            f"umask 077; mkdir -p {os.path.dirname(WATCH_BEFORE)}\n"
+            f"[ -e {WATCH_BEFORE} ] || [ ! -e {FILE} ] || cp {FILE} {WATCH_BEFORE}\n"
+            f"touch {WATCH_BEFORE}"
+        )
         self.node.write(FILE, settings.to_text(), MODE)
 
 
@@ -72,7 +76,7 @@ class StartTimer(Step):
 
     title = "start the timer that checks mail flow every minute"
 
-    def __init__(self, node: SiteNode, *, wait: bool = False) -> None:
+    def __init__(self, node: Node, *, wait: bool = False) -> None:
         super().__init__(node)
         self._wait = wait
 
@@ -84,16 +88,20 @@ class StartTimer(Step):
         """Start the timer. A failed probe does not fail the step: `mailha status` reports it."""
         self.node.run(f"systemctl enable --quiet --now {TIMER}; sync {os.path.dirname(LINK)}")
         if self._wait:
-            self.node.query(f"timeout {FIRST_PROBE_TIMEOUT:.0f} systemctl start {SERVICE}",
-                            timeout=FIRST_PROBE_TIMEOUT + 30)
+            self.node.query(
+                f"timeout {FIRST_PROBE_TIMEOUT:.0f} systemctl start {SERVICE}",
+                timeout=FIRST_PROBE_TIMEOUT + 30,
+            )
 
 
 def settings_steps(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
     """Return the steps that give both nodes the settings; none if there are no settings."""
     if not answers and read(pair.nodes) == WatchSettings():
         return []
-    return [WriteWatchSettings(pair.standby, pair.active, answers),
-            WriteWatchSettings(pair.active, pair.standby, answers)]
+    return [
+        WriteWatchSettings(pair.standby, pair.active, answers),
+        WriteWatchSettings(pair.active, pair.standby, answers),
+    ]
 
 
 def timer_steps(pair: Pair) -> list[Step]:
@@ -101,7 +109,7 @@ def timer_steps(pair: Pair) -> list[Step]:
     return [StartTimer(pair.standby), StartTimer(pair.active, wait=True)]
 
 
-@remote
+@remote("watch_timer.try_login")
 def try_login(machine: Machine, address: str, user: str, password: str) -> str:
     """Log in to the IMAP server of this machine. Return the error, or "" on success.
 

@@ -16,13 +16,25 @@ from mailha.cluster import devices, mirrors, watchdog
 from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.watchdog import SbdSettings
 from mailha.common import errors
-from mailha.pair.node import BACKUP_SUFFIX, NodeUnreachable, SiteNode, wait_until
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node, NodeUnreachable
+from mailha.pair.paths import BACKUP_SUFFIX
+from mailha.pair.waiting import wait_until
 from mailha.products.catalog import mail_servers
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Site
-from mailha.steps import (cluster, corosync, disk, drbd, fencing, packages, transitions, units,
-                          witness)
+from mailha.steps import (
+    cluster,
+    corosync,
+    disk,
+    drbd,
+    fencing,
+    packages,
+    transitions,
+    units,
+    witness,
+)
 from mailha.steps.step import Step
 
 DEVICE = SbdSettings().device
@@ -82,53 +94,63 @@ systemctl kill --kill-who=main --signal=TERM sbd
 for second in $(seq 60); do systemctl is-active --quiet sbd || break; sleep 1; done
 systemctl start pacemaker"""
 
-StopCheck = Callable[[SiteNode], None]
+StopCheck = Callable[[Node], None]
 """A check that raises errors.Failed unless Pacemaker may be stopped on a node now."""
 
 
-def file_of(node: SiteNode) -> str:
+def file_of(node: Node) -> str:
     """Return the path of the sbd settings file."""
     debian, sysconfig = watchdog.FILES
     return sysconfig if node.exists(sysconfig) or not node.exists("/etc/debian_version") else debian
 
 
-def settings(node: SiteNode) -> SbdSettings | None:
+def settings(node: Node) -> SbdSettings | None:
     """Return the sbd settings if setup has written them."""
     text = node.query(f"cat {shlex.join(watchdog.FILES)} 2>/dev/null || :")
     return watchdog.parse(text) if MARKER in text else None
 
 
-def is_running(node: SiteNode) -> bool:
+def is_running(node: Node) -> bool:
     """Return True if sbd is running on a node."""
     return node.test("systemctl is-active --quiet sbd")
 
 
-def holders(node: SiteNode) -> list[str]:
+def holders(node: Node) -> list[str]:
     """Return the names of the programs that have a watchdog open."""
-    return sorted(set(node.query(
-        f"for link in $(find /proc/[0-9]*/fd -lname '{DEVICE}*' 2>/dev/null); do "
-        "cat ${link%/fd/*}/comm; done").splitlines()))
+    return sorted(
+        set(
+            node.query(
+                f"for link in $(find /proc/[0-9]*/fd -lname '{DEVICE}*' 2>/dev/null); do "
+                "cat ${link%/fd/*}/comm; done"
+            ).splitlines()
+        )
+    )
 
 
-def needs_softdog(node: SiteNode) -> bool:
+def needs_softdog(node: Node) -> bool:
     """Return True if a node has no hardware watchdog. No device is opened."""
     sysfs = "/sys/class/watchdog/watchdog0"
-    return node.test(f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {sysfs}/identity || "
-                     f"{{ [ -d /sys/module/softdog ] && [ ! -e {sysfs}/device ]; }}")
+    return node.test(
+        f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {sysfs}/identity || "
+        f"{{ [ -d /sys/module/softdog ] && [ ! -e {sysfs}/device ]; }}"
+    )
 
 
-def require_usable(node: SiteNode) -> None:
+def require_usable(node: Node) -> None:
     """Raise errors.Failed if another program feeds the watchdog, or if sbd cannot disarm it."""
     if node.query("cat /sys/class/watchdog/watchdog0/nowayout") == "1":
-        raise errors.Failed(f"the watchdog of {node.name} cannot be disarmed, so each stop of the "
-                            "cluster would reset the node",
-                            remedy="load its driver with the nowayout=0 option")
+        raise errors.Failed(
+            f"the watchdog of {node.name} cannot be disarmed, so each stop of the "
+            "cluster would reset the node",
+            remedy="load its driver with the nowayout=0 option",
+        )
     if others := [name for name in holders(node) if name != "sbd" or not settings(node)]:
         raise errors.Failed(
             f"{errors.join_names(others)} holds the watchdog of {node.name}, and would keep "
             "feeding it",
             remedy="disable that program; for systemd set RuntimeWatchdogSec=0 in "
-                   "/etc/systemd/system.conf, and run 'systemctl daemon-reexec'")
+            "/etc/systemd/system.conf, and run 'systemctl daemon-reexec'",
+        )
 
 
 def trial_error(record: str) -> str:
@@ -139,8 +161,11 @@ def trial_error(record: str) -> str:
     if "survived" in lines or not times:
         return "did not reset the node"
     elapsed = max(times) - times[0]
-    return "" if EARLIEST_RESET <= elapsed <= LATEST_RESET else \
-        f"reset the node after {elapsed:.0f} s instead of {watchdog.TIMEOUT} s"
+    return (
+        ""
+        if EARLIEST_RESET <= elapsed <= LATEST_RESET
+        else f"reset the node after {elapsed:.0f} s instead of {watchdog.TIMEOUT} s"
+    )
 
 
 class InstallSbd(Step):
@@ -150,7 +175,7 @@ class InstallSbd(Step):
     surviving node after a failover.
     """
 
-    def __init__(self, node: SiteNode, names: Sequence[str]) -> None:
+    def __init__(self, node: Node, names: Sequence[str]) -> None:
         super().__init__(node)
         self.title = f"install {' and '.join(names)}, and leave sbd disabled"
         self._names = list(names)
@@ -160,8 +185,11 @@ class InstallSbd(Step):
 
     def done(self) -> bool:
         """Return True if the packages are installed, and sbd is disabled or configured by setup."""
-        return self._is_installed() and not self.node.exists(PRESET) and (
-            settings(self.node) is not None or not self.node.exists(watchdog.LINK))
+        return (
+            self._is_installed()
+            and not self.node.exists(PRESET)
+            and (settings(self.node) is not None or not self.node.exists(watchdog.LINK))
+        )
 
     def apply(self) -> None:
         """Install the packages. The preset keeps sbd disabled even after an interruption."""
@@ -187,15 +215,17 @@ class LoadSoftdog(Step):
         self.node.write(MODULES, f"{MARKER}.\nsoftdog\n")
         self.node.query("systemctl restart systemd-modules-load")
         if not wait_until(10, self.done):
-            raise errors.Failed(f"cannot load softdog on {self.node.name}",
-                                remedy="see 'journalctl -u systemd-modules-load'; Ubuntu "
-                                       "blacklists the module in /lib/modprobe.d")
+            raise errors.Failed(
+                f"cannot load softdog on {self.node.name}",
+                remedy="see 'journalctl -u systemd-modules-load'; Ubuntu "
+                "blacklists the module in /lib/modprobe.d",
+            )
 
 
 class CreateSbdDisk(Step):
     """Erase the disk for sbd, and write its header."""
 
-    def __init__(self, nodes: Sequence[SiteNode], device: str) -> None:
+    def __init__(self, nodes: Sequence[Node], device: str) -> None:
         super().__init__(nodes[0])
         self.title = f"erase {device}, and write the sbd header"
         self._nodes = nodes
@@ -203,20 +233,22 @@ class CreateSbdDisk(Step):
 
     def done(self) -> bool:
         """Return True if a node's sbd settings, which the next step writes, name the disk."""
-        return any((sbd := settings(node)) and sbd.disks == (self._device,)
-                   for node in self._nodes)
+        return any((sbd := settings(node)) and sbd.disks == (self._device,) for node in self._nodes)
 
     def apply(self) -> None:
         """Write the header. Raises errors.Failed unless both nodes see the same disk."""
         disk.require_free(self._nodes, self._device)
         disk.erase(self.node, self._device)
         if not disk.is_same_disk(self._nodes, [self._device] * 2):
-            raise errors.Failed(f"{self._device} is not the same disk on both nodes",
-                                remedy="specify a disk that both nodes see, such as one in "
-                                       "/dev/disk/by-id")
-        self.node.run(f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
-                      f"-4 {watchdog.MESSAGE_WAIT} create >&2")
-        disk.allow_erasing(self.node, self._device)     # an interrupted run repeats this step
+            raise errors.Failed(
+                f"{self._device} is not the same disk on both nodes",
+                remedy="specify a disk that both nodes see, such as one in /dev/disk/by-id",
+            )
+        self.node.run(
+            f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
+            f"-4 {watchdog.MESSAGE_WAIT} create >&2"
+        )
+        disk.allow_erasing(self.node, self._device)  # an interrupted run repeats this step
 
 
 class WriteSbdSettings(Step):
@@ -228,7 +260,7 @@ class WriteSbdSettings(Step):
 
     title = "write the sbd settings"
 
-    def __init__(self, node: SiteNode, name: str, device: str) -> None:
+    def __init__(self, node: Node, name: str, device: str) -> None:
         super().__init__(node)
         self._name = name
         self._settings = SbdSettings(timeout=watchdog.TIMEOUT, disks=(device,) if device else ())
@@ -254,8 +286,9 @@ class VerifyWatchdog(Step):
 
     title = "stop the cluster here, and test that the watchdog resets this node"
 
-    def __init__(self, node: SiteNode, require_may_stop: StopCheck,
-                 listed: Contents | None = None) -> None:
+    def __init__(
+        self, node: Node, require_may_stop: StopCheck, listed: Contents | None = None
+    ) -> None:
         super().__init__(node)
         self._require_may_stop = require_may_stop
         self._listed = listed
@@ -270,8 +303,9 @@ class VerifyWatchdog(Step):
 
     def _has_ended(self) -> bool:
         with contextlib.suppress(NodeUnreachable):
-            return self.node.test(f"[ ! -e {ARMED} ] || ! systemctl is-active --quiet {TRIAL_UNIT}",
-                                  timeout=15)
+            return self.node.test(
+                f"[ ! -e {ARMED} ] || ! systemctl is-active --quiet {TRIAL_UNIT}", timeout=15
+            )
         return False
 
     def apply(self) -> str:
@@ -284,18 +318,23 @@ class VerifyWatchdog(Step):
                 if self._listed is not None:
                     stack.enter_context(units.paused(node, self._listed))
                 node.write(ARMED, _TRIAL_SCRIPT, 0o600)
-                node.run(f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
-                         f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}")
+                node.run(
+                    f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
+                    f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}"
+                )
             if not wait_until(corosync.STOP_TIMEOUT + fencing.RESTART_TIMEOUT, self._has_ended):
-                raise errors.Failed(f"{node.name} has not come back after the watchdog test",
-                                    remedy="check its console, and run 'mailha setup' again")
+                raise errors.Failed(
+                    f"{node.name} has not come back after the watchdog test",
+                    remedy="check its console, and run 'mailha setup' again",
+                )
         record = self._read_trial()
         if error := trial_error(record):
             node.run(f"rm -f {TRIAL} {ARMED}")
             raise errors.Failed(
                 f"the watchdog of {node.name} {error}, so it cannot be used",
                 remedy=f"see 'journalctl -u {TRIAL_UNIT}' there and the firmware's settings, and "
-                       "run this command again; 'watchdog: none' undoes the changes so far")
+                "run this command again; 'watchdog: none' undoes the changes so far",
+            )
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.query("systemctl start --no-block corosync pacemaker")
         return f"The watchdog reset {node.name} in time."
@@ -306,27 +345,33 @@ class _RestartPacemaker(Step):
 
     script = ""
 
-    def __init__(self, node: SiteNode, require_may_stop: StopCheck) -> None:
+    def __init__(self, node: Node, require_may_stop: StopCheck) -> None:
         super().__init__(node)
         self._require_may_stop = require_may_stop
 
     def apply(self) -> None:
         """Wait for the script of an earlier run, then run this one. Raises errors.Failed."""
         node = self.node
-        wait_until(2 * corosync.STOP_TIMEOUT,
-                   lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"))
+        wait_until(
+            2 * corosync.STOP_TIMEOUT,
+            lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"),
+        )
         if self.done():
             return
         self._require_may_stop(node)
         node.write(f"/run/{RESTART_UNIT}", f"{self.script}\n", 0o600)
-        node.query(f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh "
-                   f"/run/{RESTART_UNIT}", timeout=2 * corosync.STOP_TIMEOUT)
+        node.query(
+            f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh /run/{RESTART_UNIT}",
+            timeout=2 * corosync.STOP_TIMEOUT,
+        )
         if not self.done():
-            raise errors.Failed(f"{node.name} cannot {self.title}", remedy="see 'journalctl -u sbd "
-                                f"-u pacemaker -u {RESTART_UNIT}' there")
+            raise errors.Failed(
+                f"{node.name} cannot {self.title}",
+                remedy=f"see 'journalctl -u sbd -u pacemaker -u {RESTART_UNIT}' there",
+            )
 
 
-def is_armed(node: SiteNode) -> bool:
+def is_armed(node: Node) -> bool:
     """Return True if sbd holds the watchdog, and will do so again after a boot."""
     return node.exists(watchdog.LINK) and is_running(node) and holders(node) == ["sbd"]
 
@@ -373,7 +418,7 @@ class WaitForBoth(Step):
     mirror: the DRBD resource, or "".
     """
 
-    def __init__(self, nodes: Sequence[SiteNode], mirror: str = "") -> None:
+    def __init__(self, nodes: Sequence[Node], mirror: str = "") -> None:
         super().__init__(nodes[0])
         self.title = "wait until both nodes are online" + ", and have the same data" * bool(mirror)
         self._nodes = nodes
@@ -385,28 +430,39 @@ class WaitForBoth(Step):
 
     def _is_mirror_ready(self) -> bool:
         return not any(map(drbd.why_behind, self._nodes)) and not cluster.has_element(
-            self.node, mirrors.constraint(self._mirror))
+            self.node, mirrors.constraint(self._mirror)
+        )
 
     def apply(self) -> None:
         """Wait. Raises errors.Failed."""
         wait_until(READY_TIMEOUT, lambda: corosync.both_online(self._nodes))
         corosync.require_both(self._nodes)
-        running = model.configuration(self.node)
-        transitions.wait_for(self.node, [server.identifier for server in mail_servers(running)],
-                             [resource.identifier for resource in all_resources(running)])
+        running = Cluster(self.node).configuration()
+        transitions.wait_for(
+            self.node,
+            [server.identifier for server in mail_servers(running)],
+            [resource.identifier for resource in all_resources(running)],
+        )
         if self._mirror and not wait_until(READY_TIMEOUT, self._is_mirror_ready):
-            raise errors.Failed("the mirrored disk is not up to date",
-                                remedy="run 'mailha setup' again when 'mailha status' shows that "
-                                       "it is synchronised")
+            raise errors.Failed(
+                "the mirrored disk is not up to date",
+                remedy="run 'mailha setup' again when 'mailha status' shows that "
+                "it is synchronised",
+            )
 
 
-def require_armed(nodes: Sequence[SiteNode], *, with_witness: bool) -> None:
+def require_armed(nodes: Sequence[Node], *, with_witness: bool) -> None:
     """Raise errors.Failed unless Pacemaker may rely on the watchdog of each node."""
     for node in nodes:
-        if not is_armed(node) or with_witness and not wait_until(
-                witness.VOTE_TIMEOUT, lambda: witness.has_vote(node)):
-            raise errors.Failed(f"{node.name} has lost sbd or the witness's vote, so its "
-                                "watchdog cannot be used", remedy="run 'mailha setup' again")
+        if (
+            not is_armed(node)
+            or with_witness
+            and not wait_until(witness.VOTE_TIMEOUT, lambda: witness.has_vote(node))
+        ):
+            raise errors.Failed(
+                f"{node.name} has lost sbd or the witness's vote, so its watchdog cannot be used",
+                remedy="run 'mailha setup' again",
+            )
 
 
 class EnableWatchdogFencing(Step):
@@ -417,18 +473,18 @@ class EnableWatchdogFencing(Step):
 
     title = "enable watchdog fencing in Pacemaker, as the last resort"
 
-    def __init__(self, nodes: Sequence[SiteNode], site: Site) -> None:
+    def __init__(self, nodes: Sequence[Node], site: Site) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
         self._site = site
 
     def done(self) -> bool:
         """Return True if the cluster has this kind of watchdog fencing."""
-        return model.watchdog_of(model.configuration(self.node))[0] == self._site.watchdog
+        return model.watchdog_of(Cluster(self.node).configuration())[0] == self._site.watchdog
 
     def simulate(self) -> render.Patch:
         """Return the patch. Raises errors.Failed if it would touch more than fencing devices."""
-        running = model.configuration(self.node)
+        running = Cluster(self.node).configuration()
         patch = render.with_watchdog(self._site, running, old=cluster.is_old_pacemaker(self.node))
         cluster.require_harmless(self.node, patch, devices.devices(running))
         return patch
@@ -436,8 +492,9 @@ class EnableWatchdogFencing(Step):
     def apply(self) -> None:
         """Apply the patch in one transaction."""
         require_armed(self._nodes, with_witness=self._site.watchdog == model.WITNESS)
-        self.node.run(cluster.MODIFY, stdin=str(self.simulate()),
-                      timeout=transitions.SIMULATION_TIMEOUT)
+        self.node.run(
+            cluster.MODIFY, stdin=str(self.simulate()), timeout=transitions.SIMULATION_TIMEOUT
+        )
         cluster.wait_for_devices(self.node)
 
 
@@ -448,25 +505,34 @@ class DisableWatchdogFencing(Step):
 
     def done(self) -> bool:
         """Return True if the cluster has no watchdog."""
-        return not model.watchdog_of(model.configuration(self.node))[0]
+        return not model.watchdog_of(Cluster(self.node).configuration())[0]
 
     def apply(self) -> None:
         """Delete everything that EnableWatchdogFencing added, in one transaction."""
-        self.node.run(removal_command(model.configuration(self.node)),
-                      timeout=transitions.SIMULATION_TIMEOUT)
+        self.node.run(
+            removal_command(Cluster(self.node).configuration()),
+            timeout=transitions.SIMULATION_TIMEOUT,
+        )
         cluster.wait_for_devices(self.node)
 
 
 def removal_command(running: Cib) -> str:
     """Return the command that deletes all watchdog settings from the CIB."""
-    first_level_devices = [level.get("devices", "") for level in running.section("fencing-topology")
-                           if level.get("id", "").startswith(render.FIRST_LEVEL)]
-    paths = [*(f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES),
-             f"//fencing-level[@index='{render.LAST_RESORT}']",
-             f"//fencing-level[starts-with(@id, '{render.FIRST_LEVEL}')]",
-             f"//configuration//primitive[@type='{model.SBD}']",
-             *(f"//primitive[@id='{name}']//nvpair[@name='{render.RETRIES}']"
-               for name in first_level_devices)]
+    first_level_devices = [
+        level.get("devices", "")
+        for level in running.section("fencing-topology")
+        if level.get("id", "").startswith(render.FIRST_LEVEL)
+    ]
+    paths = [
+        *(f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES),
+        f"//fencing-level[@index='{render.LAST_RESORT}']",
+        f"//fencing-level[starts-with(@id, '{render.FIRST_LEVEL}')]",
+        f"//configuration//primitive[@type='{model.SBD}']",
+        *(
+            f"//primitive[@id='{name}']//nvpair[@name='{render.RETRIES}']"
+            for name in first_level_devices
+        ),
+    ]
     return f"cibadmin --delete-all --force --xpath {shlex.quote(' | '.join(paths))}"
 
 
@@ -478,7 +544,8 @@ class RemoveSbdSettings(Step):
     def done(self) -> bool:
         """Return True if the files are gone."""
         return settings(self.node) is None and not self.node.test(
-            f"[ -e {MODULES} ] || [ -e {TRIAL} ] || [ -e {witness.SIGNED_BY} ]")
+            f"[ -e {MODULES} ] || [ -e {TRIAL} ] || [ -e {witness.SIGNED_BY} ]"
+        )
 
     def apply(self) -> None:
         """Remove the files, and restore the original settings."""
@@ -490,11 +557,13 @@ if grep -qsF "{MARKER}" {path}; then
 fi; sync""")
 
 
-def remove(node: SiteNode) -> None:
+def remove(node: Node) -> None:
     """Stop the cluster and remove sbd, if setup configured it. The node must hold no resources."""
     if settings(node):
-        node.run(f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
-                 timeout=corosync.STOP_TIMEOUT)
+        node.run(
+            f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
+            timeout=corosync.STOP_TIMEOUT,
+        )
         RemoveSbdSettings(node).apply()
 
 
@@ -506,9 +575,13 @@ class StopPacemaker(Step):
     def done(self) -> bool:
         """Return True if Pacemaker is stopped and sbd is disabled."""
         return not self.node.exists(watchdog.LINK) and not self.node.test(
-            "systemctl is-active --quiet pacemaker")
+            "systemctl is-active --quiet pacemaker"
+        )
 
     def apply(self) -> None:
         """Stop and disable Pacemaker and sbd."""
-        self.node.run("SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
-                      f"systemctl stop pacemaker; {DISABLE}", timeout=corosync.STOP_TIMEOUT)
+        self.node.run(
+            "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
+            f"systemctl stop pacemaker; {DISABLE}",
+            timeout=corosync.STOP_TIMEOUT,
+        )

@@ -22,8 +22,12 @@ from mailha.common import errors
 from mailha.node import login_text
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
-from mailha.pair.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, public_key, remote, rsync,
-                              wait_until)
+from mailha.pair.calls import remote
+from mailha.pair.copying import rsync
+from mailha.pair.keys import public_key
+from mailha.pair.node import TIMEOUT, Node
+from mailha.pair.paths import KEY, KNOWN_HOSTS
+from mailha.pair.waiting import wait_until
 from mailha.steps import corosync
 from mailha.steps.step import Step
 
@@ -51,27 +55,37 @@ ENABLE = f"""SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload {UNIT}
 systemctl add-wants --quiet corosync.service {UNIT}; sync"""
 
 
-def address(node: SiteNode) -> str:
+def address(node: Node) -> str:
     """Return the witness that setup has configured on a node, "" for none."""
     values = corosync.settings(node)
     is_ours = values.get("quorum.device.heuristics.exec_mail", "").startswith(watchdog.HEURISTIC)
     return values.get("quorum.device.net.host", "") if is_ours else ""
 
 
-def has_vote(node: SiteNode) -> bool:
+def has_vote(node: Node) -> bool:
     """Return True if a witness votes for a node."""
     output = node.query(f"{shlex.join(watchdog.VOTES_COMMAND)} || :")
     return quorum.parse_votes(output).has_witness_vote
 
 
-def command(machine: Machine, node: SiteNode) -> str:
+def command(machine: Machine, node: Node) -> str:
     """Return the command that prepares the witness. Raises errors.Failed."""
     values, entries, _ = quorum.settings(node.run(f"cat {corosync.FILE}"))
     nodes = sorted(
         f"{entry.get('name', link)}={node.run(f'getent ahosts {shlex.quote(link)}').split()[0]}"
-        for entry in entries for link in [entry.get("ring0_addr") or entry["name"]])
-    return shlex.join(["mailha", "witness", values.get("totem.cluster_name", ""), *nodes, "--key",
-                       " ".join(public_key(machine).split()[:2])])
+        for entry in entries
+        for link in [entry.get("ring0_addr") or entry["name"]]
+    )
+    return shlex.join(
+        [
+            "mailha",
+            "witness",
+            values.get("totem.cluster_name", ""),
+            *nodes,
+            "--key",
+            " ".join(public_key(machine).split()[:2]),
+        ]
+    )
 
 
 def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
@@ -82,16 +96,37 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
     """
     try:
         output = machine.children.run(
-            ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10",
-             "-F", "/dev/null", "-o", "IdentitiesOnly=yes", "-i", KEY,
-             "-o", f"UserKnownHostsFile={KNOWN_HOSTS}", "--", host, verb],
-            timeout=2 * TIMEOUT, stdin=body.encode()).stdout
+            [
+                "ssh",
+                "-T",
+                "-l",
+                "root",
+                "-o",
+                "BatchMode=yes",
+                "-o",
+                "ConnectTimeout=10",
+                "-F",
+                "/dev/null",
+                "-o",
+                "IdentitiesOnly=yes",
+                "-i",
+                KEY,
+                "-o",
+                f"UserKnownHostsFile={KNOWN_HOSTS}",
+                "--",
+                host,
+                verb,
+            ],
+            timeout=2 * TIMEOUT,
+            stdin=body.encode(),
+        ).stdout
     except ChildFailed as error:
         stderr = login_text.message(error.stderr).decode("utf-8", "replace")
         lines = stderr.strip().splitlines() or [error.reason]
-        raise errors.Failed(f"the request to the witness {host} failed: "
-                            f"{lines[-1].removeprefix('mailha: ')}",
-                            remedy="run 'mailha setup' again") from None
+        raise errors.Failed(
+            f"the request to the witness {host} failed: {lines[-1].removeprefix('mailha: ')}",
+            remedy="run 'mailha setup' again",
+        ) from None
     certificate = _pem_certificate(output) if verb == AUTHORITY else _base64_certificate(output)
     if not certificate:
         raise login_text.no_reply(host, output)
@@ -101,8 +136,11 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
 def _pem_certificate(output: bytes) -> bytes:
     """Return the PEM certificate in a reply, without the text of the login shell."""
     # The hash in SIGNED_BY covers the whole reply: certutil's description, and both line ends.
-    match = re.search(rb"(?s)(Certificate:\s+Data:.*?)?-----BEGIN CERTIFICATE-----[^-]+"
-                      rb"-----END CERTIFICATE-----(\r?\n){,2}", output)
+    match = re.search(
+        rb"(?s)(Certificate:\s+Data:.*?)?-----BEGIN CERTIFICATE-----[^-]+"
+        rb"-----END CERTIFICATE-----(\r?\n){,2}",
+        output,
+    )
     return match[0] if match else b""
 
 
@@ -114,10 +152,10 @@ def _base64_certificate(output: bytes) -> bytes:
     text = match[0].replace(b"\n", b"")
     # The four bytes of the header end with the length of the rest.
     size = 4 + int.from_bytes(base64.b64decode(text[:8])[2:4], "big")
-    return text[:4 * math.ceil(size / 3)]
+    return text[: 4 * math.ceil(size / 3)]
 
 
-@remote
+@remote("witness.port_error")
 def port_error(machine: Machine, host: str) -> str:
     """Return why this node cannot connect to corosync-qnetd, "" if it can."""
     try:
@@ -133,7 +171,7 @@ def with_quorum(text: str, section: str) -> str:
     return before + section + after
 
 
-def _disconnect(nodes: Sequence[SiteNode]) -> None:
+def _disconnect(nodes: Sequence[Node]) -> None:
     """Stop and disable corosync-qdevice on both nodes. Raises errors.Failed unless both are up.
 
     If only one node changed its witness, each side of a network split would get a vote.
@@ -143,7 +181,7 @@ def _disconnect(nodes: Sequence[SiteNode]) -> None:
         node.run(DISABLE)
 
 
-def _reload(nodes: Sequence[SiteNode], section: str) -> None:
+def _reload(nodes: Sequence[Node], section: str) -> None:
     """Disable corosync-qdevice, and write the "quorum" section on both nodes."""
     _disconnect(nodes)
     corosync.edit(nodes, lambda text: with_quorum(text, section))
@@ -155,8 +193,7 @@ class GetCertificate(Step):
     authority: the witness's CA certificate.
     """
 
-    def __init__(self, machine: Machine, nodes: Sequence[SiteNode], host: str, authority: str
-                 ) -> None:
+    def __init__(self, machine: Machine, nodes: Sequence[Node], host: str, authority: str) -> None:
         super().__init__(nodes[0])
         self.title = f"get the pair's certificate from the witness {host}"
         self._machine = machine
@@ -178,27 +215,34 @@ class GetCertificate(Step):
             node.run(f"rm -rf {SIGNED_BY} {DATABASE}")
         name = shlex.quote(corosync.settings(first).get("totem.cluster_name", ""))
         mktemp = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
-        signing = first.run(f"""{mktemp}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
+        signing = first.run(
+            f"""{mktemp}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
 corosync-qdevice-net-certutil -i -c $file >&2; corosync-qdevice-net-certutil -r -n {name} >&2
-base64 {DATABASE}/qdevice-net-node.crq""", stdin=self._authority, timeout=5 * TIMEOUT)
-        first.run(f"{mktemp}base64 -d >$file; corosync-qdevice-net-certutil -M -c $file >&2; sync",
-                  stdin=request(self._machine, self._host, SIGN, signing))
+base64 {DATABASE}/qdevice-net-node.crq""",
+            stdin=self._authority,
+            timeout=5 * TIMEOUT,
+        )
+        first.run(
+            f"{mktemp}base64 -d >$file; corosync-qdevice-net-certutil -M -c $file >&2; sync",
+            stdin=request(self._machine, self._host, SIGN, signing),
+        )
         first.write(SIGNED_BY, f"{self._digest}\n")
         copy_certificate(first, second)
 
 
-def _back_up_foreign(node: SiteNode) -> None:
+def _back_up_foreign(node: Node) -> None:
     """Keep a copy of a certificate database that setup has not completed."""
     if not node.exists(SIGNED_BY):
         node.back_up(DATABASE)
 
 
-def copy_certificate(source: SiteNode, target: SiteNode) -> None:
+def copy_certificate(source: Node, target: Node) -> None:
     """Copy the certificate from one node to the other."""
     _back_up_foreign(target)
     target.run(f"mkdir -p {DATABASE}")
-    rsync(source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/",
-          f"{DATABASE}/")
+    rsync(
+        source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/", f"{DATABASE}/"
+    )
     target.write(SIGNED_BY, source.query(f"cat {SIGNED_BY}") + "\n")
 
 
@@ -211,7 +255,7 @@ class AddVote(Step):
     directory: the mount point of the mail disk.
     """
 
-    def __init__(self, nodes: Sequence[SiteNode], host: str, directory: str) -> None:
+    def __init__(self, nodes: Sequence[Node], host: str, directory: str) -> None:
         super().__init__(nodes[0])
         self.title = f"add the vote of the witness {host}"
         self._nodes = nodes
@@ -238,7 +282,8 @@ class AddVote(Step):
         raise errors.Failed(
             f"the witness {self._host} did not vote within {VOTE_TIMEOUT:.0f} s",
             remedy=f"see 'journalctl -u {UNIT}' on the nodes, and 'journalctl -u corosync-qnetd' "
-                   "on the witness")
+            "on the witness",
+        )
 
 
 class RemoveVote(Step):
@@ -250,14 +295,17 @@ class RemoveVote(Step):
 
     title = "remove the vote of the witness"
 
-    def __init__(self, nodes: Sequence[SiteNode]) -> None:
+    def __init__(self, nodes: Sequence[Node]) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
 
     def done(self) -> bool:
         """Return True if no node has the witness, either in its file or in the running Corosync."""
-        return not any(address(node) or watchdog.HEURISTIC in node.query(
-            "corosync-cmapctl quorum.device.heuristics") for node in self._nodes)
+        return not any(
+            address(node)
+            or watchdog.HEURISTIC in node.query("corosync-cmapctl quorum.device.heuristics")
+            for node in self._nodes
+        )
 
     def apply(self) -> None:
         """Reload Corosync."""
@@ -269,7 +317,7 @@ class JoinWitness(Step):
 
     title = "copy the certificate for the witness"
 
-    def __init__(self, node: SiteNode, source: SiteNode) -> None:
+    def __init__(self, node: Node, source: Node) -> None:
         super().__init__(node)
         self._source = source
 

@@ -9,7 +9,8 @@ import termios
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, fingerprint, public_key
+from mailha.pair.keys import fingerprint, public_key
+from mailha.pair.node import Node
 
 RETRY_INTERVAL = 10.0
 """Seconds between two logins. OpenSSH 9.8 and ufw block a client that fails every 5 s."""
@@ -18,25 +19,29 @@ TIMEOUT = 900.0
 """Seconds to wait for the administrator."""
 
 
-def log_in(machine: Machine, terminal: Terminal, address: str, *, may_wait: bool) -> SiteNode:
+def log_in(machine: Machine, terminal: Terminal, address: str, *, may_wait: bool) -> Node:
     """Log in as root at an address, and return that machine. Raises errors.Failed.
 
     may_wait: at a terminal, wait until the administrator has allowed the login.
     """
     key = public_key(machine)
-    host = SiteNode(machine, address, address)
+    host = Node(machine, address, address)
     problem = _read_name(host)
     if not problem:
         return host
     host_key = fingerprint(machine, address)
     check = f" It must print the fingerprint {host_key}." if host_key else ""
-    terminal.say(f"Root cannot log in to the other machine yet ({problem}). Run this command there "
-                 f"as root.{check} The key is removed again at the end:")
+    terminal.say(
+        f"Root cannot log in to the other machine yet ({problem}). Run this command there "
+        f"as root.{check} The key is removed again at the end:"
+    )
     terminal.line(f"    mailha setup --join '{key}'")
     if may_wait and sys.stdin is not None and sys.stdin.isatty():
-        terminal.say(f"Waiting: the login is tried every {RETRY_INTERVAL:.0f} s. It needs "
-                     "'PermitRootLogin prohibit-password' there. Press Ctrl-C if the fingerprint "
-                     "differs.")
+        terminal.say(
+            f"Waiting: the login is tried every {RETRY_INTERVAL:.0f} s. It needs "
+            "'PermitRootLogin prohibit-password' there. Press Ctrl-C if the fingerprint "
+            "differs."
+        )
         deadline = machine.clock.monotonic() + TIMEOUT
         while machine.clock.monotonic() < deadline:
             machine.clock.sleep(RETRY_INTERVAL)
@@ -44,11 +49,12 @@ def log_in(machine: Machine, terminal: Terminal, address: str, *, may_wait: bool
                 # An impatient Enter must not answer the next question.
                 termios.tcflush(sys.stdin, termios.TCIFLUSH)
                 return host
-    raise errors.Failed("cannot log in to the other machine",
-                        remedy="allow the login, and run this command again")
+    raise errors.Failed(
+        "cannot log in to the other machine", remedy="allow the login, and run this command again"
+    )
 
 
-def _read_name(host: SiteNode) -> str:
+def _read_name(host: Node) -> str:
     """Set the name of a machine. Return why the login has failed, "" if it has not."""
     try:
         host.name = host.run("hostname -s")

@@ -12,34 +12,50 @@ from typing import Sequence
 
 import mailha
 from mailha.common import errors
-from mailha.pair.node import SiteNode, install_hint
+from mailha.pair.node import Node
+from mailha.pair.software import install_hint
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
 from mailha.steps import configuration, corosync
 
-TOOLS = {"corosync": "corosync", "cibadmin": "pacemaker-cli-utils", "mailha": "mailha",
-         "mkfs.ext4": "e2fsprogs", "lsblk": "util-linux", "ip": "iproute2", "rsync": "rsync",
-         "ssh": "openssh-client", "ping": "iputils-ping"}
+TOOLS = {
+    "corosync": "corosync",
+    "cibadmin": "pacemaker-cli-utils",
+    "mailha": "mailha",
+    "mkfs.ext4": "e2fsprogs",
+    "lsblk": "util-linux",
+    "ip": "iproute2",
+    "rsync": "rsync",
+    "ssh": "openssh-client",
+    "ping": "iputils-ping",
+}
 """The programs that each machine needs, and their Debian packages."""
 
 
-def require_tools(nodes: Sequence[SiteNode]) -> None:
+def require_tools(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed if a node lacks a program, or has a different release of mailha."""
     for node in nodes:
-        missing = [TOOLS[program] for program in node.run(
-            f"for program in {' '.join(TOOLS)}; do command -v $program >/dev/null || echo $program;"
-            " done").split()]
+        missing = [
+            TOOLS[program]
+            for program in node.run(
+                f"for program in {' '.join(TOOLS)}; do command -v $program >/dev/null || echo $program;"
+                " done"
+            ).split()
+        ]
         # The interpreter of mailha is that of a virtual environment if pip has installed it.
         if not node.test("$(sed -n '1s/^#!//p' $(command -v mailha)) -c 'import lxml.etree'"):
             missing.append("python3-lxml")
         if missing:
-            raise errors.Failed(f"{node.name} is missing {', '.join(missing)}",
-                                remedy=install_hint(node, *missing))
+            raise errors.Failed(
+                f"{node.name} is missing {', '.join(missing)}", remedy=install_hint(node, *missing)
+            )
         release = node.query("mailha --version").rpartition(" ")[2]
         if release != mailha.__version__:
-            raise errors.Failed(f"{node.name} has mailha {release or 'of an unknown release'}, but "
-                                f"{nodes[0].name} has {mailha.__version__}",
-                                remedy="install the same release on both nodes")
+            raise errors.Failed(
+                f"{node.name} has mailha {release or 'of an unknown release'}, but "
+                f"{nodes[0].name} has {mailha.__version__}",
+                remedy="install the same release on both nodes",
+            )
 
 
 def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
@@ -49,26 +65,37 @@ def require_no_fixed_address(pair: Pair, inventory: Inventory) -> None:
     Clients could not reach it either, because they connect to the floating address.
     """
     active_addresses, standby_addresses = (
-        [str(card.interface.ip) for card in corosync.cards(node)
-         if str(card.interface.ip) != pair.site.ip] for node in pair.nodes)
-    files = pair.active.call(configuration.bound_files, listed=pair.site.contents.to_json(),
-                             others=standby_addresses,
-                             running=[unit.source for unit in inventory.units],
-                             timeout=configuration.SCAN_TIMEOUT)
+        [
+            str(card.interface.ip)
+            for card in corosync.cards(node)
+            if str(card.interface.ip) != pair.site.ip
+        ]
+        for node in pair.nodes
+    )
+    files = pair.active.call(
+        configuration.bound_files,
+        listed=pair.site.contents.to_json(),
+        others=standby_addresses,
+        running=[unit.source for unit in inventory.units],
+        timeout=configuration.SCAN_TIMEOUT,
+    )
     for unit in inventory.units:
         for socket in unit.listens:
             if socket.rpartition(":")[0] in active_addresses:
                 where = f" (see {errors.join_names(list(files))})" if files else ""
                 raise errors.Failed(
                     f"{unit.name} listens on {socket}, an address that only {pair.active.name} has"
-                    f"{where}", remedy="configure it to listen on all addresses, and restart it")
+                    f"{where}",
+                    remedy="configure it to listen on all addresses, and restart it",
+                )
     if files:
         raise errors.Failed(
             f"{errors.join_names(list(files))} {'contains' if len(files) == 1 else 'contain'} "
             f"{next(iter(files.values()))}, an address that only {pair.active.name} has",
             remedy="use 127.0.0.1 or all addresses instead. In a list of trusted hosts, add "
-                   f"{standby_addresses[0]}. Alternatively, answer that the file belongs to the "
-                   "machine")
+            f"{standby_addresses[0]}. Alternatively, answer that the file belongs to the "
+            "machine",
+        )
 
 
 def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str]) -> None:
@@ -77,11 +104,17 @@ def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str
     stays: the paths that belong to the machine, and so need not be mounted on the standby.
     """
     for path in inventory.network:
-        sources = [node.query(f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "
-                              f"{shlex.quote(path)}") for node in pair.nodes]
+        sources = [
+            node.query(
+                f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "
+                f"{shlex.quote(path)}"
+            )
+            for node in pair.nodes
+        ]
         if path not in stays and not sources[1]:
             raise errors.Failed(
                 f"{sources[0]} is mounted at {path} on {pair.active.name}, but not on "
                 f"{pair.standby.name}",
                 remedy="either add it to /etc/fstab there and mount it, or answer that it belongs "
-                       "to the machine")
+                "to the machine",
+            )

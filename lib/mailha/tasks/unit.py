@@ -20,7 +20,8 @@ from mailha.cluster.pacemaker import TASK
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, wait_until
+from mailha.pair.node import Node
+from mailha.pair.waiting import wait_until
 from mailha.steps import runner
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
@@ -80,8 +81,9 @@ def _is_active(machine: Machine) -> bool:
     """
     deadline = machine.clock.monotonic() + TIMEOUT
     while True:
-        state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
-                                     accept=range(256)).stdout.strip()
+        state = machine.children.run(
+            ["systemctl", "is-active", UNIT], timeout=TIMEOUT, accept=range(256)
+        ).stdout.strip()
         if state or machine.clock.monotonic() > deadline:
             return state in (b"active", b"activating", b"deactivating")
         machine.clock.sleep(POLL)
@@ -91,8 +93,10 @@ def require_none_elsewhere(machine: Machine) -> None:
     """Raise errors.Failed if a task is running on another node."""
     for node, command in pacemaker.attributes(machine, TASK, TIMEOUT).items():
         if node != pacemaker.own_name(machine, TIMEOUT):
-            raise errors.Failed(f"'mailha {command}' is running on {node}",
-                                remedy=f"run the same command on {node} to see its progress")
+            raise errors.Failed(
+                f"'mailha {command}' is running on {node}",
+                remedy=f"run the same command on {node} to see its progress",
+            )
 
 
 def start(machine: Machine, arguments: Sequence[str]) -> None:
@@ -100,16 +104,33 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
     documents.write(machine, RECORD, TaskRecord(list(arguments)))
     machine.files.write_atomic(LOG, b"", 0o600)
     machine.children.run(
-        ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--working-directory=/",
-         f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
-         f"--property=StandardError=append:{LOG}", f"--property=TimeoutStopSec={STOP_TIMEOUT}",
-         f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
-         "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT_OPTION, *arguments[1:]],
-        timeout=TIMEOUT)
+        [
+            "systemd-run",
+            "--quiet",
+            "--collect",
+            f"--unit={UNIT}",
+            "--working-directory=/",
+            f"--description=mailha {arguments[0]}",
+            f"--property=StandardOutput=append:{LOG}",
+            f"--property=StandardError=append:{LOG}",
+            f"--property=TimeoutStopSec={STOP_TIMEOUT}",
+            f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
+            "2>/dev/null'",
+            "/usr/sbin/mailha",
+            arguments[0],
+            IN_UNIT_OPTION,
+            *arguments[1:],
+        ],
+        timeout=TIMEOUT,
+    )
 
 
-def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Reporter,
-              recover: Callable[[errors.MailhaError], str] | None = None) -> None:
+def run_steps(
+    machine: Machine,
+    steps: Callable[[], Iterable[Step]],
+    say: Reporter,
+    recover: Callable[[errors.MailhaError], str] | None = None,
+) -> None:
     """Apply the steps inside the unit, and record the result.
 
     recover: called if a step fails or the unit is stopped. It returns the message.
@@ -145,12 +166,14 @@ def _any_end_as_error() -> Iterator[None]:
     except Exception as error:
         raise errors.Failed(
             f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
-            f"{error}", remedy="please report this bug to the authors of mailha") from None
+            f"{error}",
+            remedy="please report this bug to the authors of mailha",
+        ) from None
     finally:
         signal.signal(signal.SIGTERM, handler)
 
 
-def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event: str) -> NoReturn:
+def hand_over(machine: Machine, other: Node, arguments: Sequence[str], event: str) -> NoReturn:
     """Start the task on the other node. Raises HandedOver or errors.Failed.
 
     arguments: the arguments for `mailha`.
@@ -158,11 +181,13 @@ def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event
     """
     pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
     other.run(shlex.join(["mailha", *arguments, SUCCESSOR_OPTION]))
-    raise HandedOver(f"{event} now, which ends this connection. Run 'mailha {arguments[0]}' on "
-                     f"{other.name} to follow the remaining steps.")
+    raise HandedOver(
+        f"{event} now, which ends this connection. Run 'mailha {arguments[0]}' on "
+        f"{other.name} to follow the remaining steps."
+    )
 
 
-def wait_for_predecessor(other: SiteNode) -> None:
+def wait_for_predecessor(other: Node) -> None:
     """Wait until the other node's unit, which handed over the task, has cleaned up and ended."""
     wait_until(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
 

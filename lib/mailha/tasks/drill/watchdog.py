@@ -41,8 +41,9 @@ def is_only_fencing(cib: Cib, node: str) -> bool:
 def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
     """Return the devices in the levels before the watchdog, by index. Raises errors.Failed."""
     if not relies_on_sbd(cib, node):
-        raise errors.Failed(f"{node} is not fenced by a watchdog",
-                            remedy="run the drill without --watchdog")
+        raise errors.Failed(
+            f"{node} is not fenced by a watchdog", remedy="run the drill without --watchdog"
+        )
     watchdog_devices = {watchdog.LEVEL} if is_diskless(cib) else set(sbd_devices(cib))
     member = next(member for member in cib.members() if member.name == node)
     if not _other_devices(cib, node) and not levels(cib, member):
@@ -51,13 +52,17 @@ def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
     for level in cib.section("fencing-topology"):
         if level.get("target") == node:
             by_index.setdefault(int(level.get("index", "0")), []).extend(
-                level.get("devices", "").split(","))
-    watchdog_index = min((index for index, names in by_index.items()
-                          if watchdog_devices.issuperset(names)),
-                         default=None)
+                level.get("devices", "").split(",")
+            )
+    watchdog_index = min(
+        (index for index, names in by_index.items() if watchdog_devices.issuperset(names)),
+        default=None,
+    )
     if watchdog_index is None:
-        raise errors.Failed(f"the fencing topology has no level for {node} with only the watchdog",
-                            remedy="add that level after the other devices")
+        raise errors.Failed(
+            f"the fencing topology has no level for {node} with only the watchdog",
+            remedy="add that level after the other devices",
+        )
     return {index: names for index, names in by_index.items() if index < watchdog_index}
 
 
@@ -76,17 +81,32 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
     target = shlex.quote(node)
     remove = [f"{FENCER} --deregister-level {target} --index {index}" for index in skipped_levels]
     # Deregister first: registering a level that still exists would add its devices twice.
-    restore = [*remove, *(shlex.join([FENCER, "--register-level", node, "--index", str(index),
-                                      *(f"--device={name}" for name in names)])
-                          for index, names in skipped_levels.items())]
+    restore = [
+        *remove,
+        *(
+            shlex.join(
+                [
+                    FENCER,
+                    "--register-level",
+                    node,
+                    "--index",
+                    str(index),
+                    *(f"--device={name}" for name in names),
+                ]
+            )
+            for index, names in skipped_levels.items()
+        ),
+    ]
     try:
         with access.other_node(machine, node) as peer:
             if skipped_levels:
                 here.run("\n".join([_run_at_end(RESET_TIMEOUT + 60, restore), *remove]))
-            peer.run(f"systemctl is-active --quiet {sbd.UNIT} || "
-                     "{ echo sbd is not running >&2; exit 1; }\n"
-                     + _run_at_end(RESET_TIMEOUT, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
-                     + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}")
+            peer.run(
+                f"systemctl is-active --quiet {sbd.UNIT} || "
+                "{ echo sbd is not running >&2; exit 1; }\n"
+                + _run_at_end(RESET_TIMEOUT, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
+                + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}"
+            )
         _wait_for_loss(machine, node)
         yield
     finally:
@@ -96,9 +116,17 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
 
 def _run_at_end(seconds: int, commands: list[str]) -> str:
     """Return the command for a unit that runs the given commands when it ends or is stopped."""
-    return shlex.join(["systemd-run", "--quiet", "--collect", f"--unit={UNIT}",
-                       *(f"--property=ExecStopPost=-{command}" for command in commands),
-                       "sleep", str(seconds)])
+    return shlex.join(
+        [
+            "systemd-run",
+            "--quiet",
+            "--collect",
+            f"--unit={UNIT}",
+            *(f"--property=ExecStopPost=-{command}" for command in commands),
+            "sleep",
+            str(seconds),
+        ]
+    )
 
 
 def _wait_for_loss(machine: Machine, node: str) -> None:
@@ -114,4 +142,5 @@ def _wait_for_loss(machine: Machine, node: str) -> None:
         f"the watchdog has not reset {node}, so it does not protect the mail service. sbd is now "
         "resuming on that node, and may reboot it",
         remedy=f"test SBD_WATCHDOG_DEV on {node} while it is the standby; disable the watchdog "
-        "until it works")
+        "until it works",
+    )

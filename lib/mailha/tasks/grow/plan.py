@@ -15,7 +15,7 @@ from typing import NamedTuple, Sequence
 from mailha.agent.values import Invalid
 from mailha.common import errors
 from mailha.node.space import format_size
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.products.product import Volume
 from mailha.site import disks
 from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
@@ -56,7 +56,7 @@ class Backing(NamedTuple):
     group: its volume group, if it is a logical volume that can be extended.
     """
 
-    node: SiteNode
+    node: Node
     device: BlockDevice
     group: VolumeGroup | None = None
 
@@ -105,7 +105,7 @@ def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | Non
     return list(volumes)
 
 
-def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
+def plan(nodes: Sequence[Node], volumes: Sequence[Volume],
          request: SizeRequest | None) -> GrowPlan:
     """Return the steps for the disks that have room to grow.
 
@@ -133,7 +133,7 @@ def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
                        else [])])
 
 
-def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest | None) -> Growth:
+def _plan_disk(nodes: Sequence[Node], volume: Volume, request: SizeRequest | None) -> Growth:
     """Return the steps for one mail disk. Raises NoRoom or errors.Failed."""
     place, path = volume.place, disks.path_of(volume.device)
     nodes, file_system = _find_mount(nodes, place)
@@ -160,7 +160,7 @@ def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest |
                    if backing.group and backing.device.size < target_size], mirror_grows)
 
 
-def _find_mount(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], FileSystem]:
+def _find_mount(nodes: Sequence[Node], place: str) -> tuple[list[Node], FileSystem]:
     """Return the nodes, the active one first, and the file system. Raises errors.Failed."""
     mounts = {node: mounted for node in nodes if (mounted := disks.file_system(node, place))}
     if len(mounts) != 1:
@@ -173,7 +173,7 @@ def _find_mount(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], 
     return sorted(nodes, key=lambda node: node is not active), mounted
 
 
-def _drbd_volumes(nodes: Sequence[SiteNode], path: str) -> dict[SiteNode, DrbdVolume]:
+def _drbd_volumes(nodes: Sequence[Node], path: str) -> dict[Node, DrbdVolume]:
     """Return each node's DRBD volume, or {} for a shared disk. Raises errors.Failed."""
     volumes = {node: volume for node in nodes if (volume := disks.drbd_volume(node, path))}
     if len(volumes) == 1:
@@ -182,7 +182,7 @@ def _drbd_volumes(nodes: Sequence[SiteNode], path: str) -> dict[SiteNode, DrbdVo
     return volumes
 
 
-def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
+def _check_mirror(active: Node, resource: str) -> errors.Failed | None:
     """Return None if the mirror is healthy, or an error if it is being resynchronized.
 
     For any other fault, raise the error instead of returning it.
@@ -199,12 +199,12 @@ def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
     return refusal
 
 
-def _drbd_backing(node: SiteNode, volume: DrbdVolume) -> Backing:
+def _drbd_backing(node: Node, volume: DrbdVolume) -> Backing:
     device = disks.device(node, volume.disk, rescan=True)
     return Backing(node, device, disks.volume_group(node, device))
 
 
-def _shared_backing(node: SiteNode, path: str) -> Backing:
+def _shared_backing(node: Node, path: str) -> Backing:
     """Return a shared disk. Raises errors.Failed for a logical volume."""
     device = disks.device(node, path, rescan=True)
     if device.kind == "lvm":

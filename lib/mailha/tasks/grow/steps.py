@@ -8,7 +8,8 @@ from typing import Mapping, Sequence
 
 from mailha.common import errors
 from mailha.node.space import format_size
-from mailha.pair.node import SiteNode, wait_until
+from mailha.pair.node import Node
+from mailha.pair.waiting import wait_until
 from mailha.site import disks
 from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem
 from mailha.steps.step import Step
@@ -22,8 +23,10 @@ PEER_TIMEOUT = 120.0
 FILE_SYSTEM_TIMEOUT = 24 * 3600.0
 """Timeout for growing a file system, in seconds. It is practically unlimited."""
 
-NO_FAILOVER = "No failover is possible until DRBD has synchronised the new part; 'mailha status' " \
+NO_FAILOVER = (
+    "No failover is possible until DRBD has synchronised the new part; 'mailha status' "
     "shows the remaining time."
+)
 
 
 def fills(inner: int, outer: int) -> bool:
@@ -46,7 +49,7 @@ class Enlarge(Step):
 class ResizeMap(Enlarge):
     """Resize a multipath map to match its paths."""
 
-    def __init__(self, node: SiteNode, device: BlockDevice) -> None:
+    def __init__(self, node: Node, device: BlockDevice) -> None:
         super().__init__(node)
         self._device = device
         self.title = f"resize the multipath map {device.name} to {format_size(device.limit)}"
@@ -55,24 +58,26 @@ class ResizeMap(Enlarge):
         """Resize the map. Raises errors.Failed."""
         path = shlex.quote(self._device.name)
         answer = self.node.run(
-            f'multipathd resize map "$(lsblk --nodeps --noheadings --output NAME {path})" 2>&1 '
-            "|| :")
+            f'multipathd resize map "$(lsblk --nodeps --noheadings --output NAME {path})" 2>&1 || :'
+        )
         # Check the size, because some releases of multipathd print "fail" and exit with 0.
         if disks.device(self.node, self._device.name).size < self._device.limit:
             raise errors.Failed(
                 f"multipathd on {self.node.name} did not resize {self._device.name}: "
                 f"{errors.one_line(answer)}",
-                remedy="see 'multipath -ll' there: all paths must work")
+                remedy="see 'multipath -ll' there: all paths must work",
+            )
 
 
 class ResizePhysicalVolume(Enlarge):
     """Add the new part of a disk to its volume group."""
 
-    def __init__(self, node: SiteNode, device: BlockDevice, group: str) -> None:
+    def __init__(self, node: Node, device: BlockDevice, group: str) -> None:
         super().__init__(node)
         self._device = device
-        self.title = f"extend the volume group {group} to all {format_size(device.limit)} of " \
-            f"{device.name}"
+        self.title = (
+            f"extend the volume group {group} to all {format_size(device.limit)} of {device.name}"
+        )
 
     def apply(self) -> None:
         """Run pvresize."""
@@ -85,17 +90,20 @@ class ExtendVolume(Enlarge):
     new_size: in bytes.
     """
 
-    def __init__(self, node: SiteNode, device: BlockDevice, new_size: int) -> None:
+    def __init__(self, node: Node, device: BlockDevice, new_size: int) -> None:
         super().__init__(node)
         self._device = device
         self._new_size = new_size
-        self.title = f"extend {device.name} from {format_size(device.size)} to " \
-            f"{format_size(new_size)}"
+        self.title = (
+            f"extend {device.name} from {format_size(device.size)} to {format_size(new_size)}"
+        )
 
     def apply(self) -> None:
         """Run lvextend, which cannot shrink a volume."""
-        self.node.run(f"lvextend --size {self._new_size}b {shlex.quote(self._device.name)}",
-                      timeout=RESIZE_TIMEOUT)
+        self.node.run(
+            f"lvextend --size {self._new_size}b {shlex.quote(self._device.name)}",
+            timeout=RESIZE_TIMEOUT,
+        )
 
 
 class ResizeMirror(Enlarge):
@@ -105,7 +113,7 @@ class ResizeMirror(Enlarge):
     new_size: the size of the smaller disk, in bytes.
     """
 
-    def __init__(self, volumes: Mapping[SiteNode, DrbdVolume], new_size: int) -> None:
+    def __init__(self, volumes: Mapping[Node, DrbdVolume], new_size: int) -> None:
         super().__init__(next(iter(volumes)))
         self._volumes = volumes
         self._new_size = new_size
@@ -115,20 +123,27 @@ class ResizeMirror(Enlarge):
         """Resize the device, and wait for both nodes. Raises errors.Failed."""
         primary = self._volumes[self.node]
         self.node.run(f"drbdadm resize minor-{primary.minor}", timeout=RESIZE_TIMEOUT)
-        if not wait_until(PEER_TIMEOUT, lambda: all(
+        if not wait_until(
+            PEER_TIMEOUT,
+            lambda: all(
                 fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._new_size)
-                for node, volume in self._volumes.items())):
+                for node, volume in self._volumes.items()
+            ),
+        ):
             raise errors.Failed(
                 f"/dev/drbd{primary.minor} has not grown to {format_size(self._new_size)} on both "
                 "nodes",
                 remedy=f"see 'drbdadm status {primary.resource}', and check whether the resource "
-                       "has a fixed 'size'; then run 'mailha grow' again")
+                "has a fixed 'size'; then run 'mailha grow' again",
+            )
         # DRBD's metadata is at the end of the disk. If the disk grows again and the node reboots
         # before the next resize, DRBD finds the metadata from the disk size that it last recorded.
         # "drbdadm resize" updates that record only on its own node, so update it on both.
         for node, volume in self._volumes.items():
-            node.run(f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
-                     timeout=RESIZE_TIMEOUT)
+            node.run(
+                f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
+                timeout=RESIZE_TIMEOUT,
+            )
 
 
 class GrowFileSystem(Enlarge):
@@ -139,15 +154,18 @@ class GrowFileSystem(Enlarge):
     new_size: in bytes. It is used only in the title.
     """
 
-    def __init__(self, nodes: Sequence[SiteNode], device: str, place: str, mounted: FileSystem,
-                 new_size: int) -> None:
+    def __init__(
+        self, nodes: Sequence[Node], device: str, place: str, mounted: FileSystem, new_size: int
+    ) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
         self._device = device
         self._place = place
         self._mounted = mounted
-        self.title = f"grow the file system at {place} from {format_size(mounted.size)} " \
+        self.title = (
+            f"grow the file system at {place} from {format_size(mounted.size)} "
             f"to {format_size(new_size)}"
+        )
 
     def apply(self) -> None:
         """Grow the file system. Raises errors.Failed if the standby could not mount the result."""
@@ -157,11 +175,14 @@ class GrowFileSystem(Enlarge):
                 f"{self._device} is {format_size(active_size)} on {self.node.name}, but "
                 f"{format_size(standby_size)} on {self._nodes[1].name}, which could not mount a "
                 "larger file system",
-                remedy="run 'mailha grow' again")
+                remedy="run 'mailha grow' again",
+            )
         source, place = shlex.quote(self._mounted.source), shlex.quote(self._place)
         # After a failover, resize2fs would write to a disk that the other node has mounted. The
         # working directory keeps the disk mounted here until the command has ended.
-        self.node.run(f"""cd {place}
+        self.node.run(
+            f"""cd {place}
 mountpoint -q . || {{ echo {place} is not mounted any more >&2; exit 1; }}
 {"xfs_growfs -d " + place if self._mounted.kind == "xfs" else "resize2fs " + source}""",
-                      timeout=FILE_SYSTEM_TIMEOUT)
+            timeout=FILE_SYSTEM_TIMEOUT,
+        )

@@ -11,7 +11,8 @@ from mailha.console.terminal import Terminal
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import SiteNode, authorize_peer, local
+from mailha.pair.keys import authorize_peer
+from mailha.pair.node import Node, local
 from mailha.site import model
 from mailha.status.gather import View
 from mailha.steps.step import Step
@@ -35,13 +36,26 @@ NO_TERMINAL_REMEDY = "run the command in a terminal"
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("node", metavar="NODE", help="the node to replace")
-    parser.add_argument("--bmc", metavar="ADDRESS", default="",
-                        help="the new address of its BMC, or of another fencing device")
-    parser.add_argument("--plug", metavar="NAME", default="",
-                        help="its new outlet, or the name or number of its new virtual machine")
-    parser.add_argument("--disk", metavar="DEVICE", action="append", default=[],
-                        help="with DRBD: its disk, partition or volume group, which is erased "
-                             "(default: the same name as before); repeat for each mirrored disk")
+    parser.add_argument(
+        "--bmc",
+        metavar="ADDRESS",
+        default="",
+        help="the new address of its BMC, or of another fencing device",
+    )
+    parser.add_argument(
+        "--plug",
+        metavar="NAME",
+        default="",
+        help="its new outlet, or the name or number of its new virtual machine",
+    )
+    parser.add_argument(
+        "--disk",
+        metavar="DEVICE",
+        action="append",
+        default=[],
+        help="with DRBD: its disk, partition or volume group, which is erased "
+        "(default: the same name as before); repeat for each mirrored disk",
+    )
     arguments.add_task_options(parser)
 
 
@@ -66,8 +80,8 @@ def _read_view(machine: Machine) -> View:
         if peers.peers(machine):
             raise
         raise errors.Failed(
-            error.reason,
-            remedy="run 'mailha replace' on the active node, not on the new machine") from None
+            error.reason, remedy="run 'mailha replace' on the active node, not on the new machine"
+        ) from None
 
 
 def _steps(machine: Machine) -> list[Step]:
@@ -75,21 +89,26 @@ def _steps(machine: Machine) -> list[Step]:
     planned, here = replace.read(machine), local(machine)
     if planned is None:
         raise errors.Failed(f"{replace.RECORD} is missing", remedy="run 'mailha replace' again")
-    return replace.steps(machine, replace.pair_with(
-        model.read(here), here, _new_machine(machine, planned)), planned)
+    return replace.steps(
+        machine, replace.pair_with(model.read(here), here, _new_machine(machine, planned)), planned
+    )
 
 
-def _new_machine(machine: Machine, planned: Replacement) -> SiteNode:
-    return SiteNode(machine, planned.node.partition(".")[0], planned.address)
+def _new_machine(machine: Machine, planned: Replacement) -> Node:
+    return Node(machine, planned.node.partition(".")[0], planned.address)
 
 
-def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
-                   ) -> None:
+def _ask_and_start(
+    machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+) -> None:
     """Run the checks, ask for confirmation, save the plan, and start mailha-task.service."""
+
     def confirm(warning: str, word: str) -> None:
         terminal.warn(warning)
-        if not options.dry_run and questions.read(f"type '{word}' to continue: ",
-                                                  NO_TERMINAL_REMEDY) != word:
+        if (
+            not options.dry_run
+            and questions.read(f"type '{word}' to continue: ", NO_TERMINAL_REMEDY) != word
+        ):
             raise errors.Failed(f"that is not '{word}', so nothing was changed")
 
     node, here = roles.node_named(view, options.node), local(machine)
@@ -114,27 +133,39 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
         replace.require_shared_disks(view, pair)
     is_off = replace.is_old_machine_off(machine, view, node)
     if not is_off:
-        confirm(f"the old {node} was never fenced. If it is still running, both nodes may write to "
-                "the mail disk. Continue only if you have checked that it is permanently off", node)
+        confirm(
+            f"the old {node} was never fenced. If it is still running, both nodes may write to "
+            "the mail disk. Continue only if you have checked that it is permanently off",
+            node,
+        )
     terminal.items(changes)
-    if not task.confirm_plan(terminal, options, _introduction(new_pair, planned),
-                             replace.steps(machine, new_pair, planned)):
+    if not task.confirm_plan(
+        terminal,
+        options,
+        _introduction(new_pair, planned),
+        replace.steps(machine, new_pair, planned),
+    ):
         return
     if not is_off:
         here.run(f"stonith_admin --confirm {node}")
     authorize_peer(here, new)
     documents.write(machine, replace.RECORD, planned)
     task.launch(machine, terminal, ["replace", node])
-    terminal.say(f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
-                 "disk: it contains the passwords for the fencing devices, the alerts and the "
-                 "site.")
+    terminal.say(
+        f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
+        "disk: it contains the passwords for the fencing devices, the alerts and the "
+        "site."
+    )
     if site.watchdog == model.WITNESS:
-        terminal.warn(f"never boot the old {node} again: the witness cannot revoke its "
-                      "certificate, and could give it the vote")
+        terminal.warn(
+            f"never boot the old {node} again: the witness cannot revoke its "
+            "certificate, and could give it the vote"
+        )
 
 
-def _resume_or_begin_replacement(machine: Machine, view: View, node: str) -> tuple[Replacement,
-                                                                                   bool]:
+def _resume_or_begin_replacement(
+    machine: Machine, view: View, node: str
+) -> tuple[Replacement, bool]:
     """Return the plan for the replacement, and True if an earlier run has begun it.
 
     An unfinished replacement is resumed only if the machine at the node's address still has the
@@ -143,9 +174,11 @@ def _resume_or_begin_replacement(machine: Machine, view: View, node: str) -> tup
     address = replace.corosync_addresses(view, node)[0]
     keys = access.scan(machine, address)
     if not keys:
-        raise errors.Failed(f"cannot connect to the SSH server at {address}",
-                            remedy="install the new machine with the name and the addresses of "
-                                   f"{node}, and start its sshd")
+        raise errors.Failed(
+            f"cannot connect to the SSH server at {address}",
+            remedy="install the new machine with the name and the addresses of "
+            f"{node}, and start its sshd",
+        )
     access.trust(machine, address, keys)
     unfinished = replace.read(machine)
     if unfinished and unfinished.host_keys == keys:
@@ -154,10 +187,16 @@ def _resume_or_begin_replacement(machine: Machine, view: View, node: str) -> tup
 
 
 def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
-    text = f"The machine at {planned.address}, with the host key " \
-        f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted " \
-        f"{'for each test of its fencing' if new_pair.pair.site.watchdog else 'once'}. " \
+    text = (
+        f"The machine at {planned.address}, with the host key "
+        f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted "
+        f"{'for each test of its fencing' if new_pair.pair.site.watchdog else 'once'}. "
         f"The mail service keeps running on {new_pair.pair.active.name}."
-    return text if new_pair.is_whole else f"{text} In this pair only services that have a " \
-        f"cluster resource move with the mail: {planned.node} gets no cron jobs, and runs the " \
+    )
+    return (
+        text
+        if new_pair.is_whole
+        else f"{text} In this pair only services that have a "
+        f"cluster resource move with the mail: {planned.node} gets no cron jobs, and runs the "
         "other services with empty data. 'mailha setup' converts the pair."
+    )

@@ -18,7 +18,11 @@ from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, SiteNode, local, remote, remove_keys
+from mailha.pair.calls import remote
+from mailha.pair.cluster import Cluster
+from mailha.pair.keys import remove_keys
+from mailha.pair.node import Node, local
+from mailha.pair.paths import DIRECTORY
 from mailha.products import programs
 from mailha.products.catalog import in_cluster
 from mailha.services import guards
@@ -27,8 +31,17 @@ from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.status.gather import View
-from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
-                          postfix, watch_timer)
+from mailha.steps import (
+    cluster,
+    configuration,
+    corosync,
+    disk,
+    drbd,
+    fencing,
+    fencing_changes,
+    postfix,
+    watch_timer,
+)
 from mailha.steps.roles import QUERY_TIMEOUT, SetService, WaitForSync
 from mailha.steps.step import Step
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
@@ -100,46 +113,61 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
     if node == here:
         raise errors.Failed(f"{node} is this node", remedy="run the command on the remaining node")
     if node in situation.status.online and not read(machine):
-        raise errors.Failed(f"{node} is online",
-                            remedy=f"run 'mailha maintenance on {node}', shut it down, and install "
-                                   "the new machine with its name and addresses")
+        raise errors.Failed(
+            f"{node} is online",
+            remedy=f"run 'mailha maintenance on {node}', shut it down, and install "
+            "the new machine with its name and addresses",
+        )
     if view.active != here:
-        raise errors.Failed(f"{here} is not the active node",
-                            remedy=f"power off the new {node}, and run 'mailha takeover' first; "
-                                   "'mailha status' shows the details")
+        raise errors.Failed(
+            f"{here} is not the active node",
+            remedy=f"power off the new {node}, and run 'mailha takeover' first; "
+            "'mailha status' shows the details",
+        )
     site = model.read(local(machine))
     watchdog_config = watchdog.read_config(local(machine))
-    reason = "has no config-sync" if not site.sync else \
-        "has a watchdog that setup has not configured" \
-        if is_on(situation.cib, "have-watchdog") and watchdog_config.kind == watchdog.NONE else \
-        "has a quorum device that setup has not configured" \
-        if quorum.parse_partial(situation.corosync).device_votes \
-        and not watchdog_config.witness else \
-        f"has no fencing device that fences only {node}" \
-        if node not in site.fencing and (site.fencing or not site.watchdog) else \
-        f"has a DRBD resource other than {drbd.FILE}" \
-        if site.mirror and (site.mirror != drbd.NAME or node not in site.backing) else ""
+    reason = (
+        "has no config-sync"
+        if not site.sync
+        else "has a watchdog that setup has not configured"
+        if is_on(situation.cib, "have-watchdog") and watchdog_config.kind == watchdog.NONE
+        else "has a quorum device that setup has not configured"
+        if quorum.parse_partial(situation.corosync).device_votes and not watchdog_config.witness
+        else f"has no fencing device that fences only {node}"
+        if node not in site.fencing and (site.fencing or not site.watchdog)
+        else f"has a DRBD resource other than {drbd.FILE}"
+        if site.mirror and (site.mirror != drbd.NAME or node not in site.backing)
+        else ""
+    )
     if reason:
-        raise errors.Failed(f"nothing was changed, because this cluster {reason}",
-                            remedy=MANUAL_REMEDY)
+        raise errors.Failed(
+            f"nothing was changed, because this cluster {reason}", remedy=MANUAL_REMEDY
+        )
     return site
 
 
 def is_old_machine_off(machine: Machine, view: View, node: str) -> bool:
     """Return True if the old machine was fenced, shut down, or confirmed to be off."""
     # A node that is online is already the new machine, in a resumed replacement.
-    return node in view.situation.status.online or node not in view.situation.status.lost \
+    return (
+        node in view.situation.status.online
+        or node not in view.situation.status.lost
         and pacemaker.node_states(machine, QUERY_TIMEOUT).get(node.lower()) == pacemaker.OFF
+    )
 
 
 def corosync_addresses(view: View, node: str) -> list[str]:
     """Return a node's addresses from the Corosync configuration."""
-    return [value for entry in quorum.settings(view.situation.corosync)[1]
-            if node in (entry.get("name"), entry.get("ring0_addr"))
-            for key, value in sorted(entry.items()) if key.endswith("_addr")] or [node]
+    return [
+        value
+        for entry in quorum.settings(view.situation.corosync)[1]
+        if node in (entry.get("name"), entry.get("ring0_addr"))
+        for key, value in sorted(entry.items())
+        if key.endswith("_addr")
+    ] or [node]
 
 
-def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
+def pair_with(site: Site, here: Node, new: Node) -> NewPair:
     """Return the pair, including everything that the new machine will get. Raises errors.Failed."""
     pair = Pair(site, here, new)
     extension = extend.plan(pair)
@@ -148,43 +176,59 @@ def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
     # In this pair from an earlier release, only the services with a cluster resource move. The
     # Contents below only select what to copy to the new machine, and are not saved.
     contents = extension.pair.site.contents
-    contents = contents._replace(units=(), mounts={}, guarded=here.call(_guarded_units),
-                                 excluded=[*contents.excluded, *CRON_FILES])
-    return NewPair(pair._replace(site=replace(site, contents=contents)), extension.survey.inventory,
-                   False)
+    contents = contents._replace(
+        units=(),
+        mounts={},
+        guarded=here.call(_guarded_units),
+        excluded=[*contents.excluded, *CRON_FILES],
+    )
+    return NewPair(
+        pair._replace(site=replace(site, contents=contents)), extension.survey.inventory, False
+    )
 
 
-@remote
+@remote("replace.guarded_units")
 def _guarded_units(machine: Machine) -> dict[str, str]:
     """Return the owning resource of each guarded unit."""
-    return {unit: owner for name in machine.files.names(guards.DIRECTORY)
-            for unit in [name.removesuffix(".d")] if unit != name
-            for owner in [guards.owner(machine, unit)] if owner}
+    return {
+        unit: owner
+        for name in machine.files.names(guards.DIRECTORY)
+        for unit in [name.removesuffix(".d")]
+        if unit != name
+        for owner in [guards.owner(machine, unit)]
+        if owner
+    }
 
 
-def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resumed: bool) -> None:
+def require_fresh(view: View, site: Site, nodes: Sequence[Node], *, is_resumed: bool) -> None:
     """Raise errors.Failed unless the new machine is suitable.
 
     nodes: this node and the new machine, in that order.
     """
     here, new = nodes
     if (name := new.run("hostname -s")) != new.name:
-        raise errors.Failed(f"the machine at {new.address} is named {name}, not {new.name}",
-                            remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}")
+        raise errors.Failed(
+            f"the machine at {new.address} is named {name}, not {new.name}",
+            remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}",
+        )
     preflight.require_tools(nodes)
     if not is_resumed and new.test(f"grep -q '<primitive' {corosync.CIB}/cib.xml"):
         raise errors.Failed(
             f"{new.name} has a cluster configuration, so it is not freshly installed",
-            remedy="if it is the old machine, run 'systemctl start corosync pacemaker' on it")
+            remedy="if it is the old machine, run 'systemctl start corosync pacemaker' on it",
+        )
     for link in corosync_addresses(view, site.standby):
         address = here.query(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
         if not new.query(f"ip -oneline address show to {shlex.quote(address)}"):
-            raise errors.Failed(f"{new.name} does not have {link}, its address in {corosync.FILE}",
-                                remedy="give the new machine all addresses of the old one")
+            raise errors.Failed(
+                f"{new.name} does not have {link}, its address in {corosync.FILE}",
+                remedy="give the new machine all addresses of the old one",
+            )
     if site.mirror:
         drbd.require_drbd(nodes)
-    cluster.require_agents([new],
-                           [resource.agent for resource in all_resources(view.situation.cib)])
+    cluster.require_agents(
+        [new], [resource.agent for resource in all_resources(view.situation.cib)]
+    )
 
 
 def require_shared_disks(view: View, pair: Pair) -> None:
@@ -194,14 +238,17 @@ def require_shared_disks(view: View, pair: Pair) -> None:
     if any("lvm" in resource.type.lower() for resource in all_resources(view.situation.cib)):
         return
     for device in (volume.device for volume in pair.site.volumes):
-        active_uuid, standby_uuid = (node.query(f"blkid -p -s UUID -o value {shlex.quote(device)}")
-                                     for node in pair.nodes)
+        active_uuid, standby_uuid = (
+            node.query(f"blkid -p -s UUID -o value {shlex.quote(device)}") for node in pair.nodes
+        )
         if active_uuid:
             disk.require_free([pair.standby], device)
         if active_uuid and active_uuid != standby_uuid:
-            raise errors.Failed(f"{device} on {pair.standby.name} is not the mail disk",
-                                remedy="give the mail disk this name on the new machine, as "
-                                       f"/etc/multipath.conf or iSCSI do on {pair.active.name}")
+            raise errors.Failed(
+                f"{device} on {pair.standby.name} is not the mail disk",
+                remedy="give the mail disk this name on the new machine, as "
+                f"/etc/multipath.conf or iSCSI do on {pair.active.name}",
+            )
 
 
 def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -> list[str]:
@@ -212,30 +259,39 @@ def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -
     new, sizes = pair.standby, replacement.backing_sizes(pair)
     chosen = list(requested_disks) or [
         device.split("/")[2] if os.path.basename(device) == disk.VOLUME else device
-        for device in pair.site.backing[pair.site.standby]]
+        for device in pair.site.backing[pair.site.standby]
+    ]
     if len(set(chosen)) != len(sizes):
-        raise errors.Failed(f"DRBD mirrors {len(sizes)} disks",
-                            remedy="specify --disk once for each")
+        raise errors.Failed(
+            f"DRBD mirrors {len(sizes)} disks", remedy="specify --disk once for each"
+        )
     if drbd.has_metadata(new, [disk.device(answer) for answer in chosen]):
         return chosen
     for answer, size in zip(chosen, sizes):
         device = disk.device(answer)
         if not disk.exists(new, device) and answer not in disk.volume_groups(new):
-            free = "; ".join(f"{name} ({description})"
-                             for name, description in disk.free_disks(new).items())
-            raise errors.Failed(f"{new.name} has no disk or volume group {answer}",
-                                remedy=f"specify a disk of {size >> 20} MiB with --disk; "
-                                       f"available: {free or 'none'}")
+            free = "; ".join(
+                f"{name} ({description})" for name, description in disk.free_disks(new).items()
+            )
+            raise errors.Failed(
+                f"{new.name} has no disk or volume group {answer}",
+                remedy=f"specify a disk of {size >> 20} MiB with --disk; "
+                f"available: {free or 'none'}",
+            )
         if (room := disk.capacity(new, answer)) < size:
-            raise errors.Failed(f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs "
-                                f"{size >> 20} MiB", remedy="specify a larger disk with --disk")
+            raise errors.Failed(
+                f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs {size >> 20} MiB",
+                remedy="specify a larger disk with --disk",
+            )
         if disk.exists(new, device):
             replacement.require_other_disk(pair, device)
             disk.require_free([new], device)
             if content := disk.describe_contents(new, device, "", disk.SCAN_SECONDS):
-                confirm(f"{device} on {new.name} holds {content}, and all of it would be lost. If "
-                        f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
-                        device)
+                confirm(
+                    f"{device} on {new.name} holds {content}, and all of it would be lost. If "
+                    f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
+                    device,
+                )
                 disk.allow_erasing(new, device)
     return chosen
 
@@ -249,34 +305,46 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
     site, name = pair.site, pair.site.standby
     if not site.fencing:
         if address or plug:
-            raise errors.Failed("only the watchdog fences this pair",
-                                remedy="omit --bmc and --plug")
+            raise errors.Failed(
+                "only the watchdog fences this pair", remedy="omit --bmc and --plug"
+            )
         return {}
     devices, active_devices = site.fencing[name], site.fencing.get(site.active, [])
-    values = {**({"ip": address} if address else {}),
-              **({"pcmk_host_map": f"{name}:{plug}"} if plug else {})}
+    values = {
+        **({"ip": address} if address else {}),
+        **({"pcmk_host_map": f"{name}:{plug}"} if plug else {}),
+    }
     if values and len(devices) > 1 or plug and not devices[0].plug:
-        raise errors.Failed(f"the fencing of {name} ({fencing.place(devices)}) cannot be changed "
-                            "with these options", remedy="change it with crm or pcs first")
+        raise errors.Failed(
+            f"the fencing of {name} ({fencing.place(devices)}) cannot be changed "
+            "with these options",
+            remedy="change it with crm or pcs first",
+        )
     for old, device in zip(devices, _with_parameters(devices, values)):
         if device.place in [active_device.place for active_device in active_devices]:
-            raise errors.Failed(f"{device.place} powers off {site.active}, not {name}",
-                                remedy="correct --bmc or --plug")
+            raise errors.Failed(
+                f"{device.place} powers off {site.active}, not {name}",
+                remedy="correct --bmc or --plug",
+            )
         try:
             learned_parameters = fencing_changes.read_power(pair.active, device, has_moved=True)
         except errors.Failed as error:
             raise errors.Failed(
                 f"the fencing device {device.place} does not report {name} as on: {error.reason}",
                 remedy="configure the device with the same user and password as the old one; "
-                       "specify a new address with --bmc, and a new outlet or virtual machine with "
-                       "--plug"
+                "specify a new address with --bmc, and a new outlet or virtual machine with "
+                "--plug",
             ) from None
         values.update(learned_parameters)
         is_proven = not device.plug and fencing_changes.is_proven(
-            pair, device, next(iter(active_devices), None))
+            pair, device, next(iter(active_devices), None)
+        )
         if device.place != old.place and not is_proven:
-            confirm(f"{device.place} responds, but mailha cannot verify that it belongs to {name}. "
-                    "The test powers off whichever machine it belongs to", plug or address)
+            confirm(
+                f"{device.place} responds, but mailha cannot verify that it belongs to {name}. "
+                "The test powers off whichever machine it belongs to",
+                plug or address,
+            )
     return {key: value for key, value in values.items() if value != devices[0].parameters.get(key)}
 
 
@@ -290,53 +358,78 @@ def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
     if watchdog_config.disk:
         watchdog.require_same_disk(pair, watchdog_config.disk)
     if needs_softdog(new) and not new.exists(MODULES):
-        confirm(f"{new.name} has no hardware watchdog. softdog is a kernel timer, and cannot reset "
-                "a machine whose kernel hangs", "softdog")
+        confirm(
+            f"{new.name} has no hardware watchdog. softdog is a kernel timer, and cannot reset "
+            "a machine whose kernel hangs",
+            "softdog",
+        )
     return needs_softdog(new)
 
 
-def _with_parameters(devices: Sequence[FencingDevice],
-                     values: dict[str, str]) -> list[FencingDevice]:
+def _with_parameters(
+    devices: Sequence[FencingDevice], values: dict[str, str]
+) -> list[FencingDevice]:
     """Return the devices with new parameters."""
     parameters = dict(values)
     plug = parameters.pop("pcmk_host_map", "").partition(":")[2]
-    return [replace(device, parameters={**device.parameters, **parameters},
-                    plug=plug or device.plug) for device in devices]
+    return [
+        replace(device, parameters={**device.parameters, **parameters}, plug=plug or device.plug)
+        for device in devices
+    ]
 
 
 def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Step]:
     """Return the steps of the replacement."""
     pair, name = new_pair.pair, planned.node
     site, here, new = pair
-    running, site_programs = model.configuration(here), programs.rows_for_site(site.contents)
-    systemd_units = [resource.type
-                     for resource in all_resources(running) if resource.standard == "systemd"]
+    running, site_programs = Cluster(here).configuration(), programs.rows_for_site(site.contents)
+    systemd_units = [
+        resource.type for resource in all_resources(running) if resource.standard == "systemd"
+    ]
     result: list[Step] = [
         SetService(machine, name, in_service=False),
         replacement.RevokeSecrets(pair, planned.secrets),
         *setup.standby_steps(pair, new_pair.inventory, planned.conflicts),
-        replacement.CopyMailhaFiles(pair), replacement.CopySite(pair, systemd_units)]
+        replacement.CopyMailhaFiles(pair),
+        replacement.CopySite(pair, systemd_units),
+    ]
     if programs.POSTFIX in site_programs:
         result.append(postfix.CopyQueueMounts(pair))
     if configuration.RelayLocalMail(here, pair, site_programs).done():
         result.append(configuration.RelayLocalMail(new, pair, site_programs))
     if planned.fencing:
-        result.append(cluster.ChangeResources(
-            here, f"change the fencing device of {name}",
-            {fencing_changes.resource_of(here, site.fencing[name][0]): planned.fencing}))
+        result.append(
+            cluster.ChangeResources(
+                here,
+                f"change the fencing device of {name}",
+                {fencing_changes.resource_of(here, site.fencing[name][0]): planned.fencing},
+            )
+        )
     if site.fencing:
-        result += [fencing.VerifyFencing(machine, new, {node.name: node for node in pair.nodes},
-                                         _with_parameters(site.fencing[name], planned.fencing)),
-                   fencing_changes.RetryDevices(here)]
+        result += [
+            fencing.VerifyFencing(
+                machine,
+                new,
+                {node.name: node for node in pair.nodes},
+                _with_parameters(site.fencing[name], planned.fencing),
+            ),
+            fencing_changes.RetryDevices(here),
+        ]
     watchdog_tests, watchdog_activation = watchdog.replacement_steps(pair, planned.softdog)
     result += watchdog_tests
     if site.mirror:
         result.append(replacement.CreateEmptyCopy(pair, planned.disks))
-    result += [replacement.JoinCorosync(pair), *watchdog_activation, corosync.StartCluster(new),
-               corosync.DelayBoot(new), replacement.WaitForNode(machine, name),
-               cluster.GuardProducts(new, list(in_cluster(running))),
-               configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),
-               replacement.PutInService(machine, name, in_service=True)]
+    result += [
+        replacement.JoinCorosync(pair),
+        *watchdog_activation,
+        corosync.StartCluster(new),
+        corosync.DelayBoot(new),
+        replacement.WaitForNode(machine, name),
+        cluster.GuardProducts(new, list(in_cluster(running))),
+        configuration.PairNodes(here, new),
+        replacement.RequireConfiguration(pair),
+        replacement.PutInService(machine, name, in_service=True),
+    ]
     if watch_timer.StartTimer(here).done():
         result.append(watch_timer.StartTimer(new))
     result.append(FinishReplacement(pair))

@@ -11,8 +11,11 @@ from typing import Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import (BACKUP_SUFFIX, COMMENT, TESTED_DEVICES, TIMEOUT, SiteNode, revocation,
-                              rsync, wait_until)
+from mailha.pair.copying import rsync
+from mailha.pair.keys import COMMENT, revocation
+from mailha.pair.node import TIMEOUT, Node
+from mailha.pair.paths import BACKUP_SUFFIX, TESTED_DEVICES
+from mailha.pair.waiting import wait_until
 from mailha.site import devices
 from mailha.site.model import Pair
 from mailha.steps import configuration, corosync, disk, drbd, fencing_changes, homes, units
@@ -21,10 +24,14 @@ from mailha.steps.step import Step
 from mailha.sync import peers
 
 
-def digests(node: SiteNode) -> list[str]:
+def digests(node: Node) -> list[str]:
     """Return the hashes of the Corosync key and the DRBD secret, with "" for a missing one."""
-    return [node.query(f"sha256sum <{corosync.KEY}"), node.query(
-        f"""secret=$(grep -o 'shared-secret *"[^"]*"' {drbd.FILE}); echo "$secret" | sha256sum""")]
+    return [
+        node.query(f"sha256sum <{corosync.KEY}"),
+        node.query(
+            f"""secret=$(grep -o 'shared-secret *"[^"]*"' {drbd.FILE}); echo "$secret" | sha256sum"""
+        ),
+    ]
 
 
 class RevokeSecrets(Step):
@@ -59,13 +66,21 @@ edit {TESTED_DEVICES} replace '{re.escape(name)} .*'""")
             self.node.write(corosync.KEY, secrets.token_hex(128), 0o400)
         self.node.run("corosync-cfgtool -R >&2")
         if secret and secret == self._old[1]:
-            self.node.rewrite(drbd.FILE, re.sub(
-                r'shared-secret *"[^"]*"', f'shared-secret "{secrets.token_hex(16)}"',
-                self.node.run(f"cat {drbd.FILE}")) + "\n")
+            self.node.rewrite(
+                drbd.FILE,
+                re.sub(
+                    r'shared-secret *"[^"]*"',
+                    f'shared-secret "{secrets.token_hex(16)}"',
+                    self.node.run(f"cat {drbd.FILE}"),
+                )
+                + "\n",
+            )
         if self._pair.site.mirror:
             # "drbdadm adjust" is not used, because it may detach the disk of the running site.
-            self.node.run(f"drbdadm cstate {drbd.NAME} | grep -q StandAlone "
-                          f"&& drbdadm connect {drbd.NAME} || drbdadm net-options {drbd.NAME}")
+            self.node.run(
+                f"drbdadm cstate {drbd.NAME} | grep -q StandAlone "
+                f"&& drbdadm connect {drbd.NAME} || drbdadm net-options {drbd.NAME}"
+            )
 
 
 def has_key(pair: Pair) -> bool:
@@ -90,11 +105,21 @@ class CopyMailhaFiles(Step):
         """Copy the files. Raises errors.Failed if the new machine cannot fence its peer."""
         active, fencing = self._pair.active, self._pair.site.fencing
         rsync(active, self.node, ["--archive", "--exclude=/*/"], "/etc/mailha/", "/etc/mailha/")
-        paths = {value for node_devices in fencing.values() for device in node_devices
-                 for value in device.parameters.values()
-                 if value.startswith("/") and active.test(f"[ -f {shlex.quote(value)} ]")}
-        rsync(active, self.node, ["--archive", "--relative", "--no-implied-dirs", "--from0",
-                                  "--files-from=-"], "/", "/", stdin="\0".join(sorted(paths)))
+        paths = {
+            value
+            for node_devices in fencing.values()
+            for device in node_devices
+            for value in device.parameters.values()
+            if value.startswith("/") and active.test(f"[ -f {shlex.quote(value)} ]")
+        }
+        rsync(
+            active,
+            self.node,
+            ["--archive", "--relative", "--no-implied-dirs", "--from0", "--files-from=-"],
+            "/",
+            "/",
+            stdin="\0".join(sorted(paths)),
+        )
         for device in fencing.get(self._pair.site.active, ()):
             devices.require_on(fencing_changes.nodes_of(self._pair, device)[1], device)
 
@@ -122,8 +147,10 @@ class CopySite(Step):
         warnings = configuration.copy(self._pair, listed)
         homes.add_standby_homes(self._pair)
         if self._disabled:
-            self.node.run(f"systemctl disable --quiet --now -- {shlex.join(self._disabled)}",
-                          timeout=units.STOP_TIMEOUT)
+            self.node.run(
+                f"systemctl disable --quiet --now -- {shlex.join(self._disabled)}",
+                timeout=units.STOP_TIMEOUT,
+            )
         if listed.both:
             units.StartOnBoth(self.node, self._pair).apply()
         return warnings
@@ -149,8 +176,12 @@ class CreateEmptyCopy(Step):
     def apply(self) -> None:
         """Create the volumes, and write the resource with these disks on both nodes."""
         active = self._pair.active
-        resource = drbd.with_disks(active.run(f"cat {drbd.FILE}") + "\n", self._pair.site.standby,
-                                   self._devices, drbd.host_name(self.node))
+        resource = drbd.with_disks(
+            active.run(f"cat {drbd.FILE}") + "\n",
+            self._pair.site.standby,
+            self._devices,
+            drbd.host_name(self.node),
+        )
         drbd.require_disks(self.node, resource, self._devices)
         self.node.query(f"drbdadm down {drbd.NAME}")
         for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
@@ -160,8 +191,13 @@ class CreateEmptyCopy(Step):
             disk.require_free([self.node], device)
             disk.erase(self.node, device)
         active.rewrite(drbd.FILE, resource)
-        rsync(active, self.node, ["--archive", "--backup", f"--suffix={BACKUP_SUFFIX}"],
-              "/etc/drbd.d/", "/etc/drbd.d/")
+        rsync(
+            active,
+            self.node,
+            ["--archive", "--backup", f"--suffix={BACKUP_SUFFIX}"],
+            "/etc/drbd.d/",
+            "/etc/drbd.d/",
+        )
         drbd.create_metadata(self.node, resource)
 
 
@@ -176,16 +212,20 @@ def require_other_disk(pair: Pair, device: str) -> None:
     The check only reads: it compares the last block of the disks. That block is unique, because
     DRBD has written a random number into it.
     """
-    def last_block(node: SiteNode, path: str) -> str:
+
+    def last_block(node: Node, path: str) -> str:
         return node.run(f"""disk={shlex.quote(path)}
 dd if=$disk bs=4096 count=1 skip=$(($(blockdev --getsize64 $disk) / 4096 - 1)) iflag=direct \
     status=none | sha256sum""")
 
-    if last_block(pair.standby, device) in [last_block(pair.active, backing)
-                                            for backing in pair.site.backing[pair.site.active]]:
-        raise errors.Failed(f"{device} on {pair.standby.name} is the disk on which "
-                            f"{pair.active.name} has the only copy of the mail",
-                            remedy="specify a disk on the new machine with --disk")
+    if last_block(pair.standby, device) in [
+        last_block(pair.active, backing) for backing in pair.site.backing[pair.site.active]
+    ]:
+        raise errors.Failed(
+            f"{device} on {pair.standby.name} is the disk on which "
+            f"{pair.active.name} has the only copy of the mail",
+            remedy="specify a disk on the new machine with --disk",
+        )
 
 
 class JoinCorosync(Step):
@@ -203,8 +243,10 @@ class JoinCorosync(Step):
 
     def apply(self) -> None:
         """Stop Debian's default one-node cluster, and copy the files, the key last."""
-        self.node.run(f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
-                      timeout=corosync.STOP_TIMEOUT)
+        self.node.run(
+            f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
+            timeout=corosync.STOP_TIMEOUT,
+        )
         for path in (corosync.FILE, corosync.KEY):
             self.node.back_up(path)
             rsync(self._pair.active, self.node, ["--archive", "--ignore-times"], path, path)
@@ -225,9 +267,13 @@ class WaitForNode(ClusterStep):
     def apply(self) -> None:
         """Wait."""
         if not wait_until(2 * corosync.START_TIMEOUT, self.done):
-            raise errors.Failed(f"{self._name} has not joined the cluster", remedy=(
-                "see 'journalctl -u corosync -u pacemaker' on both nodes, and check that the "
-                f"firewall allows UDP 5405 and 5406; then run 'mailha replace {self._name}' again"))
+            raise errors.Failed(
+                f"{self._name} has not joined the cluster",
+                remedy=(
+                    "see 'journalctl -u corosync -u pacemaker' on both nodes, and check that the "
+                    f"firewall allows UDP 5405 and 5406; then run 'mailha replace {self._name}' again"
+                ),
+            )
 
 
 class RequireConfiguration(configuration.PushConfiguration):
@@ -262,6 +308,7 @@ class WaitForCopy(ClusterStep):
 
     def apply(self) -> None:
         """Wait while the copy makes progress."""
+
         def is_copying() -> bool:
             return drbd.why_behind(self.node).endswith("copied")
 
@@ -269,5 +316,6 @@ class WaitForCopy(ClusterStep):
             if not wait_until(drbd.CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
                 raise errors.Failed(
                     f"DRBD is not copying the disk to {self._name}: {drbd.why_behind(self.node)}",
-                    remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}")
+                    remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}",
+                )
             wait_until(TIMEOUT, lambda: not is_copying())

@@ -13,7 +13,8 @@ from mailha.common import errors
 from mailha.console.questions import Question, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import TIMEOUT, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import TIMEOUT, Node
 from mailha.products.product import Primitive
 from mailha.site import render
 from mailha.site.model import Pair
@@ -27,42 +28,66 @@ ADDRESS6 = "address6"
 _MAIL_NAME_QUERIES = (["postconf", "-xh", "myhostname"], ["exim", "-n", "-bP", "primary_hostname"])
 
 
-def ask(terminal: Terminal, questions: Questions, nodes: Sequence[SiteNode], link: CommonNetwork,
-        group: str, site_survey: SiteSurvey) -> Primitive:
+def ask(
+    terminal: Terminal,
+    questions: Questions,
+    nodes: Sequence[Node],
+    link: CommonNetwork,
+    group: str,
+    site_survey: SiteSurvey,
+) -> Primitive:
     """Return the resource for the IPv4 address. address6() then returns the IPv6 address."""
     ip, parts = site_survey.address, []
     if not ip:
-        parts.append(Question(
-            "address", f"floating address for the mail clients, an unused one in {link.network}",
-            check=lambda text: _validate(link, text) or _validate_unused(nodes[0], text)))
+        parts.append(
+            Question(
+                "address",
+                f"floating address for the mail clients, an unused one in {link.network}",
+                check=lambda text: _validate(link, text) or _validate_unused(nodes[0], text),
+            )
+        )
     elif problem := _validate(link, ip):
         raise errors.Failed(
             f"{site_survey.title} is configured for {ip}, but {problem}",
-            remedy="configure it for an address that can move between the machines")
+            remedy="configure it for an address that can move between the machines",
+        )
     else:
-        terminal.say(f"{site_survey.title} is configured for {ip}, so that becomes the floating "
-                     "address for the mail clients.")
+        terminal.say(
+            f"{site_survey.title} is configured for {ip}, so that becomes the floating "
+            "address for the mail clients."
+        )
     first, second = map(_ipv6_networks, nodes)
     common = " or ".join(sorted(first & second))
     if common and not questions.is_unattended:
-        parts.append(Question(
-            ADDRESS6, f"floating IPv6 address, an unused one in {common}; or '{NONE}'",
-            check=lambda text: validate_ipv6(nodes, text)))
+        parts.append(
+            Question(
+                ADDRESS6,
+                f"floating IPv6 address, an unused one in {common}; or '{NONE}'",
+                check=lambda text: validate_ipv6(nodes, text),
+            )
+        )
     else:
         questions.forget(ADDRESS6)
     answers = questions.ask_together(
         f"floating address for the mail clients, an unused one in {link.network}; then a space, "
-        f"and an IPv6 address in {common} or '{NONE}'", parts)
+        f"and an IPv6 address in {common} or '{NONE}'",
+        parts,
+    )
     if (first or second) and not questions.proposed(ADDRESS6):
-        remedy = f"write '{ADDRESS6}: ADDRESS' (in {common}) or '{ADDRESS6}: {NONE}' in the " \
-            "answers file" if common else "to add one, give both machines an address in one " \
-            "IPv6 network"
-        terminal.warn(f"{nodes[0 if first else 1].name} has a global IPv6 address, but the mail "
-                      "gets no floating IPv6 address, so an AAAA record will not follow a "
-                      f"failover; {remedy}")
+        remedy = (
+            f"write '{ADDRESS6}: ADDRESS' (in {common}) or '{ADDRESS6}: {NONE}' in the answers file"
+            if common
+            else "to add one, give both machines an address in one IPv6 network"
+        )
+        terminal.warn(
+            f"{nodes[0 if first else 1].name} has a global IPv6 address, but the mail "
+            "gets no floating IPv6 address, so an AAAA record will not follow a "
+            f"failover; {remedy}"
+        )
     names = {card.name for card in link.cards}
-    return render.address(group, ip or answers[0], link.network.prefixlen,
-                          names.pop() if len(names) == 1 else "")
+    return render.address(
+        group, ip or answers[0], link.network.prefixlen, names.pop() if len(names) == 1 else ""
+    )
 
 
 def address6(questions: Questions) -> str:
@@ -71,7 +96,7 @@ def address6(questions: Questions) -> str:
     return "" if answer == NONE else answer
 
 
-def validate_ipv6(nodes: Sequence[SiteNode], text: str) -> str:
+def validate_ipv6(nodes: Sequence[Node], text: str) -> str:
     """Return the problem with a floating IPv6 address, or raise it as errors.Failed."""
     if text in ("", NONE):
         return ""
@@ -88,18 +113,28 @@ def advice(pair: Pair, ip6: str) -> list[tuple[str, str]]:
     if ip6:
         items.append(("IPv6:", f"point the AAAA records of the mail server to {ip6}."))
     elif any(map(_ipv6_networks, pair.nodes)):
-        items.append(("IPv6:", "remove the AAAA records of the mail server, because they would not "
-                      "follow a failover. Or add a floating IPv6 address: 'mailha setup "
-                      "--change'."))
+        items.append(
+            (
+                "IPv6:",
+                "remove the AAAA records of the mail server, because they would not "
+                "follow a failover. Or add a floating IPv6 address: 'mailha setup "
+                "--change'.",
+            )
+        )
     if name := pair.active.call(_host_name_of_the_mail):
-        items.append(("SSH:", f"{name} is both a host name and the name of the mail server. Once "
-                      f"it points to {pair.site.ip}, SSH, backups and monitoring reach whichever "
-                      "node is active, and SSH reports a changed host key after a failover. Use "
-                      "the fixed address of each machine, or a second name."))
+        items.append(
+            (
+                "SSH:",
+                f"{name} is both a host name and the name of the mail server. Once "
+                f"it points to {pair.site.ip}, SSH, backups and monitoring reach whichever "
+                "node is active, and SSH reports a changed host key after a failover. Use "
+                "the fixed address of each machine, or a second name.",
+            )
+        )
     return items
 
 
-@remote
+@remote("mail_name.host_name_of_the_mail")
 def _host_name_of_the_mail(machine: Machine) -> str:
     """Return the name of the MTA if it is also the name of this machine, else ""."""
     for query in _MAIL_NAME_QUERIES:
@@ -110,13 +145,16 @@ def _host_name_of_the_mail(machine: Machine) -> str:
     return ""
 
 
-def _ipv6_networks(node: SiteNode) -> set[str]:
+def _ipv6_networks(node: Node) -> set[str]:
     return {str(interface.network) for _, interface in addresses.global_addresses(node, 6)}
 
 
-def _validate_unused(node: SiteNode, address: str) -> str:
-    return "that address is in use: it responds to ping" \
-        if node.test(f"ping -c 1 -W 1 {shlex.quote(address)}") else ""
+def _validate_unused(node: Node, address: str) -> str:
+    return (
+        "that address is in use: it responds to ping"
+        if node.test(f"ping -c 1 -W 1 {shlex.quote(address)}")
+        else ""
+    )
 
 
 def _validate(link: CommonNetwork, text: str) -> str:
@@ -130,6 +168,8 @@ def _validate(link: CommonNetwork, text: str) -> str:
     if address in (link.network.network_address, link.network.broadcast_address):
         return f"that is not a host address in {link.network}"
     if address in [card.interface.ip for card in link.cards]:
-        return "that is the fixed address of one of the machines; to use it as the floating " \
+        return (
+            "that is the fixed address of one of the machines; to use it as the floating "
             "address, give the machine a different address first"
+        )
     return ""

@@ -21,7 +21,7 @@ from mailha.alerts import delivery
 from mailha.common import errors
 from mailha.console.questions import NO, YES, EndOfInput, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.site import model
 from mailha.site.model import Pair
 from mailha.site.watch_settings import FILE, NAMES, TIMER, WatchSettings, parse
@@ -195,7 +195,7 @@ class WatchQuestions:
                 user=settings.test_user or settings.test_mailbox)
 
 
-def warn_of_undeliverable_alerts(terminal: Terminal, questions: Questions, node: SiteNode,
+def warn_of_undeliverable_alerts(terminal: Terminal, questions: Questions, node: Node,
                                  settings: WatchSettings) -> None:
     """Warn about alerts that would not arrive.
 
@@ -306,7 +306,7 @@ def _validate_test_address(text: str) -> str:
 
 # At the end of a setup, and in a running pair
 
-def settings_with_answers(questions: Questions, node: SiteNode, recipient: str) -> WatchSettings:
+def settings_with_answers(questions: Questions, node: Node, recipient: str) -> WatchSettings:
     """Return the settings of a node with the answers file applied. Raises errors.Failed."""
     current = watch_timer.read([node])
     return replace(current, **_settings_in_file(questions, current, recipient))
@@ -328,7 +328,7 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
     return [("Alerts:", f"run 'mailha setup' again to {offers}.")] if offers else []
 
 
-def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
+def needs_update(terminal: Terminal, questions: Questions, node: Node,
                  can_log_in: Callable[[], bool]) -> bool:
     """Return True if update() has work to do in a running pair.
 

@@ -15,8 +15,11 @@ from typing import Callable, Mapping
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.pair.node import DIRECTORY, SiteNode, remove_keys
-from mailha.site import devices, model
+from mailha.pair.cluster import Cluster
+from mailha.pair.keys import remove_keys
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY
+from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
 from mailha.steps import cluster, configuration, corosync, fencing_changes
@@ -68,14 +71,20 @@ def read(machine: Machine) -> PairChange | None:
 
 def bmcs(site: Site) -> dict[str, FencingDevice]:
     """Return the BMCs that setup has configured, keyed by the short name of their node."""
-    return {node.partition(".")[0].lower(): node_devices[0]
-            for node, node_devices in site.fencing.items()
-            if len(node_devices) == 1
-            and node_devices[0].parameters.get("password_script") == BMC_PASSWORD}
+    return {
+        node.partition(".")[0].lower(): node_devices[0]
+        for node, node_devices in site.fencing.items()
+        if len(node_devices) == 1
+        and node_devices[0].parameters.get("password_script") == BMC_PASSWORD
+    }
 
 
-def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
-         confirm: Callable[[str, str], None]) -> PairChange:
+def plan(
+    pair: Pair,
+    change: PairChange,
+    passwords: Mapping[str, str],
+    confirm: Callable[[str, str], None],
+) -> PairChange:
     """Verify a change, and add the fields that its steps need. Raises errors.Failed.
 
     passwords: the new password for each password script.
@@ -89,14 +98,17 @@ def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
         for node in pair.nodes:
             devices.write_password(node, script + NEW_PASSWORD_SUFFIX, password)
     change = replace(change, passwords=sorted({*change.passwords, *passwords}))
-    return replace(change, old=_old_addresses(pair, change),
-                   parameters=_fencing_parameters(pair, change, confirm))
+    return replace(
+        change,
+        old=_old_addresses(pair, change),
+        parameters=_fencing_parameters(pair, change, confirm),
+    )
 
 
 def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
     """Verify the new addresses, and return the old ones that must be replaced in files."""
     site, old = pair.site, set(change.old)
-    floating = list(map(canonical, floating_addresses(model.configuration(pair.active))))
+    floating = list(map(canonical, floating_addresses(Cluster(pair.active).configuration())))
     for new, current in (change.address, site.ip), (change.address6, site.ip6):
         if new in ("", current):
             continue
@@ -107,63 +119,104 @@ def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
             addresses.require_unbound(pair, current)
             old.add(current)
     for node in pair.nodes:
-        old.update(node.call(addresses.leftovers, floating=floating,
-                             is_active=node is pair.active).values())
+        old.update(
+            node.call(
+                addresses.leftovers, floating=floating, is_active=node is pair.active
+            ).values()
+        )
     return sorted(old - {change.address or site.ip, change.address6 or site.ip6})
 
 
-def _fencing_parameters(pair: Pair, change: PairChange, confirm: Callable[[str, str], None]
-                        ) -> dict[str, dict[str, str]]:
+def _fencing_parameters(
+    pair: Pair, change: PairChange, confirm: Callable[[str, str], None]
+) -> dict[str, dict[str, str]]:
     """Query each node's power state with the new values, and return the new device parameters."""
     current = bmcs(pair.site)
-    new_values = {name: {parameter: value for parameter, value in (
-        ("ip", change.bmcs.get(name, "")), ("username", change.user))
-            if value not in ("", device.parameters.get(parameter))}
-                  for name, device in current.items()}
+    new_values = {
+        name: {
+            parameter: value
+            for parameter, value in (("ip", change.bmcs.get(name, "")), ("username", change.user))
+            if value not in ("", device.parameters.get(parameter))
+        }
+        for name, device in current.items()
+    }
     new_devices = {
         name: fencing_changes.with_password(
-            replace(device, parameters={**device.parameters, **new_values[name]}), change.passwords)
-        for name, device in current.items()}
+            replace(device, parameters={**device.parameters, **new_values[name]}), change.passwords
+        )
+        for name, device in current.items()
+    }
     for name, device in new_devices.items():
         if new_values[name] or BMC_PASSWORD in change.passwords:
-            new_values[name].update(fencing_changes.read_power(
-                fencing_changes.nodes_of(pair, device)[1], device,
-                has_moved="ip" in new_values[name]))
+            new_values[name].update(
+                fencing_changes.read_power(
+                    fencing_changes.nodes_of(pair, device)[1],
+                    device,
+                    has_moved="ip" in new_values[name],
+                )
+            )
     for name, device in new_devices.items():
         other_device = next((new_devices[node] for node in new_devices if node != name), None)
         # A BMC at a new address that presents its old TLS certificate is the same BMC, unless both
         # BMCs use that certificate. It then needs no confirmation.
         certificate = new_values[name].get(CERTIFICATE)
-        has_same_certificate = certificate == device.parameters.get(CERTIFICATE, "") \
-            and other_device is not None and certificate != other_device.parameters.get(CERTIFICATE)
-        if "ip" in new_values[name] and not fencing_changes.is_proven(pair, device, other_device) \
-                and not has_same_certificate:
+        has_same_certificate = (
+            certificate == device.parameters.get(CERTIFICATE, "")
+            and other_device is not None
+            and certificate != other_device.parameters.get(CERTIFICATE)
+        )
+        if (
+            "ip" in new_values[name]
+            and not fencing_changes.is_proven(pair, device, other_device)
+            and not has_same_certificate
+        ):
             confirm(name, new_values[name]["ip"])
     for node_devices in pair.site.fencing.values() if PASSWORD in change.passwords else ():
         for device in node_devices:
-            devices.require_on(fencing_changes.nodes_of(pair, device)[1],
-                               fencing_changes.with_password(device, change.passwords))
-    return {fencing_changes.resource_of(pair.active, current[name]): changed
-            for name, changed in new_values.items() if changed}
+            devices.require_on(
+                fencing_changes.nodes_of(pair, device)[1],
+                fencing_changes.with_password(device, change.passwords),
+            )
+    return {
+        fencing_changes.resource_of(pair.active, current[name]): changed
+        for name, changed in new_values.items()
+        if changed
+    }
 
 
 def discard_unused_passwords(machine: Machine, pair: Pair) -> None:
     """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
     unfinished = read(machine) or PairChange()
     for node in pair.nodes:
-        node.run("rm -f " + " ".join(
-            script + NEW_PASSWORD_SUFFIX for script in (BMC_PASSWORD, PASSWORD)
-            if script not in unfinished.passwords))
+        node.run(
+            "rm -f "
+            + " ".join(
+                script + NEW_PASSWORD_SUFFIX
+                for script in (BMC_PASSWORD, PASSWORD)
+                if script not in unfinished.passwords
+            )
+        )
 
 
 def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
     """Return the steps of a change that plan() has verified."""
-    result: list[Step] = [fencing_changes.SetPassword(node, script)
-                          for script in change.passwords for node in pair.nodes]
+    result: list[Step] = [
+        fencing_changes.SetPassword(node, script)
+        for script in change.passwords
+        for node in pair.nodes
+    ]
     if change.parameters:
-        result.append(cluster.ChangeResources(pair.active, "change " + "; ".join(
-            f"{name}: " + " ".join(f"{key}={value}" for key, value in values.items())
-            for name, values in change.parameters.items()), change.parameters))
+        result.append(
+            cluster.ChangeResources(
+                pair.active,
+                "change "
+                + "; ".join(
+                    f"{name}: " + " ".join(f"{key}={value}" for key, value in values.items())
+                    for name, values in change.parameters.items()
+                ),
+                change.parameters,
+            )
+        )
     if change.passwords or change.bmcs or change.user:
         result.append(fencing_changes.RetryDevices(pair.active))
     if change.node_timeout:
@@ -187,15 +240,21 @@ def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
     active, standby = (addresses.WriteAddresses(node, ip, ip6, change.old) for node in pair.nodes)
     result: list[Step] = []
     if change.address6:
-        result.append(addresses.SetAddress(pair, site.address6, ip6)
-                      if site.address6 and ip6 != site.ip6 else addresses.AddAddress6(pair, ip6))
+        result.append(
+            addresses.SetAddress(pair, site.address6, ip6)
+            if site.address6 and ip6 != site.ip6
+            else addresses.AddAddress6(pair, ip6)
+        )
     # Let config-sync copy the active node's files before the standby's are changed. In the other
     # order, it would treat the change on the standby as a conflict.
     result += [active, *([configuration.PushConfiguration(pair)] if site.sync else []), standby]
     if change.address:
         result.append(addresses.SetAddress(pair, site.address, ip))
-    return [*result, addresses.ReloadMta(active, is_active=True),
-            addresses.ReloadMta(standby, is_active=False)]
+    return [
+        *result,
+        addresses.ReloadMta(active, is_active=True),
+        addresses.ReloadMta(standby, is_active=False),
+    ]
 
 
 def simulate(planned_steps: list[Step]) -> None:
@@ -232,7 +291,7 @@ class FinishChange(Step):
 
     title = "remove the files of this change"
 
-    def __init__(self, here: SiteNode, other: SiteNode, change: PairChange) -> None:
+    def __init__(self, here: Node, other: Node, change: PairChange) -> None:
         super().__init__(here)
         self._other = other
         self._change = change

@@ -11,7 +11,8 @@ from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, authorize_peer
+from mailha.pair.keys import authorize_peer
+from mailha.pair.node import Node
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
 from mailha.steps import runner
@@ -67,7 +68,7 @@ class ChangeQuestions:
         """True if an answer differs from the pair's current settings, or a change is unfinished."""
         return self._change != PairChange() or bool(self._passwords) or self._asks_watchdog
 
-    def collect(self, site: Site, node: SiteNode, *, ask: bool) -> None:
+    def collect(self, site: Site, node: Node, *, ask: bool) -> None:
         """Compare the answers with the pair's current settings.
 
         ask: ask the questions at the terminal.
@@ -111,7 +112,7 @@ class ChangeQuestions:
             if answers.get(name) and program in used_scripts
             and (program in unfinished.passwords or node.query(program) != answers[name].strip())}
 
-    def _ask_at_terminal(self, site: Site, node: SiteNode) -> dict[str, str]:
+    def _ask_at_terminal(self, site: Site, node: Node) -> dict[str, str]:
         """Ask at the terminal. Return the answers, keyed by their names in an answers file."""
         bmcs = change.bmcs(site)
         subjects = [name for name in SUBJECTS if bmcs or name != "bmc"]

@@ -10,7 +10,8 @@ import sys
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import LOG, authorize_key
+from mailha.pair.keys import authorize_key
+from mailha.pair.node import LOG
 from mailha.site import closed_ports
 from mailha.sync import peers
 from mailha.tasks import arguments, task, unit

@@ -8,7 +8,7 @@ from typing import Mapping, Sequence
 from mailha.common import errors
 from mailha.console.questions import YES, FatalError, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.products.product import Volume
 from mailha.site import source_mounts
 from mailha.steps import data, disk, drbd, proofs
@@ -26,8 +26,8 @@ MOUNT_POINT = "/var/lib/mailha-disk"
 """The mount point of the first mail disk. It is not below /srv, because /srv moves as a whole."""
 
 
-def confirm_erasing(terminal: Terminal, questions: Questions, host: SiteNode, name: str,
-                    content: str, sharing: Sequence[SiteNode] = ()) -> None:
+def confirm_erasing(terminal: Terminal, questions: Questions, host: Node, name: str,
+                    content: str, sharing: Sequence[Node] = ()) -> None:
     """Have the administrator give up the contents of a disk by its name. Raises errors.Failed.
 
     The question is not repeated while the disk is unchanged.
@@ -57,7 +57,7 @@ class DiskQuestions:
     named: the chosen disks, by machine name.
     """
 
-    def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[SiteNode],
+    def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[Node],
                  links: Sequence[CommonNetwork], setup_id: str) -> None:
         self._terminal = terminal
         self._questions = questions
@@ -69,7 +69,7 @@ class DiskQuestions:
         self.named: dict[str, list[str]] = {}
         self.mirrored = False
 
-    def choose(self, original: SiteNode, group: str, directories: Sequence[str],
+    def choose(self, original: Node, group: str, directories: Sequence[str],
                staying_paths: Sequence[str], *, reuse: bool) -> list[Volume]:
         """Return the disks, each with the directories that it will hold. Changes nothing.
 
@@ -158,7 +158,7 @@ class DiskQuestions:
 
     # The questions
 
-    def _confirm_disk(self, host: SiteNode, name: str, scan_seconds: float, *, is_reusable: bool
+    def _confirm_disk(self, host: Node, name: str, scan_seconds: float, *, is_reusable: bool
                       ) -> None:
         """Confirm one disk. is_reusable: True if a file system of this setup is used as it is."""
         content = disk.describe_contents(host, name, self._setup_id, scan_seconds)
@@ -217,7 +217,7 @@ class DiskQuestions:
         self._terminal.items([(f"  {number}", f"{name} ({description})")
                               for number, (name, description) in enumerate(choices.items(), 1)])
 
-    def _ask_local_disks(self, host: SiteNode, free_disks: Mapping[str, str], limit: int,
+    def _ask_local_disks(self, host: Node, free_disks: Mapping[str, str], limit: int,
                          reuse: bool) -> list[str]:
         """Ask for the disks of one machine that DRBD will mirror."""
         if free_disks and not reuse and not self._questions.is_unattended:
@@ -230,7 +230,7 @@ class DiskQuestions:
             reuse=reuse, listed=[*free_disks]).split()
 
     @staticmethod
-    def _validate(hosts: Sequence[SiteNode], text: str, limit: int) -> str:
+    def _validate(hosts: Sequence[Node], text: str, limit: int) -> str:
         """Return the problem with an answer that names disks, "" if there is none.
 
         limit: the maximum number of disks.

@@ -19,7 +19,11 @@ from mailha.cluster.disks import FILESYSTEM
 from mailha.common import errors
 from mailha.node import documents, mounts
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, SiteNode, remote, remove_keys
+from mailha.pair.calls import remote
+from mailha.pair.cluster import Cluster
+from mailha.pair.keys import remove_keys
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY
 from mailha.products.catalog import in_cluster
 from mailha.products.postfix.agent import INSTANCE, PLAIN
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -42,7 +46,7 @@ def read(machine: Machine) -> SingleMachine | None:
     return documents.read(machine, RECORD, SingleMachine)
 
 
-def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
+def record(nodes: Sequence[Node], planned: SingleMachine) -> None:
     """Write the record to both nodes, so that either one can resume. Raises errors.Failed."""
     for node in nodes:
         node.write(RECORD, json.dumps(asdict(planned)), 0o600)
@@ -50,81 +54,122 @@ def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
 
 def require_possible(running: Cib) -> None:
     """Raise errors.Failed if the cluster has a resource that the single machine could not run."""
-    model.site_from_configuration(running,
-                                  contents.Contents())    # raises if this is not a mail pair
+    model.site_from_configuration(running, contents.Contents())  # raises if this is not a mail pair
     for resource in all_resources(running):
-        if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
-                or resource.agent in (ADDRESS, PING, mirrors.AGENT)
-                or resource.agent == FILESYSTEM and resource.value("device").startswith("/")):
-            raise errors.Failed(f"--undo cannot run '{resource.identifier}' ({resource.agent}) "
-                                "without the cluster; nothing was changed", remedy=MANUAL_REMEDY)
+        if not (
+            resource.standard in ("stonith", "systemd")
+            or resource.provider == "mailha"
+            or resource.agent in (ADDRESS, PING, mirrors.AGENT)
+            or resource.agent == FILESYSTEM
+            and resource.value("device").startswith("/")
+        ):
+            raise errors.Failed(
+                f"--undo cannot run '{resource.identifier}' ({resource.agent}) "
+                "without the cluster; nothing was changed",
+                remedy=MANUAL_REMEDY,
+            )
 
 
 def plan(pair: Pair) -> SingleMachine:
     """Return what the active node will run alone. Changes nothing. Raises errors.Failed."""
     site, active = pair.site, pair.active
-    running = model.configuration(active)
+    running = Cluster(active).configuration()
     require_possible(running)
     if 'managed="false"' in active.run("crm_mon -1r --output-as=xml"):
-        raise errors.Failed("some resources are unmanaged, so Pacemaker would not stop them; "
-                            "nothing was changed", remedy="'mailha check' shows how to fix that")
+        raise errors.Failed(
+            "some resources are unmanaged, so Pacemaker would not stop them; nothing was changed",
+            remedy="'mailha check' shows how to fix that",
+        )
     enabled_resources = [resource for resource in all_resources(running) if not resource.is_stopped]
-    product_resources = [resource.identifier for resource in enabled_resources
-                         if resource.identifier in in_cluster(running)]
+    product_resources = [
+        resource.identifier
+        for resource in enabled_resources
+        if resource.identifier in in_cluster(running)
+    ]
     for name in product_resources:
         if model.locate(active, name) != site.active:
-            raise errors.Failed(f"'{name}' is not running on {active.name}; nothing was changed",
-                                remedy="'mailha status' shows why")
-    drbd_resources = [resource.value("drbd_resource") for resource in all_resources(running)
-                      if resource.agent == mirrors.AGENT]
+            raise errors.Failed(
+                f"'{name}' is not running on {active.name}; nothing was changed",
+                remedy="'mailha status' shows why",
+            )
+    drbd_resources = [
+        resource.value("drbd_resource")
+        for resource in all_resources(running)
+        if resource.agent == mirrors.AGENT
+    ]
     backing = _find_backing_disks(pair, enabled_resources, drbd_resources)
-    started = [*active.call(_recorded_units, resources=product_resources),
-               *(unit.name for unit in site.contents.units),
-               *(resource.type if "." in resource.type else f"{resource.type}.service"
-                 for resource in enabled_resources if resource.standard == "systemd")]
+    started = [
+        *active.call(_recorded_units, resources=product_resources),
+        *(unit.name for unit in site.contents.units),
+        *(
+            resource.type if "." in resource.type else f"{resource.type}.service"
+            for resource in enabled_resources
+            if resource.standard == "systemd"
+        ),
+    ]
     started += [PLAIN] if INSTANCE in started else []
     guarded = active.run(f"cd {guards.DIRECTORY}; ls */{guards.NAME} 2>/dev/null || :").split()
     return SingleMachine(
-        active.name, site.title, _script(pair, enabled_resources, backing), site.ip, site.nodes,
+        active.name,
+        site.title,
+        _script(pair, enabled_resources, backing),
+        site.ip,
+        site.nodes,
         list(dict.fromkeys(started)),
-        sorted(name for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
-               if name.endswith(".service")),
+        sorted(
+            name
+            for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
+            if name.endswith(".service")
+        ),
         [volume.place for volume in site.volumes],
-        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)), drbd_resources,
-        has_watchdog=is_on(running, "have-watchdog") or any(map(watchdog.settings, pair.nodes)))
+        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)),
+        drbd_resources,
+        has_watchdog=is_on(running, "have-watchdog") or any(map(watchdog.settings, pair.nodes)),
+    )
 
 
-def _find_backing_disks(pair: Pair, enabled_resources: Sequence[Resource],
-                        drbd_resources: Sequence[str]) -> dict[str, str]:
+def _find_backing_disks(
+    pair: Pair, enabled_resources: Sequence[Resource], drbd_resources: Sequence[str]
+) -> dict[str, str]:
     """Return the active node's backing disk for each mounted DRBD device. Raises errors.Failed.
 
     DRBD stores its metadata after the file system, so the backing disk can be mounted directly.
     """
-    devices = [resource.value("device")
-               for resource in enabled_resources if resource.agent == FILESYSTEM]
-    volumes = {device: volume for device in devices if drbd_resources
-               if (volume := disks.drbd_volume(pair.active, device))}
+    devices = [
+        resource.value("device") for resource in enabled_resources if resource.agent == FILESYSTEM
+    ]
+    volumes = {
+        device: volume
+        for device in devices
+        if drbd_resources
+        if (volume := disks.drbd_volume(pair.active, device))
+    }
     for name in drbd_resources:
         if name not in (volume.resource for volume in volumes.values()):
-            raise errors.Failed(f"the cluster does not mount a device of the DRBD resource "
-                                f"'{name}' directly; nothing was changed", remedy=MANUAL_REMEDY)
+            raise errors.Failed(
+                f"the cluster does not mount a device of the DRBD resource "
+                f"'{name}' directly; nothing was changed",
+                remedy=MANUAL_REMEDY,
+            )
         for node in pair.nodes:
             if not node.exists(single.resource_file(name)):
                 raise errors.Failed(
                     f"{single.resource_file(name)} does not exist on {node.name}; nothing was "
-                    "changed", remedy=f"move the DRBD resource '{name}' into that file")
+                    "changed",
+                    remedy=f"move the DRBD resource '{name}' into that file",
+                )
     single.require_good_copy(pair.active, drbd_resources)
     return {device: volume.disk for device, volume in volumes.items()}
 
 
-@remote
+@remote("dissolve.recorded_units")
 def _recorded_units(machine: Machine, resources: list[str]) -> list[str]:
     """Return the units that these resources have started on this node."""
     groups = filter(None, (records.read(machine, name) for name in resources))
     return [service.unit for group in groups for service in group.services if service.unit]
 
 
-@remote
+@remote("dissolve.mounted_below")
 def _mounted_below(machine: Machine, directory: str) -> list[str]:
     return [mount.mount_point for mount in mounts.mounts(machine).below(directory)]
 
@@ -133,17 +178,22 @@ def _script(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[
     """Return the script that mounts what the cluster has mounted, and adds its addresses."""
     start: list[str] = []
     stop: list[str] = []
-    for start_command, stop_command in (*_mount_commands(pair, enabled_resources, backing),
-                                        *_address_commands(pair, enabled_resources)):
+    for start_command, stop_command in (
+        *_mount_commands(pair, enabled_resources, backing),
+        *_address_commands(pair, enabled_resources),
+    ):
         start.append(f"    {shlex.join(start_command)}\n")
         if stop_command:
             stop.insert(0, f"    {shlex.join(stop_command)} || :\n")
-    return f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n" \
+    return (
+        f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n"
         f"stop)\n{''.join(stop)}    ;;\nesac\n"
+    )
 
 
-def _mount_commands(pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[str, str]
-                    ) -> Iterator[tuple[list[str], list[str]]]:
+def _mount_commands(
+    pair: Pair, enabled_resources: Sequence[Resource], backing: Mapping[str, str]
+) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the mount and unmount commands for each mount, disks first."""
     binds = []
     for resource in enabled_resources:
@@ -152,36 +202,58 @@ def _mount_commands(pair: Pair, enabled_resources: Sequence[Resource], backing: 
             if "bind" in options.split(","):
                 binds.append(("directory", device, place))
             else:
-                yield ["disk", backing.get(device, device), place,
-                       resource.value("fstype") or "auto", options or "defaults"], \
-                    ["umount", "--recursive", place]
+                yield (
+                    [
+                        "disk",
+                        backing.get(device, device),
+                        place,
+                        resource.value("fstype") or "auto",
+                        options or "defaults",
+                    ],
+                    ["umount", "--recursive", place],
+                )
     binds += [("directory", source, place) for place, source in pair.site.contents.mounts.items()]
-    binds += [("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
-              for resource in enabled_resources if POSTFIX.runs(resource)]
+    binds += [
+        ("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
+        for resource in enabled_resources
+        if POSTFIX.runs(resource)
+    ]
     for shell_function, source, place in binds:
-        submounts = {*(path[len(source) + 1:]
-                       for path in pair.active.call(_mounted_below, directory=source)),
-                     *(path[len(place) + 1:] for path in pair.site.contents.machine
-                       if path.startswith(f"{place}/"))}
+        submounts = {
+            *(
+                path[len(source) + 1 :]
+                for path in pair.active.call(_mounted_below, directory=source)
+            ),
+            *(
+                path[len(place) + 1 :]
+                for path in pair.site.contents.machine
+                if path.startswith(f"{place}/")
+            ),
+        }
         yield [shell_function, source, place, *sorted(submounts)], ["umount", "--recursive", place]
         if options := pair.site.contents.mount_options.get(place, ""):
             yield [*REMOUNT, options, place], []
 
 
-def _address_commands(pair: Pair, enabled_resources: Sequence[Resource]
-                      ) -> Iterator[tuple[list[str], list[str]]]:
+def _address_commands(
+    pair: Pair, enabled_resources: Sequence[Resource]
+) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the commands that add and remove each floating address, as it is configured now."""
     for resource in enabled_resources:
         if resource.agent == ADDRESS:
             ip = resource.value("ip")
             row = pair.active.run(f"ip -oneline address show to {shlex.quote(ip)}").split()
             if not row:
-                raise errors.Failed(f"{pair.active.name} does not have the address {ip}; nothing "
-                                    "was changed", remedy="'mailha check' shows why")
+                raise errors.Failed(
+                    f"{pair.active.name} does not have the address {ip}; nothing was changed",
+                    remedy="'mailha check' shows why",
+                )
             words = [row[3], "dev", row[1]]
             # Without nodad, no service can bind to an IPv6 address until the kernel has tested it.
-            yield ["ip", "address", "replace", *words, *(["nodad"] if ":" in ip else [])], \
-                ["ip", "address", "delete", *words]
+            yield (
+                ["ip", "address", "replace", *words, *(["nodad"] if ":" in ip else [])],
+                ["ip", "address", "delete", *words],
+            )
 
 
 def guard_steps(pair: Pair) -> list[Step]:
@@ -189,12 +261,14 @@ def guard_steps(pair: Pair) -> list[Step]:
 
     They install any missing guards (systemd drop-ins), and must run while the cluster still exists.
     """
-    products = list(in_cluster(model.configuration(pair.active)))
-    return [*([units.GuardStandby(pair)] if pair.site.contents.group else []),
-            cluster.GuardProducts(pair.standby, products)]
+    products = list(in_cluster(Cluster(pair.active).configuration()))
+    return [
+        *([units.GuardStandby(pair)] if pair.site.contents.group else []),
+        cluster.GuardProducts(pair.standby, products),
+    ]
 
 
-def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
+def steps(nodes: Sequence[Node], planned: SingleMachine) -> list[Step]:
     """Return the steps of the undo.
 
     nodes: both machines, with this one first.
@@ -205,12 +279,20 @@ def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
         # Keep Corosync running on the standby until the active node has left. Without the standby's
         # vote, the active node would reset itself if the witness were unreachable.
         leaving = [watchdog.StopPacemaker(standby), *reversed(leaving)]
-    return [*([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
-            single.StopTimer(standby), single.StopTimer(active), *leaving,
-            *(single.RemoveMirror(node, name) for node in (active, standby)
-              for name in planned.mirrors),
-            single.WriteSiteUnit(active, planned), single.StartSite(active, planned),
-            FinishUndo(nodes)]
+    return [
+        *([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
+        single.StopTimer(standby),
+        single.StopTimer(active),
+        *leaving,
+        *(
+            single.RemoveMirror(node, name)
+            for node in (active, standby)
+            for name in planned.mirrors
+        ),
+        single.WriteSiteUnit(active, planned),
+        single.StartSite(active, planned),
+        FinishUndo(nodes),
+    ]
 
 
 class FinishUndo(Step):
@@ -221,7 +303,7 @@ class FinishUndo(Step):
 
     title = "remove the site list, and the keys of both machines"
 
-    def __init__(self, nodes: Sequence[SiteNode]) -> None:
+    def __init__(self, nodes: Sequence[Node]) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
 
@@ -232,6 +314,8 @@ class FinishUndo(Step):
     def apply(self) -> None:
         """Remove the files, first on the other machine and then on this one."""
         for node, other in zip(self._nodes[::-1], self._nodes):
-            node.run(f"mailha sync pair {other.name} --remove >/dev/null 2>&1 || :\n"
-                     f"rm -f {contents.FILE} {DIRECTORY}/answers {RECORD}")
+            node.run(
+                f"mailha sync pair {other.name} --remove >/dev/null 2>&1 || :\n"
+                f"rm -f {contents.FILE} {DIRECTORY}/answers {RECORD}"
+            )
         remove_keys(self._nodes)

@@ -16,12 +16,13 @@ from typing import NamedTuple, Sequence
 from mailha.check import companions
 from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors, text_files
+from mailha.pair.cluster import Cluster
 from mailha.products import programs
 from mailha.products.catalog import in_cluster
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services.contents import MAILSERVER, MTA, Contents
-from mailha.site import model, render, survey
+from mailha.site import render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.site.survey import SiteSurvey
@@ -51,24 +52,31 @@ def moves_whole_site(running: Cib, site: Site) -> bool:
     """Return True if a pair moves its whole site, and any conversion is finished."""
     return bool(site.contents.group) and any(
         resource.identifier == site.sync and resource.value("profile") == "site"
-        for resource in all_resources(running))
+        for resource in all_resources(running)
+    )
 
 
-def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = ()
-         ) -> Extension:
+def plan(
+    pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = ()
+) -> Extension:
     """Return the pair, extended to include everything on its active node. Changes nothing.
 
     stays, both, moves: the administrator's new answers; see setup.inventory_screen.MoveOverrides.
     """
-    site, running = pair.site, model.configuration(pair.active)
+    site, running = pair.site, Cluster(pair.active).configuration()
     if not site.sync:
-        raise errors.Failed("this cluster has no ocf:mailha:config-sync resource",
-                            remedy="add one first: /usr/share/doc/mailha/docs/config-sync.md")
+        raise errors.Failed(
+            "this cluster has no ocf:mailha:config-sync resource",
+            remedy="add one first: /usr/share/doc/mailha/docs/config-sync.md",
+        )
     before = site.contents if site.contents.group else _initial_contents(pair, running)
-    with_answers = before._replace(machine=sorted({*before.machine, *stays}),
-                                   both=sorted({*before.both, *both}))
-    decisions = {**survey.existing_decisions(with_answers, running, pair.active.name),
-                 "moves": moves}
+    with_answers = before._replace(
+        machine=sorted({*before.machine, *stays}), both=sorted({*before.both, *both})
+    )
+    decisions = {
+        **survey.existing_decisions(with_answers, running, pair.active.name),
+        "moves": moves,
+    }
     site_survey = survey.survey_node(pair.active, **decisions)
     if site.database is None and MARIADB.agent.name in site_survey.products:
         site_survey = survey.survey_node(pair.active, **decisions, strict=True)
@@ -81,8 +89,12 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
     if site.database is None and MARIADB.agent.name in site_survey.products:
         [database] = survey.resources(pair.active, MARIADB.agent.name, [], site_survey)
         site = replace(site, database=database)
-    return Extension(pair._replace(site=replace(site, contents=new_contents)), before,
-                     not moves_whole_site(running, pair.site), site_survey)
+    return Extension(
+        pair._replace(site=replace(site, contents=new_contents)),
+        before,
+        not moves_whole_site(running, pair.site),
+        site_survey,
+    )
 
 
 def _initial_contents(pair: Pair, running: Cib) -> Contents:
@@ -90,7 +102,8 @@ def _initial_contents(pair: Pair, running: Cib) -> Contents:
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
     stays = text_files.parse_list(
-        text_files.decode(os.fsencode(pair.active.query(f"cat {companions.ONE_NODE_FILE}"))))
+        text_files.decode(os.fsencode(pair.active.query(f"cat {companions.ONE_NODE_FILE}")))
+    )
     return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 
@@ -106,27 +119,44 @@ def _mark_cluster_units(site_survey: SiteSurvey, running: Cib, before: Contents)
             site_survey.claimed[name] = ""
 
 
-def _keep_existing_units(pair: Pair, before: Contents, new_contents: Contents,
-                         site_survey: SiteSurvey) -> Contents:
+def _keep_existing_units(
+    pair: Pair, before: Contents, new_contents: Contents, site_survey: SiteSurvey
+) -> Contents:
     """Return the new contents, plus the units from `before`, even if they are not running now.
 
     A unit is dropped only if it was removed or masked, or if it now belongs to the machine.
     """
     staying = {unit.name for unit in site_survey.inventory.staying}
-    states = pair.active.run("systemctl show --property=LoadState --value -- " + " ".join(
-        f"'{unit.name}'" for unit in before.units)).split() if before.units else []
-    old_units = {unit.name: unit for unit, state in zip(before.units, states)
-                 if state == "loaded" and unit.name not in staying}
+    states = (
+        pair.active.run(
+            "systemctl show --property=LoadState --value -- "
+            + " ".join(f"'{unit.name}'" for unit in before.units)
+        ).split()
+        if before.units
+        else []
+    )
+    old_units = {
+        unit.name: unit
+        for unit, state in zip(before.units, states)
+        if state == "loaded" and unit.name not in staying
+    }
     gone = {unit.name for unit in before.units} - old_units.keys()
-    new_units = {unit.name: unit
-                 for unit in new_contents.units if unit.daemon or unit.name not in old_units}
-    merged = {**old_units,
-              **{name: unit._replace(part=old_units[name].part) if name in old_units else unit
-                 for name, unit in new_units.items()}}
-    guarded = {name: resource for name, resource in before.guarded.items()
-               if name not in gone | staying}
-    return new_contents._replace(units=list(merged.values()),
-                                 guarded={**new_contents.guarded, **guarded})
+    new_units = {
+        unit.name: unit for unit in new_contents.units if unit.daemon or unit.name not in old_units
+    }
+    merged = {
+        **old_units,
+        **{
+            name: unit._replace(part=old_units[name].part) if name in old_units else unit
+            for name, unit in new_units.items()
+        },
+    }
+    guarded = {
+        name: resource for name, resource in before.guarded.items() if name not in gone | staying
+    }
+    return new_contents._replace(
+        units=list(merged.values()), guarded={**new_contents.guarded, **guarded}
+    )
 
 
 def steps(extension: Extension) -> list[Step]:
@@ -134,11 +164,15 @@ def steps(extension: Extension) -> list[Step]:
     pair, site_survey = extension.pair, extension.survey
     site, active, new_contents = pair.site, pair.active, pair.site.contents
     is_old_pacemaker = cluster.is_old_pacemaker(active)
-    new_programs = [row
-                    for row in programs.rows_for_site(new_contents) if row is not programs.POSTFIX
-                    and (extension.converts or row not in programs.rows_for_site(extension.before))]
-    is_database_new = site.database is not None and not cluster.has_element(active,
-                                                                            site.database.name)
+    new_programs = [
+        row
+        for row in programs.rows_for_site(new_contents)
+        if row is not programs.POSTFIX
+        and (extension.converts or row not in programs.rows_for_site(extension.before))
+    ]
+    is_database_new = site.database is not None and not cluster.has_element(
+        active, site.database.name
+    )
     current_site = replace(site, database=None) if is_database_new else site
 
     def database_patch() -> Patch:
@@ -146,41 +180,56 @@ def steps(extension: Extension) -> list[Step]:
         render.add_database(patch, site)
         return patch
 
-    result = [*setup.standby_steps(pair, site_survey.inventory),
-              *map(corosync.DelayBoot, pair.nodes),
-              adoption.ConfigurePrograms(pair, new_programs)]
+    result = [
+        *setup.standby_steps(pair, site_survey.inventory),
+        *map(corosync.DelayBoot, pair.nodes),
+        adoption.ConfigurePrograms(pair, new_programs),
+    ]
     if added := [name for name in new_contents.both if name not in extension.before.both]:
         result.append(units.StartOnBoth(pair.standby, pair, added))
     if extension.converts:
-        result += [adoption.CreateSiteList(pair),
-                   cluster.ApplyPatch(active, "add the site's resources",
-                                      lambda: render.conversion_patch(current_site,
-                                                                      old=is_old_pacemaker)),
-                   cluster.ApplyPatch(active, "make the mail services depend on their directories",
-                                      lambda: render.mount_constraints(current_site,
-                                                                       old=is_old_pacemaker))]
+        result += [
+            adoption.CreateSiteList(pair),
+            cluster.ApplyPatch(
+                active,
+                "add the site's resources",
+                lambda: render.conversion_patch(current_site, old=is_old_pacemaker),
+            ),
+            cluster.ApplyPatch(
+                active,
+                "make the mail services depend on their directories",
+                lambda: render.mount_constraints(current_site, old=is_old_pacemaker),
+            ),
+        ]
     for batch in _adoptions(extension):
         result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
     if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
     result.append(adoption.CompleteSiteList(pair))
     if is_database_new:
-        result += [cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
-                   cluster.GuardProducts(pair.standby, [MARIADB.resource])]
-    return [*result,
-            *(configuration.RelayLocalMail(node, pair, new_programs) for node in pair.nodes),
-            *(configuration.SetRelayOrigin(node, active) for node in pair.nodes),
-            adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
-            *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
+        result += [
+            cluster.ApplyPatch(active, "add the MariaDB resource", database_patch),
+            cluster.GuardProducts(pair.standby, [MARIADB.resource]),
+        ]
+    return [
+        *result,
+        *(configuration.RelayLocalMail(node, pair, new_programs) for node in pair.nodes),
+        *(configuration.SetRelayOrigin(node, active) for node in pair.nodes),
+        adoption.SyncWholeSite(pair),
+        configuration.PushConfiguration(pair),
+        *([adoption.SwitchoverTest(pair)] if extension.converts else []),
+    ]
 
 
 def _adoptions(extension: Extension) -> list[Adoption]:
     """Return the new directories, grouped by the units that use them."""
     pair = extension.pair
-    units_by_directory = pair.active.call(adoption.units_using,
-                                          directories=extension.survey.inventory.directories,
-                                          names=[unit.name for unit in pair.site.contents.units],
-                                          timeout=survey.INVENTORY_TIMEOUT)
+    units_by_directory = pair.active.call(
+        adoption.units_using,
+        directories=extension.survey.inventory.directories,
+        names=[unit.name for unit in pair.site.contents.units],
+        timeout=survey.INVENTORY_TIMEOUT,
+    )
     batches: dict[tuple[str, ...], list[str]] = {}
     for directory, names in units_by_directory.items():
         batches.setdefault(tuple(names), []).append(directory)

@@ -7,13 +7,21 @@ import functools
 import shlex
 from typing import Sequence
 
-from mailha.cluster.fence_agents import (BMC, KEY, MANAGER, POWER, SETUP_OFFERS, SetupOffer,
-                                         method_of, setup_offer)
+from mailha.cluster.fence_agents import (
+    BMC,
+    KEY,
+    MANAGER,
+    POWER,
+    SETUP_OFFERS,
+    SetupOffer,
+    method_of,
+    setup_offer,
+)
 from mailha.common import errors
 from mailha.console.questions import FatalError, Question, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import NodeUnreachable, SiteNode
+from mailha.pair.node import Node, NodeUnreachable
 from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, AgentParameters, FencingDevice
 from mailha.steps import bmc, fencing
@@ -55,8 +63,9 @@ class FencingQuestions:
     choose() sets wants_watchdog to True if the administrator has asked for a watchdog.
     """
 
-    def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
-                 hosts: Sequence[SiteNode]) -> None:
+    def __init__(
+        self, machine: Machine, terminal: Terminal, questions: Questions, hosts: Sequence[Node]
+    ) -> None:
         self._machine = machine
         self._terminal = terminal
         self._questions = questions
@@ -71,8 +80,10 @@ class FencingQuestions:
         """
         fences = self._questions.retry(self._ask_devices)
         if fences:
-            self._terminal.say("Each machine can reach the fencing device of the other machine, "
-                               "and the device reports the power as on.")
+            self._terminal.say(
+                "Each machine can reach the fencing device of the other machine, "
+                "and the device reports the power as on."
+            )
         return fences
 
     def _ask_devices(self) -> Fences:
@@ -97,7 +108,8 @@ class FencingQuestions:
             raise
         except errors.Failed:
             hint = self._questions.password_hint(
-                "bmc-password" if kind == BMC else "fence-password")
+                "bmc-password" if kind == BMC else "fence-password"
+            )
             if hint:
                 self._terminal.warn(hint)
             # Remove the password, so that the next attempt asks for it again.
@@ -112,28 +124,46 @@ class FencingQuestions:
         hypervisor = self._hosts[0].query("systemd-detect-virt --vm")
         default = _DEFAULT_KINDS.get(hypervisor, BMC)
         if self._questions.is_given("bmc-user"):
-            default = BMC       # answers from a release that supported only BMCs
+            default = BMC  # answers from a release that supported only BMCs
         elif is_new:
-            self._terminal.say("Before one machine takes over, it powers off (fences) the other "
-                               "one, so that only one machine writes to the mail disk. These "
-                               "fencing methods are available:")
-            self._terminal.items([*((f"  {name}", offer.title)
-                                    for name, offer in SETUP_OFFERS.items()),
-                                  ("  fence_...", "another fence agent, by its name"),
-                                  (f"  {WATCHDOG}", "a lost node resets itself; this needs a third "
-                                   f"machine or a second shared disk. '{BMC} {WATCHDOG}' uses it "
-                                   "as the last resort, for a machine that loses its power")])
+            self._terminal.say(
+                "Before one machine takes over, it powers off (fences) the other "
+                "one, so that only one machine writes to the mail disk. These "
+                "fencing methods are available:"
+            )
+            self._terminal.items(
+                [
+                    *((f"  {name}", offer.title) for name, offer in SETUP_OFFERS.items()),
+                    ("  fence_...", "another fence agent, by its name"),
+                    (
+                        f"  {WATCHDOG}",
+                        "a lost node resets itself; this needs a third "
+                        f"machine or a second shared disk. '{BMC} {WATCHDOG}' uses it "
+                        "as the last resort, for a machine that loses its power",
+                    ),
+                ]
+            )
             if default != BMC:
-                self._terminal.say(f"The default is '{default}' only because {self._hosts[0].name} "
-                                   f"is a virtual machine ({hypervisor}). Setup cannot see what "
-                                   "manages it.")
+                self._terminal.say(
+                    f"The default is '{default}' only because {self._hosts[0].name} "
+                    f"is a virtual machine ({hypervisor}). Setup cannot see what "
+                    "manages it."
+                )
         answer = self._questions.ask(
-            "fencing", f"fencing method for these machines; or '{NONE}'", default,
-            lambda text: "" if _device_in(text) == NONE or setup_offer(_device_in(text))
-            else "that method is unknown, or does not power off a machine", reuse=True)
+            "fencing",
+            f"fencing method for these machines; or '{NONE}'",
+            default,
+            lambda text: (
+                ""
+                if _device_in(text) == NONE or setup_offer(_device_in(text))
+                else "that method is unknown, or does not power off a machine"
+            ),
+            reuse=True,
+        )
         kind = _device_in(answer)
-        self.wants_watchdog = WATCHDOG in answer.split() \
-            or self._questions.given("").get(WATCHDOG, "") not in ("", NONE)
+        self.wants_watchdog = WATCHDOG in answer.split() or self._questions.given("").get(
+            WATCHDOG, ""
+        ) not in ("", NONE)
         if kind == NONE and not self.wants_watchdog:
             self._questions.forget("fencing")
             raise FatalError(NO_FENCING_REASON, remedy=NO_FENCING_REMEDY)
@@ -157,30 +187,39 @@ class FencingQuestions:
         are_tested: True if both devices have passed the fencing test. The remembered answers are
             then used without asking.
         """
-        user = self._questions.ask("bmc-user",
-                                   "user of the BMCs, with permission to control the power",
-                                   reuse=are_tested)
+        user = self._questions.ask(
+            "bmc-user", "user of the BMCs, with permission to control the power", reuse=are_tested
+        )
         self._ask_password("bmc-password", BMC_PASSWORD)
         bmcs: dict[str, FencingDevice] = {}
         peers = self._hosts[::-1]
         addresses = self._questions.ask_together(
             f"addresses of the BMCs of {' and '.join(self._by_name)}, in this order",
-            [Question(f"bmc.{host.name}", f"address of the BMC of {host.name}",
-                      self._guess_bmc_address(host),
-                      functools.partial(_validate_addresses, peer, limit=1))
-             for host, peer in zip(self._hosts, peers)], reuse=are_tested)
+            [
+                Question(
+                    f"bmc.{host.name}",
+                    f"address of the BMC of {host.name}",
+                    self._guess_bmc_address(host),
+                    functools.partial(_validate_addresses, peer, limit=1),
+                )
+                for host, peer in zip(self._hosts, peers)
+            ],
+            reuse=are_tested,
+        )
         for host, peer, address in zip(self._hosts, peers, addresses):
             device = self._connect_bmc(peer, host.name, address, user, are_tested)
             if device.place in [earlier.place for earlier in bmcs.values()]:
                 raise errors.Failed(
                     f"both nodes have the same BMC, at {device.place}",
-                    remedy="enter the BMC of each node; 'ipmitool lan print' shows its address")
+                    remedy="enter the BMC of each node; 'ipmitool lan print' shows its address",
+                )
             bmcs[host.name] = device
         fencing.compare_guids(self._by_name, bmcs)
         return {node: [device] for node, device in bmcs.items()}
 
-    def _connect_bmc(self, peer: SiteNode, node: str, address: str, user: str, are_tested: bool
-                     ) -> FencingDevice:
+    def _connect_bmc(
+        self, peer: Node, node: str, address: str, user: str, are_tested: bool
+    ) -> FencingDevice:
         """Return the device for a node's BMC. If the BMC manages several machines, ask which."""
         try:
             return bmc.probe(peer, node, address, user)
@@ -188,16 +227,20 @@ class FencingQuestions:
             systems = error.systems
         self._terminal.say(f"The BMC at {address} manages several machines:")
         self._terminal.items([(f"  {number}", name) for number, name in enumerate(systems, 1)])
-        system = self._questions.ask(f"bmc-system.{node}", f"which of them is {node}",
-                                     reuse=are_tested,
-                                     check=lambda text: "" if text.startswith("/") else
-                                     "answer with a number or a name", listed=systems)
+        system = self._questions.ask(
+            f"bmc-system.{node}",
+            f"which of them is {node}",
+            reuse=are_tested,
+            check=lambda text: "" if text.startswith("/") else "answer with a number or a name",
+            listed=systems,
+        )
         return bmc.probe(peer, node, address, user, system)
 
-    def _guess_bmc_address(self, host: SiteNode) -> str:
+    def _guess_bmc_address(self, host: Node) -> str:
         """Return the likely address of a machine's BMC, "" if it is unknown."""
-        return bmc.local_bmc_address(host) \
-            or self._hosts[0].query(f"getent hosts {host.name}-bmc | cut -d ' ' -f 1")
+        return bmc.local_bmc_address(host) or self._hosts[0].query(
+            f"getent hosts {host.name}-bmc | cut -d ' ' -f 1"
+        )
 
     # Other fencing devices
 
@@ -214,67 +257,112 @@ class FencingQuestions:
         if "ip" in agent_parameters.prompted and not offer.address_per_node:
             hint = ", or two for servers with two power supplies" if max_addresses > 1 else ""
             shared_address = self._questions.ask(
-                "fence-ip", f"{agent_parameters.prompted['ip'].text}{hint}", reuse=are_tested,
-                check=lambda text: _validate_addresses(self._hosts[0], text, max_addresses))
+                "fence-ip",
+                f"{agent_parameters.prompted['ip'].text}{hint}",
+                reuse=are_tested,
+                check=lambda text: _validate_addresses(self._hosts[0], text, max_addresses),
+            )
         common_parameters = self._ask_parameters(offer.agent, agent_parameters, are_tested)
         if "password_script" in agent_parameters.preset:
             self._ask_password("fence-password", PASSWORD)
         if agent_parameters.preset.get("identity_file") == KEY and not are_tested:
-            self._terminal.say("Add this key to /root/.ssh/authorized_keys on the hosts of the "
-                               "virtual machines:")
+            self._terminal.say(
+                "Add this key to /root/.ssh/authorized_keys on the hosts of the virtual machines:"
+            )
             self._terminal.line(devices.share_key(self._hosts))
         fences: Fences = {}
         for host, peer in (self._hosts, self._hosts[::-1]):
-            subject = f"the host on which {host.name} runs" if method.kind == MANAGER else \
-                f"the device that powers off {host.name}"
-            node_address = self._questions.ask(
-                f"fence-ip.{host.name}", f"address of {subject}",
-                self._questions.proposed("fence-ip"), reuse=are_tested,
-                check=lambda text: _validate_addresses(peer, text, 1)) if offer.address_per_node \
+            subject = (
+                f"the host on which {host.name} runs"
+                if method.kind == MANAGER
+                else f"the device that powers off {host.name}"
+            )
+            node_address = (
+                self._questions.ask(
+                    f"fence-ip.{host.name}",
+                    f"address of {subject}",
+                    self._questions.proposed("fence-ip"),
+                    reuse=are_tested,
+                    check=lambda text: _validate_addresses(peer, text, 1),
+                )
+                if offer.address_per_node
                 else ""
+            )
             # The agent of a cloud provider needs no address.
             addresses = (node_address or shared_address).split() or [""]
-            plugs = self._questions.ask(
-                f"fence-plug.{host.name}", offer.plug.format(host.name), reuse=are_tested,
-                check=lambda text: "" if len(text.split()) in (1, len(addresses)) else
-                "specify one for each address; names must not contain spaces"
-            ).split() if offer.plug else [""]
-            parameters = {**common_parameters, **agent_parameters.preset,
-                          **({"node": host.name} if method.one_node else {})}
+            plugs = (
+                self._questions.ask(
+                    f"fence-plug.{host.name}",
+                    offer.plug.format(host.name),
+                    reuse=are_tested,
+                    check=lambda text: (
+                        ""
+                        if len(text.split()) in (1, len(addresses))
+                        else "specify one for each address; names must not contain spaces"
+                    ),
+                ).split()
+                if offer.plug
+                else [""]
+            )
+            parameters = {
+                **common_parameters,
+                **agent_parameters.preset,
+                **({"node": host.name} if method.one_node else {}),
+            }
             fences[host.name] = [
-                FencingDevice(offer.agent, host.name,
-                              {**({"ip": address} if address else {}), **parameters}, plug)
-                for address, plug in zip(addresses, plugs * len(addresses))]
+                FencingDevice(
+                    offer.agent,
+                    host.name,
+                    {**({"ip": address} if address else {}), **parameters},
+                    plug,
+                )
+                for address, plug in zip(addresses, plugs * len(addresses))
+            ]
             for device in fences[host.name]:
                 devices.require_on(peer, device)
         if len({fencing.place(node_devices) for node_devices in fences.values()}) < len(fences):
-            raise errors.Failed("both machines have the same fencing device, so one would power "
-                                "itself off", remedy="correct the answers")
+            raise errors.Failed(
+                "both machines have the same fencing device, so one would power itself off",
+                remedy="correct the answers",
+            )
         if method.kind == POWER and " " not in shared_address:
-            self._terminal.warn("both machines are connected to one PDU: if it fails, both lose "
-                                "power")
-        device_addresses = {node_devices[0].parameters.get("ip")
-                            for node_devices in fences.values()}
+            self._terminal.warn(
+                "both machines are connected to one PDU: if it fails, both lose power"
+            )
+        device_addresses = {
+            node_devices[0].parameters.get("ip") for node_devices in fences.values()
+        }
         hypervisors = {self._questions.known(f"host.{name}") for name in fences}
-        if offer.address_per_node and method.kind == MANAGER \
-                and len(device_addresses) < len(hypervisors):
-            self._terminal.warn("both machines are fenced through one host, so fencing fails while "
-                                "that host is down; set fence-ip.NODE to the host of each machine")
+        if (
+            offer.address_per_node
+            and method.kind == MANAGER
+            and len(device_addresses) < len(hypervisors)
+        ):
+            self._terminal.warn(
+                "both machines are fenced through one host, so fencing fails while "
+                "that host is down; set fence-ip.NODE to the host of each machine"
+            )
         return fences
 
-    def _ask_parameters(self, agent: str, agent_parameters: AgentParameters,
-                        are_tested: bool) -> dict[str, str]:
+    def _ask_parameters(
+        self, agent: str, agent_parameters: AgentParameters, are_tested: bool
+    ) -> dict[str, str]:
         """Ask for the parameters that both machines share, except for the address."""
         parameters = {}
         for name, parameter in agent_parameters.prompted.items():
             if name == "ip":
                 continue
             if parameter.is_required:
-                parameters[name] = self._questions.ask(f"fence-{name}", parameter.text,
-                                                       parameter.default, reuse=are_tested)
+                parameters[name] = self._questions.ask(
+                    f"fence-{name}", parameter.text, parameter.default, reuse=are_tested
+                )
                 continue
-            answer = self._questions.ask(f"fence-{name}", f"{parameter.text}; or '{NONE}'",
-                                         parameter.default or NONE, reuse=are_tested)
+            answer = self._questions.ask(
+                f"fence-{name}",
+                f"{parameter.text}; or '{NONE}'",
+                parameter.default or NONE,
+                reuse=are_tested,
+            )
             if answer not in (NONE, parameter.default):
                 parameters[name] = answer
         optional_names = {name.lower(): name for name in agent_parameters.optional}
@@ -283,26 +371,34 @@ class FencingQuestions:
             if name in optional_names:
                 parameters.update({optional_names[name]: answer} if answer else {})
             elif name.partition(".")[0] not in used and agent_parameters.preset.get(name) != answer:
-                reason = "a secret must not be in the cluster's configuration" \
-                    if name in map(str.lower,
-                                   agent_parameters.secrets) else "setup sets this parameter" \
-                    if name in agent_parameters.preset else f"{agent} has no such parameter"
+                reason = (
+                    "a secret must not be in the cluster's configuration"
+                    if name in map(str.lower, agent_parameters.secrets)
+                    else "setup sets this parameter"
+                    if name in agent_parameters.preset
+                    else f"{agent} has no such parameter"
+                )
                 self._terminal.warn(f"the answer fence-{name} is ignored: {reason}")
         return parameters
 
     def _warn_of_host_failure(self) -> None:
         """Ask which hosts the two virtual machines run on, and explain what a host failure does."""
-        hypervisors = {self._questions.ask(f"host.{name}",
-                                           f"host on which the virtual machine {name} runs")
-                       for name in self._by_name}
+        hypervisors = {
+            self._questions.ask(f"host.{name}", f"host on which the virtual machine {name} runs")
+            for name in self._by_name
+        }
         if len(hypervisors) == 1:
-            self._terminal.warn("both virtual machines run on one host: if it fails, no failover "
-                                "is possible. Move one of them, and keep them on different hosts")
+            self._terminal.warn(
+                "both virtual machines run on one host: if it fails, no failover "
+                "is possible. Move one of them, and keep them on different hosts"
+            )
         else:
-            self._terminal.say("This pair is not protected against the failure of a host, because "
-                               "no device can then confirm that the virtual machine on that host "
-                               "is off. The mail service stays down until you have checked that "
-                               "and run 'mailha takeover'.")
+            self._terminal.say(
+                "This pair is not protected against the failure of a host, because "
+                "no device can then confirm that the virtual machine on that host "
+                "is off. The mail service stays down until you have checked that "
+                "and run 'mailha takeover'."
+            )
 
 
 def _device_in(answer: str) -> str:
@@ -310,15 +406,18 @@ def _device_in(answer: str) -> str:
     return " ".join(word for word in answer.split() if word != WATCHDOG) or NONE
 
 
-def _validate_addresses(node: SiteNode, text: str, limit: int) -> str:
+def _validate_addresses(node: Node, text: str, limit: int) -> str:
     """Return the problem with a list of addresses, "" if there is none.
 
     node: the node that must be able to resolve them.
     limit: the maximum number of addresses.
     """
     if len(text.split()) > limit:
-        return "that is more than one address" if limit == 1 \
-            else f"specify at most {limit} addresses"
-    return "" if all(node.query(f"getent ahosts {shlex.quote(address)}")
-                     for address in text.split()) \
+        return (
+            "that is more than one address" if limit == 1 else f"specify at most {limit} addresses"
+        )
+    return (
+        ""
+        if all(node.query(f"getent ahosts {shlex.quote(address)}") for address in text.split())
         else "that is not a valid address or host name"
+    )

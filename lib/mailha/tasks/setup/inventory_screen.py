@@ -11,7 +11,7 @@ from typing import Iterable, NamedTuple, Sequence
 from mailha.common import errors
 from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import JOBS, MAILSERVER, SERVICES, SERVICES_AGENT, Contents, SiteUnit
 from mailha.site import survey
@@ -57,81 +57,137 @@ class MoveOverrides(NamedTuple):
     moves: Sequence[str] = ()
 
 
-def show(terminal: Terminal, node: SiteNode, inventory: Inventory, contents: Contents,
-         before: Contents = Contents()) -> bool:
+def show(
+    terminal: Terminal,
+    node: Node,
+    inventory: Inventory,
+    contents: Contents,
+    before: Contents = Contents(),
+) -> bool:
     """Show what moves, except what is already in `before`. Return True if anything was shown."""
     old_units = {unit.name for unit in before.units}
-    units = [unit for unit in contents.units if unit.name not in old_units
-             and (unit.part or unit.name in contents.guarded)]
+    units = [
+        unit
+        for unit in contents.units
+        if unit.name not in old_units and (unit.part or unit.name in contents.guarded)
+    ]
     files = [path for path in contents.files if path not in before.files]
     both = [name for name in inventory.both if name not in before.both]
-    rows = [("Services", _format_units(unit for unit in units if unit.part != JOBS)),
-            ("Jobs", _format_units(unit for unit in units if unit.part == JOBS)),
-            ("Data", _format_directories([path for path in inventory.directories
-                                          if before.units or path not in inventory.minor])),
-            ("Other disks", " ".join(inventory.volumes)),
-            ("Files", " ".join([*([] if before.units else ["/etc /usr/local"]),
-                                *_summarize_files(files)])),
-            ("On both nodes", " ".join(name.removesuffix(".service") for name in both))]
+    rows = [
+        ("Services", _format_units(unit for unit in units if unit.part != JOBS)),
+        ("Jobs", _format_units(unit for unit in units if unit.part == JOBS)),
+        (
+            "Data",
+            _format_directories(
+                [
+                    path
+                    for path in inventory.directories
+                    if before.units or path not in inventory.minor
+                ]
+            ),
+        ),
+        ("Other disks", " ".join(inventory.volumes)),
+        (
+            "Files",
+            " ".join([*([] if before.units else ["/etc /usr/local"]), *_summarize_files(files)]),
+        ),
+        ("On both nodes", " ".join(name.removesuffix(".service") for name in both)),
+    ]
     if not units and not files and not both and not inventory.directories:
         return False
-    terminal.say(f"The following on {node.name} is not part of the operating system, so it moves "
-                 "with the mail. Services and jobs run on the active node only, data move to the "
-                 "mail disk, and files are copied to the standby:")
+    terminal.say(
+        f"The following on {node.name} is not part of the operating system, so it moves "
+        "with the mail. Services and jobs run on the active node only, data move to the "
+        "mail disk, and files are copied to the standby:"
+    )
     terminal.items([(f"  {heading}", text) for heading, text in rows if text])
-    staying = [unit.name.removesuffix(".service") for unit in inventory.staying
-               if (unit.daemon or not unit.of_system or unit.file.startswith("/etc/systemd/"))
-               and unit.name not in inventory.both
-               and not re.match(r"systemd-|dbus|mailha-|user@|.*getty", unit.name)]
-    terminal.say(f"Each machine keeps: {' '.join([*staying, *inventory.network])} and the "
-                 "configuration of its network, firewall, disks and sudo.")
+    staying = [
+        unit.name.removesuffix(".service")
+        for unit in inventory.staying
+        if (unit.daemon or not unit.of_system or unit.file.startswith("/etc/systemd/"))
+        and unit.name not in inventory.both
+        and not re.match(r"systemd-|dbus|mailha-|user@|.*getty", unit.name)
+    ]
+    terminal.say(
+        f"Each machine keeps: {' '.join([*staying, *inventory.network])} and the "
+        "configuration of its network, firewall, disks and sudo."
+    )
     if inventory.behind:
-        terminal.say(f"These stay on {node.name}, and are missing after a failover: "
-                     f"{_format_behind(inventory.behind)}")
+        terminal.say(
+            f"These stay on {node.name}, and are missing after a failover: "
+            f"{_format_behind(inventory.behind)}"
+        )
     users: dict[str, list[str]] = {}
     for path, file in inventory.missing.items():
         users.setdefault(file, []).append(path)
     for file, paths in users.items():
-        terminal.warn(f"{file} uses {errors.join_names(paths)}, which the other node will not get; "
-                      "create there what the job needs")
+        terminal.warn(
+            f"{file} uses {errors.join_names(paths)}, which the other node will not get; "
+            "create there what the job needs"
+        )
     if inventory.strays:
-        terminal.warn(f"no systemd unit starts the program that listens on "
-                      f"{errors.join_names(inventory.strays)}, so it will not run after a failover")
+        terminal.warn(
+            f"no systemd unit starts the program that listens on "
+            f"{errors.join_names(inventory.strays)}, so it will not run after a failover"
+        )
     return True
 
 
-def show_stopped(terminal: Terminal, active: SiteNode, surveys: dict[str, SiteSurvey]) -> None:
+def show_stopped(terminal: Terminal, active: Node, surveys: dict[str, SiteSurvey]) -> None:
     """Name the site's services that the standby runs now, and may need for itself."""
     site, standby = surveys[active.name], next(name for name in surveys if name != active.name)
     running = {unit.name for unit in surveys[standby].inventory.units if unit.daemon}
-    names = [unit.name.removesuffix(".service")
-             for unit in survey.contents(site, Contents(), {}).of_part(SERVICES)
-             if unit.name in running]
+    names = [
+        unit.name.removesuffix(".service")
+        for unit in survey.contents(site, Contents(), {}).of_part(SERVICES)
+        if unit.name in running
+    ]
     if names:
-        terminal.say(f"{standby} also runs {' '.join(names)}. Setup stops these services "
-                     "there, unless you assign them to the machine.")
+        terminal.say(
+            f"{standby} also runs {' '.join(names)}. Setup stops these services "
+            "there, unless you assign them to the machine."
+        )
 
 
-def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
-        reuse: bool) -> MoveOverrides:
+def ask(questions: Questions, node: Node, inventory: Inventory, *, reuse: bool) -> MoveOverrides:
     """Ask for the exceptions, and return them. Raises errors.Failed."""
     units = [*inventory.units, *inventory.staying]
-    names = {name for unit in units
-             for name in (unit.name, unit.name.removesuffix(".service"), unit.package) if name}
+    names = {
+        name
+        for unit in units
+        for name in (unit.name, unit.name.removesuffix(".service"), unit.package)
+        if name
+    }
 
     def validate(text: str) -> str:
-        return next((f"'{word}' was not found on {node.name}"
-                     for word in _split(text.replace("+/", "/"))
-                     if not (node.exists(word) if word.startswith("/") else word in names
-                             or word in inventory.packages)), "")
+        return next(
+            (
+                f"'{word}' was not found on {node.name}"
+                for word in _split(text.replace("+/", "/"))
+                if not (
+                    node.exists(word)
+                    if word.startswith("/")
+                    else word in names or word in inventory.packages
+                )
+            ),
+            "",
+        )
 
-    words = _split(questions.ask(
-        MACHINE, "services or paths that belong to the machine and must not move, such as a "
-        "monitoring agent or a backup disk (+PATH adds a directory that moves)", NOTHING, validate,
-        reuse=reuse))
+    words = _split(
+        questions.ask(
+            MACHINE,
+            "services or paths that belong to the machine and must not move, such as a "
+            "monitoring agent or a backup disk (+PATH adds a directory that moves)",
+            NOTHING,
+            validate,
+            reuse=reuse,
+        )
+    )
     stays, both = [word for word in words if not word.startswith("+/")], []
-    moves = [*(word[1:].rstrip("/") for word in words if word not in stays),
-             *(word.rstrip("/") for word in _split(questions.given(MOVE).get("", "")))]
+    moves = [
+        *(word[1:].rstrip("/") for word in words if word not in stays),
+        *(word.rstrip("/") for word in _split(questions.given(MOVE).get("", ""))),
+    ]
     # The names in an answers file are case-insensitive, so look up the real spelling of each.
     spelling = {name.lower(): name for name in names}
     for name, answer in questions.as_written(SERVICE_PREFIX).items():
@@ -142,16 +198,20 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
     for path in moves:
         quoted = shlex.quote(path)
         if not may_move(path) or not node.test(f"[ -d {quoted} ] && [ ! -L {quoted} ]"):
-            raise errors.Failed(f"{MOVE}: {path} is not a directory of a service on {node.name}",
-                                remedy="correct the answer")
+            raise errors.Failed(
+                f"{MOVE}: {path} is not a directory of a service on {node.name}",
+                remedy="correct the answer",
+            )
     return MoveOverrides(stays, both, moves)
 
 
 def show_own_files(terminal: Terminal, paths: list[str]) -> None:
     """List the files that are not copied, because they contain the machine's own address."""
     if paths:
-        terminal.say(f"Each machine keeps its own {', '.join(paths)}, because its address is "
-                     "configured there.")
+        terminal.say(
+            f"Each machine keeps its own {', '.join(paths)}, because its address is "
+            "configured there."
+        )
 
 
 def validate_service_answer(name: str, answer: str) -> str:
@@ -159,35 +219,48 @@ def validate_service_answer(name: str, answer: str) -> str:
     word, _, directory = answer.partition(" ")
     if answer and word not in (MAIL, BOTH, STAYS):
         return f"answer {MAIL}, {BOTH} or {STAYS}"
-    if directory and not (word == MAIL and name.endswith(".service") and re.fullmatch(
-            r"\s*/(srv|opt|(var|usr|home)/[\w.@+-]+)(/[\w.@+-]+)+", directory)):
+    if directory and not (
+        word == MAIL
+        and name.endswith(".service")
+        and re.fullmatch(r"\s*/(srv|opt|(var|usr|home)/[\w.@+-]+)(/[\w.@+-]+)+", directory)
+    ):
         return f"a directory, such as /var/lib/web, is allowed only after '{MAIL}' for a service"
     return ""
 
 
-def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inventory: Inventory
-                   ) -> None:
+def confirm_limits(
+    terminal: Terminal, questions: Questions, node: Node, inventory: Inventory
+) -> None:
     """Warn about anything that setup cannot move or has not been tested with.
 
     Raises FatalError unless the administrator accepts each limitation.
     """
     limitations = {
-        "selinux": inventory.selinux and (
+        "selinux": inventory.selinux
+        and (
             f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
-            "labels on the mail disk"),
-        "containers": inventory.containers and (
+            "labels on the mail disk"
+        ),
+        "containers": inventory.containers
+        and (
             f"containers are running on {node.name} ({errors.join_names(inventory.containers)}). "
-            "They and their data do not move with the mail"),
-        "snaps": inventory.snap_data and (
+            "They and their data do not move with the mail"
+        ),
+        "snaps": inventory.snap_data
+        and (
             f"snaps have data in {errors.join_names(inventory.snap_data)} on {node.name}. Their "
-            "services move with the mail, but these data do not")}
+            "services move with the mail, but these data do not"
+        ),
+    }
     for name, limitation in limitations.items():
         if limitation:
             terminal.warn(str(limitation))
             if not questions.accept(name, "continue anyway"):
-                raise FatalError(f"{limitation}; nothing was changed",
-                                 remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
-                                        "in the answers file")
+                raise FatalError(
+                    f"{limitation}; nothing was changed",
+                    remedy=f"to continue anyway, answer yes, or write '{name}: yes' "
+                    "in the answers file",
+                )
 
 
 def show_notes(terminal: Terminal, site: Site) -> None:
@@ -200,15 +273,20 @@ def show_notes(terminal: Terminal, site: Site) -> None:
 
 
 def _split(text: str) -> list[str]:
-    return [os.path.normpath(word) if word.startswith("/") else word
-            for word in re.split(r"[\s,]+", text) if word not in ("", NOTHING)]
+    return [
+        os.path.normpath(word) if word.startswith("/") else word
+        for word in re.split(r"[\s,]+", text)
+        if word not in ("", NOTHING)
+    ]
 
 
 def _format_units(units: Iterable[SiteUnit]) -> str:
     """Return units with their ports, as in "apache2(80,443) memcached(11211)"."""
-    return " ".join(unit.name.removesuffix(".service") + (
-        f"({','.join(map(str, sorted(ports)))})" if (ports := ports_of(unit.listens)) else "")
-        for unit in sorted(units))
+    return " ".join(
+        unit.name.removesuffix(".service")
+        + (f"({','.join(map(str, sorted(ports)))})" if (ports := ports_of(unit.listens)) else "")
+        for unit in sorted(units)
+    )
 
 
 def _summarize_files(paths: Sequence[str]) -> list[str]:
@@ -242,6 +320,9 @@ def _format_directories(paths: Sequence[str]) -> str:
     parents: dict[str, list[str]] = {}
     for path in paths:
         parents.setdefault(os.path.dirname(path), []).append(os.path.basename(path))
-    return " ".join(f"{parent}/{{{', '.join(names)}}}" if len(names) > 3 and parent != "/"
-                    else " ".join(os.path.join(parent, name) for name in names)
-                    for parent, names in parents.items())
+    return " ".join(
+        f"{parent}/{{{', '.join(names)}}}"
+        if len(names) > 3 and parent != "/"
+        else " ".join(os.path.join(parent, name) for name in names)
+        for parent, names in parents.items()
+    )

@@ -20,7 +20,9 @@ from typing import Iterator
 from mailha.common import errors
 from mailha.node.files import lock_holder
 from mailha.node.machine import Machine
-from mailha.pair.node import CommandFailed, SiteNode, login, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import CommandFailed, Node
+from mailha.pair.ssh import login
 
 DIRECTORY = "/run/mailha-setup-lock"
 """Only root can enter it, because any user can lock a file that the user can read."""
@@ -46,7 +48,7 @@ class AlreadyRunning(errors.Failed):
                          + (f"; if that terminal is lost: kill -HUP {pid}" if pid else ""))
 
 
-@remote
+@remote("lock.holder")
 def _holder(machine: Machine) -> int | None:
     return lock_holder(machine.root + LOCK)
 
@@ -66,7 +68,7 @@ def held(machine: Machine) -> Iterator[None]:
         lock.release()
 
 
-def require_none_on(other: SiteNode) -> None:
+def require_none_on(other: Node) -> None:
     """Raise AlreadyRunning if setup is running on the other machine."""
     with contextlib.suppress(CommandFailed):        # an earlier release has no lock
         if (pid := other.call(_holder)) is not None:
@@ -74,7 +76,7 @@ def require_none_on(other: SiteNode) -> None:
 
 
 @contextlib.contextmanager
-def guest_on(machine: Machine, other: SiteNode) -> Iterator[None]:
+def guest_on(machine: Machine, other: Node) -> Iterator[None]:
     """Keep the guest running on the other machine, also after that machine has restarted."""
     ssh, *options = login(other.address)
     command = [ssh, "-o", "ControlPath=none", *options, f"exec mailha setup {GUEST_OPTION}"]

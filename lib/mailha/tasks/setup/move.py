@@ -24,13 +24,25 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import CRITICAL, Finding
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, NodeUnreachable, SiteNode, local, wait_until
+from mailha.pair.node import Node, NodeUnreachable, local
+from mailha.pair.paths import DIRECTORY
+from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.services import contents
 from mailha.services.contents import PARTS
 from mailha.site.model import Pair, Site
-from mailha.steps import (accepted_mail, cluster, configuration, data, drbd, postfix, rehearsal,
-                          runner, units, watch_timer)
+from mailha.steps import (
+    accepted_mail,
+    cluster,
+    configuration,
+    data,
+    drbd,
+    postfix,
+    rehearsal,
+    runner,
+    units,
+    watch_timer,
+)
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Reporter
 from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
@@ -107,7 +119,7 @@ class MigrationPlan:
 
     def pair(self, machine: Machine) -> Pair:
         """Return the pair as the original node sees it."""
-        return Pair(self.site, local(machine), SiteNode(machine, self.site.standby, self.other))
+        return Pair(self.site, local(machine), Node(machine, self.site.standby, self.other))
 
 
 def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
@@ -115,8 +127,9 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     active, standby, site = pair.active, pair.standby, pair.site
     copy, rehearsal_results = data.CopyState(), rehearsal.RehearsalResults()
     site_programs = programs.rows_for_site(site.contents)
-    products = sorted(set(site.contents.guarded.values())
-                      - {site.contents.resource(part) for part in PARTS})
+    products = sorted(
+        set(site.contents.guarded.values()) - {site.contents.resource(part) for part in PARTS}
+    )
     return [
         data.FirstCopy(pair, copy),
         *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
@@ -144,12 +157,14 @@ def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
         *(configuration.RelayLocalMail(node, pair, site_programs) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
         configuration.PushConfiguration(pair),
-        *watch_timer.timer_steps(pair)]
+        *watch_timer.timer_steps(pair),
+    ]
 
 
 # Called by `mailha setup`, on either node
 
-def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
+
+def begin(original: Node, plan: MigrationPlan, *, debug: bool) -> None:
     """Start the unit on the original node. Raises errors.Failed."""
     with Uninterrupted():
         original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
@@ -160,16 +175,17 @@ def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
         original.run(f"systemctl start {UNIT}")
 
 
-def is_in_progress(node: SiteNode) -> bool:
+def is_in_progress(node: Node) -> bool:
     """Return True if the site of a node is being migrated. Raises errors.Failed."""
     if node.exists(OLD_RELEASE_PLAN):
         raise errors.Failed(
             f"an earlier release of mailha has started to migrate the mail on {node.name}",
-            remedy="install that release again, and run 'mailha setup' to finish the migration")
+            remedy="install that release again, and run 'mailha setup' to finish the migration",
+        )
     return node.exists(PLAN)
 
 
-def follow(original: SiteNode, show: Reporter) -> None:
+def follow(original: Node, show: Reporter) -> None:
     """Show the output of the unit until it ends.
 
     Raises errors.Failed if the migration has failed or is not finished yet.
@@ -182,31 +198,39 @@ def follow(original: SiteNode, show: Reporter) -> None:
         raise NodeUnreachable(
             error.reason,
             remedy=f"{original.name} finishes the migration or rolls it back automatically; "
-                   "'mailha setup' shows the result") from None
+            "'mailha setup' shows the result",
+        ) from None
     if state == "ended" and original.exists(COMMITTED):
         return
     cause = original.query(f"cat {CAUSE}") or "the migration was interrupted"
     if state == "ended":
         raise errors.Failed(f"{cause}. The single server is running on {original.name} as before")
-    raise errors.Failed(cause,
-                        remedy=f"{original.name} keeps trying; 'mailha setup' shows the progress")
+    raise errors.Failed(
+        cause, remedy=f"{original.name} keeps trying; 'mailha setup' shows the progress"
+    )
 
 
-def cancel(original: SiteNode) -> str:
+def cancel(original: Node) -> str:
     """Roll back an uncommitted migration, and describe the result. Raises errors.Failed."""
-    original.run(f"""[ -e {PLAN} ] || exit 0
+    original.run(
+        f"""[ -e {PLAN} ] || exit 0
 [ -e {COMMITTED} ] || systemctl stop {UNIT}
-[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP_TIMEOUT)
+[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""",
+        timeout=3 * units.STOP_TIMEOUT,
+    )
     if not original.exists(PLAN):
-        return "The site is in the cluster." if original.exists(COMMITTED) else \
-            f"The single server is running on {original.name} as before."
+        return (
+            "The site is in the cluster."
+            if original.exists(COMMITTED)
+            else f"The single server is running on {original.name} as before."
+        )
     return f"The migration continues on {original.name}; 'mailha setup' shows the progress."
 
 
 class _Log:
     """The output of the unit."""
 
-    def __init__(self, original: SiteNode, show: Reporter) -> None:
+    def __init__(self, original: Node, show: Reporter) -> None:
         self._original = original
         self._show = show
         self._lines_shown = 0
@@ -218,8 +242,9 @@ class _Log:
             state, *lines = self._original.run(
                 f"state=$(systemctl show --property=SubState --value {UNIT})\n"
                 f"case $state in dead|failed|auto-restart*) [ -e {PLAN} ] || state=ended ;; esac\n"
-                f'echo "$state"; cat {LOG} 2>/dev/null || :').splitlines()
-            for line in lines[self._lines_shown:]:
+                f'echo "$state"; cat {LOG} 2>/dev/null || :'
+            ).splitlines()
+            for line in lines[self._lines_shown :]:
                 self._show(line)
             self._lines_shown = len(lines)
             if state == "ended" or has_run and state.startswith(("auto-restart", "failed")):
@@ -232,14 +257,20 @@ def check_migration(machine: Machine) -> list[Finding]:
     """Return the `mailha check` finding for a migration on this machine, if there is one."""
     if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
         return []
-    return [Finding(catalog.MAIL_MOVES, CRITICAL,
-                    f"{MigrationPlan.read(machine).site.title} is stopped: its mail is being moved "
-                    "to the cluster's disks",
-                    "No client gets mail until the migration is finished.",
-                    "mailha setup     # shows the progress, and resumes")]
+    return [
+        Finding(
+            catalog.MAIL_MOVES,
+            CRITICAL,
+            f"{MigrationPlan.read(machine).site.title} is stopped: its mail is being moved "
+            "to the cluster's disks",
+            "No client gets mail until the migration is finished.",
+            "mailha setup     # shows the progress, and resumes",
+        )
+    ]
 
 
 # The unit, on the original node
+
 
 def run(machine: Machine, say: Reporter) -> bool:
     """Migrate the site, or finish a committed migration. Return True on success."""
@@ -318,16 +349,22 @@ def roll_back(machine: Machine, say: Reporter) -> None:
             _search_copy(pair, say)
             standby.call(ports.remove)
         else:
-            say(f"  warning: {standby.name} is not responding; if it is still running the "
-                "rehearsal, restart it")
+            say(
+                f"  warning: {standby.name} is not responding; if it is still running the "
+                "rehearsal, restart it"
+            )
     finally:
         if machine.files.exists(accepted_mail.RECORD):
-            say(f"  warning: it is unknown whether the rehearsal has accepted a message; keep "
-                f"{site.volumes[0].device} until the next 'mailha setup' has searched it")
+            say(
+                f"  warning: it is unknown whether the rehearsal has accepted a message; keep "
+                f"{site.volumes[0].device} until the next 'mailha setup' has searched it"
+            )
         _remove_unit(active)
 
 
-def _remove_unit(node: SiteNode) -> None:
+def _remove_unit(node: Node) -> None:
     """Remove the unit and its state files. The log stays."""
-    node.run(f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
-             f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}")
+    node.run(
+        f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
+        f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}"
+    )

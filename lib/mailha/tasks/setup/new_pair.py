@@ -10,7 +10,9 @@ from mailha.common import errors
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, SiteNode, authorize_peer, public_key, remove_keys
+from mailha.pair.keys import authorize_peer, public_key, remove_keys
+from mailha.pair.node import Node
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
@@ -19,8 +21,16 @@ from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
 from mailha.steps.state import COMMITTED
 from mailha.steps.watchdog import VerifyWatchdog, require_armed
-from mailha.tasks.setup import (address_questions, alert_questions, inventory_screen, move,
-                                network_questions, next_steps, running_pair, watchdog)
+from mailha.tasks.setup import (
+    address_questions,
+    alert_questions,
+    inventory_screen,
+    move,
+    network_questions,
+    next_steps,
+    running_pair,
+    watchdog,
+)
 from mailha.tasks.setup import plan as setup
 from mailha.tasks.setup.address_questions import ADDRESS6
 from mailha.tasks.setup.change_questions import ChangeQuestions
@@ -30,8 +40,10 @@ from mailha.tasks.setup.site_questions import SiteQuestions
 from mailha.tasks.setup.steps import node_timeout
 from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 
-SELF_RESTART_NOTE = "(this machine, by a hard reset: its services are down until it has booted; " \
+SELF_RESTART_NOTE = (
+    "(this machine, by a hard reset: its services are down until it has booted; "
     "then run 'mailha setup' again)"
+)
 
 
 class NewPairSetup:
@@ -45,9 +57,9 @@ class NewPairSetup:
         self._terminal = terminal
         self._questions = questions
         self._consent = Consent(machine, questions)
-        self.migrating: SiteNode | None = None
+        self.migrating: Node | None = None
 
-    def run(self, nodes: Sequence[SiteNode], *, dry_run: bool, debug: bool) -> None:
+    def run(self, nodes: Sequence[Node], *, dry_run: bool, debug: bool) -> None:
         """Ask all questions, and run all phases.
 
         nodes: both machines, with this one first.
@@ -57,43 +69,68 @@ class NewPairSetup:
         if self.migrating:
             self.finish(self.migrating, nodes)
 
-    def _begin(self, nodes: Sequence[SiteNode], *, dry_run: bool, debug: bool) -> None:
+    def _begin(self, nodes: Sequence[Node], *, dry_run: bool, debug: bool) -> None:
         """Run all phases up to the start of the migration."""
         links = self._check_machines(nodes)
         setup_id = public_key(self._machine).split()[1]
         cluster_steps = setup.cluster_steps(nodes, links)
         # The first two steps configure Corosync, which happens only after the last question. If
         # they are done, an earlier run has therefore collected all answers.
-        answers = SiteQuestions(self._machine, self._terminal, self._questions, nodes, links,
-                                setup_id, reuse=all(step.done() for step in cluster_steps[:2]))
+        answers = SiteQuestions(
+            self._machine,
+            self._terminal,
+            self._questions,
+            nodes,
+            links,
+            setup_id,
+            reuse=all(step.done() for step in cluster_steps[:2]),
+        )
         pair = _ask(answers, nodes, dry_run=dry_run)
         cluster_steps.append(node_timeout.SetNodeTimeout(nodes, answers.node_timeout))
         with progress.reported(self._terminal.line, lambda: "comparing the users and packages"):
-            standby_changes = running_pair.standby_changes(pair, answers.inventory,
-                                                           answers.conflicts)
-        preparation = [*watch_timer.settings_steps(pair, answers.watch_answers),
-                       *setup.standby_steps(pair, answers.inventory, answers.conflicts),
-                       *cluster_steps]
+            standby_changes = running_pair.standby_changes(
+                pair, answers.inventory, answers.conflicts
+            )
+        preparation = [
+            *watch_timer.settings_steps(pair, answers.watch_answers),
+            *setup.standby_steps(pair, answers.inventory, answers.conflicts),
+            *cluster_steps,
+        ]
         fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)
         disk_steps = setup.disk_steps(pair, nodes, setup_id, answers.disks.resource)
-        plan = move.MigrationPlan(pair.site, *_migration_addresses(pair, nodes, links), setup_id,
-                                  answers.inventory.network,
-                                  network_questions.may_close(self._questions))
+        plan = move.MigrationPlan(
+            pair.site,
+            *_migration_addresses(pair, nodes, links),
+            setup_id,
+            answers.inventory.network,
+            network_questions.may_close(self._questions),
+        )
         if dry_run:
             self._terminal.items(standby_changes)
-            runner.show([
-                *preparation, *fencing_tests,
-                *watchdog.new_pair_steps(self._machine, pair.site, nodes, answers.watchdog),
-                *disk_steps, *move.steps(pair, plan)], self._terminal.line)
-            self._terminal.say("Nothing was changed. The next run offers these answers as "
-                               "defaults.")
+            runner.show(
+                [
+                    *preparation,
+                    *fencing_tests,
+                    *watchdog.new_pair_steps(self._machine, pair.site, nodes, answers.watchdog),
+                    *disk_steps,
+                    *move.steps(pair, plan),
+                ],
+                self._terminal.line,
+            )
+            self._terminal.say(
+                "Nothing was changed. The next run offers these answers as defaults."
+            )
             return
         if standby_changes or not all(step.done() for step in cluster_steps[:2]):
-            networks = " and ".join(str(link.network) for link in links[:corosync.MAX_LINKS])
-            standby_changes.append((
-                "  Cluster", f"Corosync uses {networks}. The node timeout is "
-                f"{answers.node_timeout} s: a node that is silent for so long is fenced. 'mailha "
-                "setup --change' changes it later."))
+            networks = " and ".join(str(link.network) for link in links[: corosync.MAX_LINKS])
+            standby_changes.append(
+                (
+                    "  Cluster",
+                    f"Corosync uses {networks}. The node timeout is "
+                    f"{answers.node_timeout} s: a node that is silent for so long is fenced. 'mailha "
+                    "setup --change' changes it later.",
+                )
+            )
         self._confirm_plan(pair, nodes, answers, standby_changes, fencing_tests)
         runner.run(preparation, self._terminal.line)
         for step in fencing_tests:
@@ -112,37 +149,60 @@ class NewPairSetup:
         self.migrating = pair.active
         move.begin(pair.active, plan, debug=debug)
 
-    def _check_machines(self, nodes: Sequence[SiteNode]) -> Sequence[CommonNetwork]:
+    def _check_machines(self, nodes: Sequence[Node]) -> Sequence[CommonNetwork]:
         """Check that the machines can form a new cluster, and return their common networks."""
         data.require_no_undone_pair(nodes)
         links = corosync.common_networks(nodes)
         if not links:
-            raise errors.Failed(f"{nodes[0].name} and {nodes[1].name} have no common network",
-                                remedy="give both machines an address in the same network")
+            raise errors.Failed(
+                f"{nodes[0].name} and {nodes[1].name} have no common network",
+                remedy="give both machines an address in the same network",
+            )
         for node in nodes:
             corosync.require_no_resources(node)
         address_questions.validate_ipv6(nodes, self._questions.given("").get(ADDRESS6, ""))
         return links
 
-    def _confirm_plan(self, pair: Pair, nodes: Sequence[SiteNode], answers: SiteQuestions,
-                      standby_changes: Sequence[tuple[str, str]],
-                      fencing_tests: Sequence[VerifyFencing]) -> None:
+    def _confirm_plan(
+        self,
+        pair: Pair,
+        nodes: Sequence[Node],
+        answers: SiteQuestions,
+        standby_changes: Sequence[tuple[str, str]],
+        fencing_tests: Sequence[VerifyFencing],
+    ) -> None:
         """Show all that is left to do, and ask once. Raises errors.Failed if it is declined."""
         site, active, standby = pair.site, pair.active.name, pair.standby.name
         ip6 = address_questions.address6(self._questions)
-        subject = repr((active, standby, site.ip, ip6, answers.disks.named, answers.watchdog.kind,
-                        [step.place for step in fencing_tests]))
+        subject = repr(
+            (
+                active,
+                standby,
+                site.ip,
+                ip6,
+                answers.disks.named,
+                answers.watchdog.kind,
+                [step.place for step in fencing_tests],
+            )
+        )
         if self._consent.is_given(subject) and not standby_changes:
             self._terminal.say("Setup continues with the plan that you have confirmed.")
             return
-        restarts = [f"{step.node.name} through its fencing device ({step.place})"
-                    for step in fencing_tests if not step.done()]
+        restarts = [
+            f"{step.node.name} through its fencing device ({step.place})"
+            for step in fencing_tests
+            if not step.done()
+        ]
         if site.watchdog:
-            restarts += [f"{node.name} through its watchdog" for node in reversed(nodes)
-                         if not VerifyWatchdog(node, lambda _: None).done()]
+            restarts += [
+                f"{node.name} through its watchdog"
+                for node in reversed(nodes)
+                if not VerifyWatchdog(node, lambda _: None).done()
+            ]
         if standby_changes:
-            self._terminal.say(f"The mail service keeps running on {active} while setup prepares "
-                               f"{standby}:")
+            self._terminal.say(
+                f"The mail service keeps running on {active} while setup prepares {standby}:"
+            )
             self._terminal.items(standby_changes)
         self._terminal.say("Then:" if standby_changes else "This is left to do:")
         self._terminal.items(_describe_plan(pair, nodes[0], restarts, ip6))
@@ -154,82 +214,123 @@ class NewPairSetup:
                 self._questions.forget(*answers.disk_answers)
                 raise
         if standby_changes and not self._consent.covers(
-                "cluster", f"prepare {standby}, and make {active} and {standby} a cluster"):
+            "cluster", f"prepare {standby}, and make {active} and {standby} a cluster"
+        ):
             raise errors.Failed("the cluster was not created", remedy="run 'mailha setup' again")
 
     def _test_fencing(self, step: VerifyFencing, *, is_local: bool) -> None:
         """Ask for confirmation, then restart a node through its fencing device."""
         name = step.node.name
-        remark = SELF_RESTART_NOTE if is_local else \
-            "(if this machine restarts instead, run 'mailha setup' again)"
+        remark = (
+            SELF_RESTART_NOTE
+            if is_local
+            else "(if this machine restarts instead, run 'mailha setup' again)"
+        )
         if step.done():
-            self._terminal.say(f"{step.place} is the right device for {name}: it has restarted "
-                               f"{name}.")
-        elif self._may_reset(name, f"restart {name} now through its fencing device "
-                             f"({step.place}), to test the device {remark}", is_local=is_local):
+            self._terminal.say(
+                f"{step.place} is the right device for {name}: it has restarted {name}."
+            )
+        elif self._may_reset(
+            name,
+            f"restart {name} now through its fencing device "
+            f"({step.place}), to test the device {remark}",
+            is_local=is_local,
+        ):
             runner.run([step], self._terminal.line)
         else:
-            self._terminal.warn(f"{step.place} was never tested: if it is the wrong device, the "
-                                f"failover will not work when {name} dies")
+            self._terminal.warn(
+                f"{step.place} was never tested: if it is the wrong device, the "
+                f"failover will not work when {name} dies"
+            )
 
     def _may_reset(self, name: str, question: str, *, is_local: bool) -> bool:
         """Return True if a machine may be reset now. Announce the reset of this machine."""
         is_allowed = self._consent.covers(f"reset.{name}", question)
         if is_allowed and is_local:
-            self._terminal.say("This machine is reset now, which ends this session. When it has "
-                               "booted, run 'mailha setup' again.")
+            self._terminal.say(
+                "This machine is reset now, which ends this session. When it has "
+                "booted, run 'mailha setup' again."
+            )
         return is_allowed
 
-    def _configure_watchdog(self, pair: Pair, nodes: Sequence[SiteNode],
-                            planned: watchdog.WatchdogConfig) -> None:
+    def _configure_watchdog(
+        self, pair: Pair, nodes: Sequence[Node], planned: watchdog.WatchdogConfig
+    ) -> None:
         """Test the watchdogs and start sbd, or remove a watchdog that an earlier run has set up."""
-        WatchdogQuestions(self._machine, self._terminal, self._questions, nodes, pair.site,
-                          is_new=True).reach_witness(planned)
+        WatchdogQuestions(
+            self._machine, self._terminal, self._questions, nodes, pair.site, is_new=True
+        ).reach_witness(planned)
         for step in watchdog.new_pair_steps(self._machine, pair.site, nodes, planned):
             name = step.node.name
             remark = f" {SELF_RESTART_NOTE}" if step.node is nodes[0] else ""
-            if isinstance(step, VerifyWatchdog) and not step.done() and not self._may_reset(
-                    name, f"reset {name} now through its watchdog, to test the watchdog{remark}",
-                    is_local=step.node is nodes[0]):
-                raise errors.Failed(f"the watchdog of {name} cannot be used until it is tested",
-                                    remedy=f"run 'mailha setup' again when {name} may be reset")
+            if (
+                isinstance(step, VerifyWatchdog)
+                and not step.done()
+                and not self._may_reset(
+                    name,
+                    f"reset {name} now through its watchdog, to test the watchdog{remark}",
+                    is_local=step.node is nodes[0],
+                )
+            ):
+                raise errors.Failed(
+                    f"the watchdog of {name} cannot be used until it is tested",
+                    remedy=f"run 'mailha setup' again when {name} may be reset",
+                )
             runner.run([step], self._terminal.line)
         if pair.site.watchdog:
             require_armed(nodes, with_witness=bool(planned.witness))
 
-    def _confirm_migration(self, pair: Pair, here: SiteNode, answers: SiteQuestions) -> None:
+    def _confirm_migration(self, pair: Pair, here: Node, answers: SiteQuestions) -> None:
         """Show the resources, simulate their faults, and make sure that the disks may be erased."""
         site, say = pair.site, self._terminal.say
-        say("The cluster gets these resources, in this order: "
-            + ", ".join(resource.name for resource in render.start_order(site)) + ".")
+        say(
+            "The cluster gets these resources, in this order: "
+            + ", ".join(resource.name for resource in render.start_order(site))
+            + "."
+        )
         with progress.reported(self._terminal.line, lambda: "simulating faults"):
             say(setup.prove(self._machine, here, site))
         answers.disks.confirm()
-        if not self._consent.covers("load", f"format {_disks(pair)}, move the mail from the "
-                                    f"machine '{site.active}', and load the configuration"):
+        if not self._consent.covers(
+            "load",
+            f"format {_disks(pair)}, move the mail from the "
+            f"machine '{site.active}', and load the configuration",
+        ):
             self._questions.forget(*answers.disk_answers)
-            raise errors.Failed("the mail was not moved, and no configuration was loaded",
-                                remedy="run 'mailha setup' again to continue")
+            raise errors.Failed(
+                "the mail was not moved, and no configuration was loaded",
+                remedy="run 'mailha setup' again to continue",
+            )
 
-    def finish(self, original: SiteNode, nodes: Sequence[SiteNode]) -> None:
+    def finish(self, original: Node, nodes: Sequence[Node]) -> None:
         """Follow the migration to its end, and print the next steps."""
         self.migrating = original
         move.follow(original, self._terminal.line)
         pair = read_pair(nodes)
-        self._terminal.say(f"{pair.site.title} is running in the cluster, on {pair.active.name}. "
-                           f"The original directories on {original.name} are kept as "
-                           f"*{BACKUP_SUFFIX}; delete them when you trust the cluster.")
+        self._terminal.say(
+            f"{pair.site.title} is running in the cluster, on {pair.active.name}. "
+            f"The original directories on {original.name} are kept as "
+            f"*{BACKUP_SUFFIX}; delete them when you trust the cluster."
+        )
         alert_questions.apply_answers(self._terminal, self._questions, pair)
         alert_questions.test_alerts(self._terminal, pair)
         ip6 = address_questions.address6(self._questions)
-        self._terminal.items([*next_steps.advice(pair), *address_questions.advice(pair, ip6),
-                              *alert_questions.advice(pair)])
+        self._terminal.items(
+            [
+                *next_steps.advice(pair),
+                *address_questions.advice(pair, ip6),
+                *alert_questions.advice(pair),
+            ]
+        )
         self._questions.forget(inventory_screen.MACHINE, ADDRESS6)
         original.run(f"rm -f {COMMITTED}")
         if ip6:
             # The plan has included this change, so it runs as if from an answers file.
-            changes = ChangeQuestions(self._machine, self._terminal, Questions(
-                self._machine, {**self._questions.given(""), ADDRESS6: ip6}))
+            changes = ChangeQuestions(
+                self._machine,
+                self._terminal,
+                Questions(self._machine, {**self._questions.given(""), ADDRESS6: ip6}),
+            )
             changes.collect(pair.site, nodes[0], ask=False)
             changes.apply(pair, dry_run=False)
         remove_keys(nodes)
@@ -241,14 +342,17 @@ def _disks(pair: Pair) -> str:
     return " and ".join(backing or [volume.device for volume in pair.site.volumes])
 
 
-def _describe_plan(pair: Pair, here: SiteNode, restarts: Sequence[str], ip6: str
-                   ) -> list[tuple[str, str]]:
+def _describe_plan(
+    pair: Pair, here: Node, restarts: Sequence[str], ip6: str
+) -> list[tuple[str, str]]:
     """Return the numbered parts of the plan that follow the preparation of the standby."""
     site, parts = pair.site, []
     if restarts:
-        parts.append(f"To test the fencing, setup resets {', then '.join(restarts)}. The mail is "
-                     f"down while {site.active} boots. After a reset of this machine "
-                     f"({here.name}), run 'mailha setup' again: it continues at once.")
+        parts.append(
+            f"To test the fencing, setup resets {', then '.join(restarts)}. The mail is "
+            f"down while {site.active} boots. After a reset of this machine "
+            f"({here.name}), run 'mailha setup' again: it continues at once."
+        )
     parts += [
         f"Setup formats {_disks(pair)}, and copies the data of the machine '{site.active}' while "
         "the site keeps running.",
@@ -256,14 +360,16 @@ def _describe_plan(pair: Pair, here: SiteNode, restarts: Sequence[str], ip6: str
         "node, and compares the results. After any difference, error or Ctrl-C, the single server "
         "runs again.",
         f"The cluster starts the site on {site.active}, at "
-        f"{' and '.join(filter(None, (site.ip, ip6)))}."]
+        f"{' and '.join(filter(None, (site.ip, ip6)))}.",
+    ]
     return [(f"  {number}", part) for number, part in enumerate(parts, 1)]
 
 
-def _ask(answers: SiteQuestions, nodes: Sequence[SiteNode], *, dry_run: bool) -> Pair:
+def _ask(answers: SiteQuestions, nodes: Sequence[Node], *, dry_run: bool) -> Pair:
     """Ask the questions. In a dry run, remove the password scripts that they have created."""
-    new_files = {node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
-                 for node in nodes}
+    new_files = {
+        node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)] for node in nodes
+    }
     try:
         return answers.ask()
     finally:
@@ -272,8 +378,9 @@ def _ask(answers: SiteQuestions, nodes: Sequence[SiteNode], *, dry_run: bool) ->
                 node.run(f"rm -f {' '.join(paths)}")
 
 
-def _migration_addresses(pair: Pair, nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]
-                         ) -> tuple[str, str]:
+def _migration_addresses(
+    pair: Pair, nodes: Sequence[Node], links: Sequence[CommonNetwork]
+) -> tuple[str, str]:
     """Return the address of the original node, and the address at which it reaches the standby."""
     original, standby = (str(links[0].cards[nodes.index(node)].interface.ip) for node in pair.nodes)
     return original, pair.standby.address or standby

@@ -7,7 +7,7 @@ import os
 import shlex
 
 from mailha.node.machine import Machine
-from mailha.pair.node import remote
+from mailha.pair.calls import remote
 from mailha.products import programs
 from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.services.contents import SERVICES_AGENT
@@ -18,7 +18,7 @@ TIMEOUT = 10.0
 """Timeout for reading imapd.conf, in seconds."""
 
 
-@remote
+@remote("next_steps.realm")
 def realm(machine: Machine) -> str:
     """Return the realm of the Cyrus passwords. If servername is not set, it is the host name."""
     return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename

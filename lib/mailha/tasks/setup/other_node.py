@@ -14,7 +14,8 @@ from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import SiteNode, local, public_key
+from mailha.pair.keys import public_key
+from mailha.pair.node import Node, local
 from mailha.site import model
 from mailha.site.model import Pair
 from mailha.steps import corosync
@@ -36,45 +37,60 @@ class OtherNodeLogin:
         self._here = local(machine)
         self.logins = contextlib.ExitStack()
 
-    def ask(self) -> SiteNode:
+    def ask(self) -> Node:
         """Ask for the other machine, wait until root can log in to it, and return it."""
-        public_key(self._machine)       # creates setup's SSH key if it does not exist yet
+        public_key(self._machine)  # creates setup's SSH key if it does not exist yet
         address = self._questions.known("other")
         is_reachable = bool(address) and not self._login_error(address)
-        return self._log_in(self._questions.ask("other", "the other machine, by name or address",
-                                                check=self._validate, reuse=is_reachable))
+        return self._log_in(
+            self._questions.ask(
+                "other",
+                "the other machine, by name or address",
+                check=self._validate,
+                reuse=is_reachable,
+            )
+        )
 
-    def peer(self, names: Sequence[str] = ()) -> SiteNode:
+    def peer(self, names: Sequence[str] = ()) -> Node:
         """Return the other node of an existing pair, without asking for it. Raises errors.Failed.
 
         names: the names of both nodes, if the cluster cannot be queried for them.
         """
         address = self._questions.proposed("other") or peer_address(self._machine, names)
-        public_key(self._machine)       # creates setup's SSH key if it does not exist yet
+        public_key(self._machine)  # creates setup's SSH key if it does not exist yet
         self.logins.enter_context(access.temporary_key(self._machine, address))
         if problem := self._validate(address):
             raise errors.Failed(
                 f"nothing was changed, because the other node ({address}) is needed: {problem}",
                 remedy="power it on; if its address has changed, write 'other: ADDRESS' in a file "
-                       "for --answers")
+                "for --answers",
+            )
         return self._log_in(self._questions.remember("other", address))
 
     def is_possible(self) -> bool:
         """Return True if root can already log in to the other node, and it runs this release."""
         address = self._questions.proposed("other") or next(
-            (peer.address for peer in peers.peers(self._machine)), "")
+            (peer.address for peer in peers.peers(self._machine)), ""
+        )
         with access.temporary_key(self._machine, address):
-            return bool(address) and not self._login_error(address) and SiteNode(
-                self._machine, address, address).query("mailha --version").endswith(
-                    f" {mailha.__version__}")
+            return (
+                bool(address)
+                and not self._login_error(address)
+                and Node(self._machine, address, address)
+                .query("mailha --version")
+                .endswith(f" {mailha.__version__}")
+            )
 
-    def _log_in(self, address: str) -> SiteNode:
+    def _log_in(self, address: str) -> Node:
         """Wait until root can log in at an address, and return that machine."""
-        node = joining.log_in(self._machine, self._terminal, address,
-                              may_wait=not self._questions.is_unattended)
+        node = joining.log_in(
+            self._machine, self._terminal, address, may_wait=not self._questions.is_unattended
+        )
         if node.name == self._here.name:
-            raise errors.Failed(f"both machines are named {node.name}",
-                                remedy="give them different names: hostnamectl set-hostname")
+            raise errors.Failed(
+                f"both machines are named {node.name}",
+                remedy="give them different names: hostnamectl set-hostname",
+            )
         lock.require_none_on(node)
         return node
 
@@ -85,9 +101,11 @@ class OtherNodeLogin:
         except (OSError, UnicodeError) as error:
             return f"cannot resolve '{host}': {error}"
         local_addresses = {str(card.interface.ip) for card in corosync.cards(self._here)}
-        if any(address in local_addresses
-               or ipaddress.ip_address(address.partition("%")[0]).is_loopback
-               for address in addresses):
+        if any(
+            address in local_addresses
+            or ipaddress.ip_address(address.partition("%")[0]).is_loopback
+            for address in addresses
+        ):
             return f"'{host}' is this machine"
         problem = self._login_error(host)
         # A refused key is not a problem here: _log_in() tells the administrator how to allow it.
@@ -96,7 +114,7 @@ class OtherNodeLogin:
     def _login_error(self, address: str) -> str:
         """Return why root cannot log in at an address, "" if it can."""
         try:
-            SiteNode(self._machine, address, address).run(":")
+            Node(self._machine, address, address).run(":")
         except errors.Failed as error:
             return error.reason
         return ""
@@ -108,19 +126,23 @@ def peer_address(machine: Machine, names: Sequence[str] = ()) -> str:
     names: see OtherNodeLogin.peer().
     """
     here = local(machine)
-    name = next(name for name in names or model.read(here).nodes
-                if name.partition(".")[0].lower() != here.name.lower())
+    name = next(
+        name
+        for name in names or model.read(here).nodes
+        if name.partition(".")[0].lower() != here.name.lower()
+    )
     with contextlib.suppress(errors.Failed):
         return peers.find(machine, name).address
     return name
 
 
-def read_pair(nodes: Sequence[SiteNode]) -> Pair:
+def read_pair(nodes: Sequence[Node]) -> Pair:
     """Return the running pair. Raises errors.Failed if neither node is active."""
     site = model.read(nodes[0])
     for active, standby in (nodes, nodes[::-1]):
         if active.name.lower() == site.active.partition(".")[0].lower():
             # The nodes may have different lists of what moves, so read that of the active node.
             return Pair(site if active is nodes[0] else model.read(active), active, standby)
-    raise errors.Failed("cannot determine the active node",
-                        remedy="'mailha check' may show the reason")
+    raise errors.Failed(
+        "cannot determine the active node", remedy="'mailha check' may show the reason"
+    )

@@ -8,7 +8,7 @@ from typing import Callable, Sequence
 from mailha.cluster import quorum
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.node import Node
 from mailha.prove import proof, reading, verdict
 from mailha.site import render, survey
 from mailha.site.inventory import Inventory
@@ -33,13 +33,13 @@ def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = (
             InstallPackages(pair.standby, pair.active, inventory.packages, inventory.reassigned)]
 
 
-def cluster_steps(nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> list[Step]:
+def cluster_steps(nodes: Sequence[Node], links: Sequence[CommonNetwork]) -> list[Step]:
     """Return the steps that turn two machines into a cluster without resources."""
     return [*(corosync.ConfigureCorosync(node, nodes, links) for node in nodes),
             *map(corosync.StartCluster, nodes), corosync.WaitForCluster(nodes)]
 
 
-def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
+def fencing_steps(machine: Machine, site: Site, nodes: Sequence[Node]
                   ) -> list[fencing.VerifyFencing]:
     """Return the fencing test for each node.
 
@@ -51,7 +51,7 @@ def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
             for node in reversed(nodes) if site.fencing]
 
 
-def disk_steps(pair: Pair, nodes: Sequence[SiteNode], setup_id: str,
+def disk_steps(pair: Pair, nodes: Sequence[Node], setup_id: str,
                drbd_definition: Callable[[], str]
                ) -> list[Step]:
     """Return the last steps before the migration: pair the nodes, set up DRBD, format the disks.
@@ -69,7 +69,7 @@ def disk_steps(pair: Pair, nodes: Sequence[SiteNode], setup_id: str,
             *(mirroring if site.mirror else []), *formatting]
 
 
-def prove(machine: Machine, here: SiteNode, site: Site) -> str:
+def prove(machine: Machine, here: Node, site: Site) -> str:
     """Simulate every fault with the site's configuration, and return a summary.
 
     Raises errors.Failed if the configuration is not valid, or if a fault endangers the data.

@@ -19,7 +19,8 @@ from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
 from mailha.common import errors, text_files
 from mailha.console.questions import YES, Questions
 from mailha.console.terminal import Terminal
-from mailha.pair.node import SiteNode
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.site import devices, model
 from mailha.site.inventory import Inventory
@@ -46,8 +47,7 @@ def mail_server_title(configuration_now: Cib) -> str:
     return product.name if product else "The mail server"
 
 
-def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *, dry_run: bool
-                    ) -> None:
+def compare_answers(terminal: Terminal, questions: Questions, node: Node, *, dry_run: bool) -> None:
     """Check the answers file against the pair, and apply the alert address in it.
 
     Raises errors.Failed, for example if an answer differs from the pair's current setting and
@@ -58,20 +58,23 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
     try:
         site = model.read(node)
     except errors.Failed:
-        return      # not a pair; the caller reports that
+        return  # not a pair; the caller reports that
     answers = questions.given("")
     settings = alert_questions.settings_with_answers(questions, node, site.recipient)
     if wants_no_alerts(answers.get(RECIPIENT, "")) and settings.alert_to:
         raise errors.Failed(
             f"the answer '{questions.name_in_file(RECIPIENT)}' cannot be applied: alerts go to "
-            f"{settings.alert_to}", remedy=f"'alert-relay: {NONE}' turns them off")
+            f"{settings.alert_to}",
+            remedy=f"'alert-relay: {NONE}' turns them off",
+        )
     alert_questions.warn_of_undeliverable_alerts(terminal, questions, node, settings)
     if settings.has_alerts:
-        answers.pop(RECIPIENT, "")      # alert_questions.update() applies it
+        answers.pop(RECIPIENT, "")  # alert_questions.update() applies it
     for name, reason in _find_inapplicable_answers(answers, site, node):
         raise errors.Failed(
             f"the answer '{questions.name_in_file(name)}' cannot be applied: {reason}",
-            remedy="nothing was changed; correct the answers file")
+            remedy="nothing was changed; correct the answers file",
+        )
     recipient = answers.get(RECIPIENT) or NONE
     step = alerts.SetRecipient(node, site, recipient)
     if wants_no_alerts(recipient) or step.done():
@@ -83,86 +86,135 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
         runner.run([step], terminal.line)
 
 
-def _find_inapplicable_answers(answers: dict[str, str], site: Site,
-                               node: SiteNode) -> Iterator[tuple[str, str]]:
+def _find_inapplicable_answers(
+    answers: dict[str, str], site: Site, node: Node
+) -> Iterator[tuple[str, str]]:
     """Yield (name, reason) for each answer that asks for a change that setup cannot make."""
     for name, values in _unchangeable_fencing_values(answers, site, node).items():
         answer = answers.get(name, "")
         if answer not in values and not set(answer.split()) <= values:
-            yield name, f"the cluster has {' and '.join(sorted(values - {'', NONE})) or NONE}, " \
-                "and only crm or pcs can change that"
-    used_scripts = {device.parameters.get("password_script")
-                    for devices_of_node in site.fencing.values()
-                    for device in devices_of_node}
+            yield (
+                name,
+                f"the cluster has {' and '.join(sorted(values - {'', NONE})) or NONE}, "
+                "and only crm or pcs can change that",
+            )
+    used_scripts = {
+        device.parameters.get("password_script")
+        for devices_of_node in site.fencing.values()
+        for device in devices_of_node
+    }
     for name, script in change_questions.PASSWORD_SCRIPTS.items():
         # The initial setup ignores a password for a kind of device that it does not use, and does
         # not store it. So complain only if a different password is stored.
-        if answers.get(name) \
-                and not used_scripts & set(change_questions.PASSWORD_SCRIPTS.values()) \
-                and node.query(script) not in ("", answers[name]):
+        if (
+            answers.get(name)
+            and not used_scripts & set(change_questions.PASSWORD_SCRIPTS.values())
+            and node.query(script) not in ("", answers[name])
+        ):
             yield name, f"no fencing device takes its password from {script}"
     if answers.get("address6") == NONE and site.address6:
-        yield "address6", "setup cannot remove an address; delete the resource " \
-            f"{site.address6.name} with crm or pcs first"
+        yield (
+            "address6",
+            "setup cannot remove an address; delete the resource "
+            f"{site.address6.name} with crm or pcs first",
+        )
     if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
         yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
     if wants_no_alerts(answers.get(RECIPIENT, "")) and site.recipient:
-        yield RECIPIENT, f"alerts go to {site.recipient}; to turn them off, delete the alert " \
-            f"{model.ALERT} with crm or pcs"
+        yield (
+            RECIPIENT,
+            f"alerts go to {site.recipient}; to turn them off, delete the alert "
+            f"{model.ALERT} with crm or pcs",
+        )
     if site.contents.group or answers.get(CONVERT, "").lower() in YES:
         return
     # Exceptions to what moves can be applied only after the pair has been converted.
     staying = text_files.parse_list(node.query(f"cat {ONE_NODE_FILE}").lower())
     for name, answer in answers.items():
-        is_exception = name in (inventory_screen.MACHINE, inventory_screen.MOVE) \
-            and answer not in ("", inventory_screen.NOTHING)
-        if is_exception or answer == inventory_screen.STAYS \
-                and name.removeprefix(inventory_screen.SERVICE_PREFIX) not in (name, *staying):
+        is_exception = name in (inventory_screen.MACHINE, inventory_screen.MOVE) and answer not in (
+            "",
+            inventory_screen.NOTHING,
+        )
+        if (
+            is_exception
+            or answer == inventory_screen.STAYS
+            and name.removeprefix(inventory_screen.SERVICE_PREFIX) not in (name, *staying)
+        ):
             yield name, f"it needs '{CONVERT}: yes'; {ONE_NODE_FILE} lists what stays in this pair"
 
 
-def _unchangeable_fencing_values(answers: dict[str, str], site: Site,
-                                 node: SiteNode) -> dict[str, set[str]]:
+def _unchangeable_fencing_values(
+    answers: dict[str, str], site: Site, node: Node
+) -> dict[str, set[str]]:
     """Return the current values of the fencing answers that setup cannot change, by name."""
     current = {"fencing": {WATCHDOG, *[NONE] * (not site.fencing)}} if site.watchdog else {}
     bmcs = change.bmcs(site)
     for target, devices_of_node in site.fencing.items():
         name = target.partition(".")[0].lower()
         for device in devices_of_node:
-            kinds = [BMC] if name in bmcs else [
-                kind for kind, offer in SETUP_OFFERS.items() if offer.agent == device.agent]
+            kinds = (
+                [BMC]
+                if name in bmcs
+                else [kind for kind, offer in SETUP_OFFERS.items() if offer.agent == device.agent]
+            )
             current.setdefault("fencing", set()).update(kinds, [device.agent])
-            values = {f"fence-ip.{name}": device.parameters.get("ip", ""),
-                      f"fence-plug.{name}": device.plug,
-                      **{f"fence-{key.lower()}": value for key, value in device.parameters.items()}}
+            values = {
+                f"fence-ip.{name}": device.parameters.get("ip", ""),
+                f"fence-plug.{name}": device.plug,
+                **{f"fence-{key.lower()}": value for key, value in device.parameters.items()},
+            }
             if "systems_uri" in device.parameters:
                 values[f"bmc-system.{name}"] = device.parameters["systems_uri"]
             if name not in bmcs:
-                values.update({f"bmc.{name}": device.parameters.get("ip", ""),
-                               "bmc-user": device.parameters.get("username", "")})
+                values.update(
+                    {
+                        f"bmc.{name}": device.parameters.get("ip", ""),
+                        "bmc-user": device.parameters.get("username", ""),
+                    }
+                )
             for key, value in values.items():
                 current.setdefault(key, set()).add(value)
-    unset = [name for name in answers if name.startswith("fence-") and name not in current
-             and name != "fence-password" and "." not in name]
+    unset = [
+        name
+        for name in answers
+        if name.startswith("fence-")
+        and name not in current
+        and name != "fence-password"
+        and "." not in name
+    ]
     offer = setup_offer(answers.get("fencing", ""))
     if unset and offer and offer.agent:
         needs = devices.read_parameters([node], offer)
-        defaults = {**dict.fromkeys(needs.optional, ""),
-                    **{name: parameter.default
-                       for name, parameter in needs.prompted.items() if name != "ip"}}
-        current.update({f"fence-{name.lower()}": {default, NONE}
-                        for name, default in defaults.items() if f"fence-{name.lower()}" in unset})
+        defaults = {
+            **dict.fromkeys(needs.optional, ""),
+            **{
+                name: parameter.default
+                for name, parameter in needs.prompted.items()
+                if name != "ip"
+            },
+        }
+        current.update(
+            {
+                f"fence-{name.lower()}": {default, NONE}
+                for name, default in defaults.items()
+                if f"fence-{name.lower()}" in unset
+            }
+        )
     return current
 
 
-def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
+def _is_mail_disk(answer: str, site: Site, node: Node) -> bool:
     """Return True if the mail is on the disks that an answer names. Ignore unknown devices."""
     if site.mirror or answer == "drbd":
         return bool(site.mirror) and answer == "drbd"
-    used = node.query("lsblk --noheadings --list --inverse --output KNAME "
-                      + shlex.join(volume.device for volume in site.volumes)).split()
-    named = [node.query(f"lsblk --noheadings --nodeps --output KNAME {shlex.quote(word)}")
-             for word in answer.split()]
+    used = node.query(
+        "lsblk --noheadings --list --inverse --output KNAME "
+        + shlex.join(volume.device for volume in site.volumes)
+    ).split()
+    named = [
+        node.query(f"lsblk --noheadings --nodeps --output KNAME {shlex.quote(word)}")
+        for word in answer.split()
+    ]
     return not used or all(name in ("", *used) for name in named)
 
 
@@ -171,12 +223,14 @@ def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bo
     if not site.sync:
         return False
     if site.contents.group or questions.known(CONVERT):
-        return True     # an earlier run has started the conversion
-    terminal.say("In this pair only services that have a cluster resource move with the mail. "
-                 "Other services with data, such as an LDAP directory or a spam filter, have empty "
-                 "or old data after a failover. setup can convert the pair so that the whole site "
-                 "moves. It shows what would move before it changes anything "
-                 f"('{CONVERT}: yes' in the answers file).")
+        return True  # an earlier run has started the conversion
+    terminal.say(
+        "In this pair only services that have a cluster resource move with the mail. "
+        "Other services with data, such as an LDAP directory or a spam filter, have empty "
+        "or old data after a failover. setup can convert the pair so that the whole site "
+        "moves. It shows what would move before it changes anything "
+        f"('{CONVERT}: yes' in the answers file)."
+    )
     if not questions.agree(CONVERT, "show what would move", given="no"):
         return False
     questions.remember(CONVERT, "yes")
@@ -185,14 +239,21 @@ def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bo
 
 def has_new_overrides(questions: Questions, site: Site) -> bool:
     """Return True if the answers 'machine' or 'move' name something that is new to the pair."""
-    named = {word for name in (inventory_screen.MACHINE, inventory_screen.MOVE)
-             for word in questions.given(name).get("", "").replace(",", " ").split()}
+    named = {
+        word
+        for name in (inventory_screen.MACHINE, inventory_screen.MOVE)
+        for word in questions.given(name).get("", "").replace(",", " ").split()
+    }
     return bool(site.contents.group) and not named <= {
-        inventory_screen.NOTHING, *site.contents.machine, *site.contents.mounts}
+        inventory_screen.NOTHING,
+        *site.contents.machine,
+        *site.contents.mounts,
+    }
 
 
-def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
-                    ) -> list[tuple[str, str]]:
+def standby_changes(
+    pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
+) -> list[tuple[str, str]]:
     """Return the users and packages that the standby will get, as items to print.
 
     conflicts: the standby's own units that listen on one of the site's ports.
@@ -203,19 +264,29 @@ def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] =
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
     installs = [name.partition("=")[0] for name in software.install]
     site_packages = [name for name in installs if name in inventory.packages][:12]
-    rows = [("New users", errors.join_names(accounts.create) if len(accounts.create) > 12
-             else " ".join(accounts.create)),
-            ("New ids", ", ".join(accounts.renumber)),
-            ("Installs", installs and f"{len(installs)} packages in the same versions as on "
-             f"{pair.active.name}, including {' '.join(site_packages or installs[:12])}"),
-            ("Removes", " ".join(software.remove)),
-            ("Masks", conflicts and f"{' '.join(conflicts)}, which would use a port of the site")]
+    rows = [
+        (
+            "New users",
+            errors.join_names(accounts.create)
+            if len(accounts.create) > 12
+            else " ".join(accounts.create),
+        ),
+        ("New ids", ", ".join(accounts.renumber)),
+        (
+            "Installs",
+            installs
+            and f"{len(installs)} packages in the same versions as on "
+            f"{pair.active.name}, including {' '.join(site_packages or installs[:12])}",
+        ),
+        ("Removes", " ".join(software.remove)),
+        ("Masks", conflicts and f"{' '.join(conflicts)}, which would use a port of the site"),
+    ]
     return [(f"  {heading}", str(text)) for heading, text in rows if text]
 
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
     """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
-    moves_whole_site = extend.moves_whole_site(model.configuration(pair.active), pair.site)
+    moves_whole_site = extend.moves_whole_site(Cluster(pair.active).configuration(), pair.site)
     if moves_whole_site or offer_conversion(terminal, questions, pair.site):
         try:
             _extend(terminal, questions, pair, dry_run)
@@ -228,11 +299,17 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
 
 def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
     extension = extend.plan(pair)
-    is_new = inventory_screen.show(terminal, pair.active, extension.survey.inventory,
-                                   extension.pair.site.contents, extension.before)
+    is_new = inventory_screen.show(
+        terminal,
+        pair.active,
+        extension.survey.inventory,
+        extension.pair.site.contents,
+        extension.before,
+    )
     if is_new or questions.is_unattended:
-        answers = inventory_screen.ask(questions, pair.active, extension.survey.inventory,
-                                       reuse=False)
+        answers = inventory_screen.ask(
+            questions, pair.active, extension.survey.inventory, reuse=False
+        )
         if any(answers):
             extension = extend.plan(pair, *answers)
     planned, inventory = extension.pair, extension.survey.inventory
@@ -252,29 +329,41 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
         raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
     runner.run(steps, terminal.line)
     inventory_screen.show_notes(terminal, planned.site)
-    terminal.say("The whole site moves with the mail. It is running on "
-                 f"{model.locate(pair.active, pair.site.server[-1].name)}.")
+    terminal.say(
+        "The whole site moves with the mail. It is running on "
+        f"{model.locate(pair.active, pair.site.server[-1].name)}."
+    )
 
 
 def _has_postfix_outside(pair: Pair) -> bool:
     """Return True if `mailha check` would report that Postfix does not move with the mail."""
     reports = [facts.parse(node.run("mailha check --facts")) for node in pair.nodes]
-    return any(postfix_check.find_problems(
-        model.configuration(pair.active), {node.node: node.neighbours or {} for node in reports},
-        {name for node in reports for name in node.one_node}, [reports[0].node]))
+    return any(
+        postfix_check.find_problems(
+            Cluster(pair.active).configuration(),
+            {node.node: node.neighbours or {} for node in reports},
+            {name for node in reports for name in node.one_node},
+            [reports[0].node],
+        )
+    )
 
 
 def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
     step = AddPostfix(pair)
-    terminal.say(f"Postfix is running on {pair.active.name} outside the cluster, and does not move "
-                 "with the mail. setup can add it to the cluster. Its queue is then in "
-                 f"{step.queue}, and it sends and accepts mail only at {pair.site.ip}. The queued "
-                 f"messages on both nodes are kept. {pair.site.title} is not restarted.")
+    terminal.say(
+        f"Postfix is running on {pair.active.name} outside the cluster, and does not move "
+        "with the mail. setup can add it to the cluster. Its queue is then in "
+        f"{step.queue}, and it sends and accepts mail only at {pair.site.ip}. The queued "
+        f"messages on both nodes are kept. {pair.site.title} is not restarted."
+    )
     if dry_run:
         runner.show([step], terminal.line)
-    elif questions.agree(POSTFIX, "add Postfix to the cluster; it accepts no mail for a few "
-                         "seconds", given="no"):
+    elif questions.agree(
+        POSTFIX, "add Postfix to the cluster; it accepts no mail for a few seconds", given="no"
+    ):
         runner.run([step], terminal.line)
     else:
-        terminal.say("Postfix stays as it is. To silence the warning from 'mailha check', add "
-                     f"postfix.service to {ONE_NODE_FILE} on both nodes.")
+        terminal.say(
+            "Postfix stays as it is. To silence the warning from 'mailha check', add "
+            f"postfix.service to {ONE_NODE_FILE} on both nodes."
+        )

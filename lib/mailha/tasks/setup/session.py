@@ -20,7 +20,10 @@ from mailha.console.questions import Questions, load
 from mailha.console.terminal import Terminal
 from mailha.findings.catalog import NOT_COMPARED
 from mailha.node.machine import Machine
-from mailha.pair.node import DIRECTORY, KEY, CommandFailed, SiteNode, local, remove_keys
+from mailha.pair.cluster import Cluster
+from mailha.pair.keys import remove_keys
+from mailha.pair.node import CommandFailed, Node, local
+from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.catalog import mail_servers
 from mailha.site import model
 from mailha.steps.configuration import SetRelayOrigin
@@ -29,8 +32,18 @@ from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import preflight, task, unit
-from mailha.tasks.setup import (alert_questions, answers_file, change, change_questions, dissolve,
-                                extend, lock, move, running_pair, undo_pair)
+from mailha.tasks.setup import (
+    alert_questions,
+    answers_file,
+    change,
+    change_questions,
+    dissolve,
+    extend,
+    lock,
+    move,
+    running_pair,
+    undo_pair,
+)
 from mailha.tasks.setup.new_pair import NewPairSetup
 from mailha.tasks.setup.other_node import OtherNodeLogin, peer_address, read_pair
 from mailha.tasks.setup.undo import undo
@@ -46,14 +59,17 @@ def _hang_up(*_: object) -> None:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Validate the options, run setup, and handle interruptions. Raises errors.MailhaError."""
-    questions = Questions(machine, load(options.answers) if options.answers else None,
-                          ["load"] if options.yes else [])
+    questions = Questions(
+        machine, load(options.answers) if options.answers else None, ["load"] if options.yes else []
+    )
     answers_file.validate(questions)
     if options.undo and options.change:
         raise errors.Failed("--undo and --change cannot be combined", remedy="omit one of them")
     if not options.undo and dissolve.read(machine):
-        raise errors.Failed("an earlier 'mailha setup --undo' is not finished",
-                            remedy="run 'mailha setup --undo' again")
+        raise errors.Failed(
+            "an earlier 'mailha setup --undo' is not finished",
+            remedy="run 'mailha setup --undo' again",
+        )
     # Leave the working directory: if it is on a mount that moves, such as /home, this process would
     # be killed when that is unmounted.
     os.chdir("/")
@@ -71,29 +87,39 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             # A second Ctrl-C must not interrupt the rollback.
             for number in SIGNALS:
                 signal.signal(number, lambda *_: None)
-            raise KeyboardInterrupt(*error.args, setup.handle_interruption(
-                cancel=not isinstance(error, HungUp))) from None
+            raise KeyboardInterrupt(
+                *error.args, setup.handle_interruption(cancel=not isinstance(error, HungUp))
+            ) from None
 
 
 def unit_steps(machine: Machine, *, undo: bool) -> list[Step]:
     """Return the steps of the saved change or undo, for mailha-task.service to run."""
     address = Questions(machine, None).known("other") or peer_address(machine)
-    here, other = local(machine), SiteNode(machine, address, address)
+    here, other = local(machine), Node(machine, address, address)
     other.name = other.run("hostname -s")
     if undo and (undo_plan := dissolve.read(machine)):
         return dissolve.steps([here, other], undo_plan)
     planned = change.read(machine) or change.PairChange()
     if planned.watchdog:
         unit.wait_for_predecessor(other)
-    return [*change.steps(machine, read_pair([here, other]), planned),
-            change.FinishChange(here, other, planned)]
+    return [
+        *change.steps(machine, read_pair([here, other]), planned),
+        change.FinishChange(here, other, planned),
+    ]
 
 
 class Setup:
     """One run of setup."""
 
-    def __init__(self, machine: Machine, terminal: Terminal, questions: Questions, *,
-                 dry_run: bool = False, debug: bool = False) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        terminal: Terminal,
+        questions: Questions,
+        *,
+        dry_run: bool = False,
+        debug: bool = False,
+    ) -> None:
         self._machine = machine
         self._terminal = terminal
         self._say = terminal.say
@@ -114,7 +140,8 @@ class Setup:
         elif ask_changes:
             raise errors.Failed(
                 "this machine is not in a running pair, so there is nothing to change",
-                remedy="'mailha status' shows why; 'mailha setup' creates a pair")
+                remedy="'mailha status' shows why; 'mailha setup' creates a pair",
+            )
         if ask_changes and not changes.is_wanted and not self._questions.is_unattended:
             self._say("The pair already has these values.")
             return
@@ -122,19 +149,28 @@ class Setup:
         is_only_change = changes.is_wanted and not self._questions.is_unattended
         # If setup's SSH key (KEY) still exists, an earlier run has not finished.
         has_work = not is_only_change and (
-            not is_running or self._machine.files.exists(KEY) or self._has_work())
-        if not has_work and not changes.is_wanted and not alert_questions.needs_update(
-                self._terminal, self._questions, self._here, self.login.is_possible):
+            not is_running or self._machine.files.exists(KEY) or self._has_work()
+        )
+        if (
+            not has_work
+            and not changes.is_wanted
+            and not alert_questions.needs_update(
+                self._terminal, self._questions, self._here, self.login.is_possible
+            )
+        ):
             return
         knows_peer = changes.is_wanted or is_running and peers.peers(self._machine)
         nodes = [self._here, self.login.peer() if knows_peer else self.login.ask()]
         self._questions.require_known(answers_file.QUESTIONS, [node.name for node in nodes])
         preflight.require_tools(nodes)
-        migrating_node = next((node for node in nodes
-                               if move.is_in_progress(node) or node.exists(COMMITTED)), None)
+        migrating_node = next(
+            (node for node in nodes if move.is_in_progress(node) or node.exists(COMMITTED)), None
+        )
         if migrating_node and self._dry_run:
-            self._say(f"The site of {migrating_node.name} is being migrated; 'mailha setup' shows "
-                      "the progress.")
+            self._say(
+                f"The site of {migrating_node.name} is being migrated; 'mailha setup' shows "
+                "the progress."
+            )
         elif migrating_node:
             self._new_pair.finish(migrating_node, nodes)
         elif is_running:
@@ -157,13 +193,15 @@ class Setup:
             return "The mail server is running as before; run 'mailha setup' to continue."
         if not cancel:
             return f"The migration continues on {migrating_node.name}."
-        self._say("Please wait: the migration is being rolled back, unless it is already "
-                  "committed.")
+        self._say(
+            "Please wait: the migration is being rolled back, unless it is already committed."
+        )
         try:
             return move.cancel(migrating_node)
         except errors.Failed as error:
-            return f"Cannot read the state of the migration ({error.reason}); 'mailha setup' " \
-                "shows it."
+            return (
+                f"Cannot read the state of the migration ({error.reason}); 'mailha setup' shows it."
+            )
 
     # Undo
 
@@ -174,10 +212,13 @@ class Setup:
         elif not self._machine.files.exists(KEY):
             raise errors.Failed(
                 "this machine is not in a running pair, and no setup is in progress",
-                remedy="if Pacemaker is stopped here, run 'systemctl start corosync pacemaker'")
+                remedy="if Pacemaker is stopped here, run 'systemctl start corosync pacemaker'",
+            )
         elif self._dry_run:
-            self._say("--undo would remove the cluster, the mirrored disks, the fencing password "
-                      "and the new alert settings, unless the mail has moved. Nothing was changed.")
+            self._say(
+                "--undo would remove the cluster, the mirrored disks, the fencing password "
+                "and the new alert settings, unless the mail has moved. Nothing was changed."
+            )
         else:
             self._undo_unfinished_setup()
 
@@ -185,15 +226,17 @@ class Setup:
         """Make the active node of a finished pair run the site alone."""
         record = dissolve.read(self._machine)
         if not record:
-            dissolve.require_possible(model.configuration(self._here))
+            dissolve.require_possible(Cluster(self._here).configuration())
         nodes = [self._here, self.login.peer(record.nodes if record else ())]
         preflight.require_tools(nodes)
         if any(move.is_in_progress(node) or node.exists(change.RECORD) for node in nodes):
-            raise errors.Failed("a setup of this pair is not finished",
-                                remedy="run 'mailha setup' first")
+            raise errors.Failed(
+                "a setup of this pair is not finished", remedy="run 'mailha setup' first"
+            )
         self._is_undoing = True
-        undo_pair.run(self._machine, self._terminal, options, nodes,
-                      None if record else read_pair(nodes))
+        undo_pair.run(
+            self._machine, self._terminal, options, nodes, None if record else read_pair(nodes)
+        )
 
     def _undo_unfinished_setup(self) -> None:
         """Undo a setup that has not yet migrated the site."""
@@ -201,17 +244,19 @@ class Setup:
         undo([self._here, other])
         remove_keys([self._here, other])
         self._here.run(f"rm -r {DIRECTORY}")
-        self._say(f"{self._here.name} and {other.name} are as they were before the setup. A disk "
-                  "that setup has formatted keeps its contents, which may be a copy of the mail. "
-                  "The second machine keeps the users, packages and configuration that it has "
-                  "received.")
+        self._say(
+            f"{self._here.name} and {other.name} are as they were before the setup. A disk "
+            "that setup has formatted keeps its contents, which may be a copy of the mail. "
+            "The second machine keeps the users, packages and configuration that it has "
+            "received."
+        )
 
     # A running pair
 
     def _is_in_mail_cluster(self) -> bool:
         """Return True if this machine is in a cluster with a mail server, even a hand-made one."""
         try:
-            return bool(mail_servers(model.configuration(self._here)))
+            return bool(mail_servers(Cluster(self._here).configuration()))
         except (CommandFailed, CibUnreadable):
             return False
 
@@ -222,25 +267,29 @@ class Setup:
         except errors.Failed:
             if ask_changes or self._questions.is_unattended:
                 raise
-            return      # _has_work() reports the error
-        self._questions.require_known(answers_file.QUESTIONS,
-                                      [name.partition(".")[0] for name in site.nodes])
-        running_pair.compare_answers(self._terminal, self._questions, self._here,
-                                     dry_run=self._dry_run)
+            return  # _has_work() reports the error
+        self._questions.require_known(
+            answers_file.QUESTIONS, [name.partition(".")[0] for name in site.nodes]
+        )
+        running_pair.compare_answers(
+            self._terminal, self._questions, self._here, dry_run=self._dry_run
+        )
         self._changes.collect(site, self._here, ask=ask_changes)
 
-    def _update(self, nodes: Sequence[SiteNode], *, has_work: bool, is_only_change: bool) -> None:
+    def _update(self, nodes: Sequence[Node], *, has_work: bool, is_only_change: bool) -> None:
         """Apply the changes, and add new services and data. Raises errors.Failed."""
         is_changed = self._changes.apply(read_pair(nodes), dry_run=self._dry_run)
         # After a change at the terminal, mailha-task.service has already removed setup's SSH key
         # from the other node, so nothing more can be done in this run.
         if self._questions.is_unattended or not is_changed:
             if has_work:
-                running_pair.update(self._terminal, self._questions, read_pair(nodes),
-                                    dry_run=self._dry_run)
+                running_pair.update(
+                    self._terminal, self._questions, read_pair(nodes), dry_run=self._dry_run
+                )
             if not is_only_change:
-                alert_questions.update(self._terminal, self._questions, read_pair(nodes),
-                                       dry_run=self._dry_run)
+                alert_questions.update(
+                    self._terminal, self._questions, read_pair(nodes), dry_run=self._dry_run
+                )
             if not self._dry_run and not change.read(self._machine):
                 remove_keys(nodes)
         if is_changed:
@@ -251,9 +300,11 @@ class Setup:
 
         This runs before setup logs in to the other node, so it may not see everything.
         """
-        running = model.configuration(self._here)
-        self._say(f"{running_pair.mail_server_title(running)} is set up in this cluster. 'mailha "
-                  "check' shows whether it is safe, and 'mailha drill' tests a failover.")
+        running = Cluster(self._here).configuration()
+        self._say(
+            f"{running_pair.mail_server_title(running)} is set up in this cluster. 'mailha "
+            "check' shows whether it is safe, and 'mailha drill' tests a failover."
+        )
         try:
             site = model.read(self._here)
         except errors.Failed as error:
@@ -262,14 +313,18 @@ class Setup:
         if not self._questions.is_unattended:
             self._say(change_questions.CHANGE_HINT)
         if not extend.moves_whole_site(running, site) and running_pair.offer_conversion(
-                self._terminal, self._questions, site):
+            self._terminal, self._questions, site
+        ):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
-        if extend.moves_whole_site(running, site) \
-                and not SetRelayOrigin(self._here, self._here).done():
+        if (
+            extend.moves_whole_site(running, site)
+            and not SetRelayOrigin(self._here, self._here).done()
+        ):
             return True
         # NOT_COMPARED means that the check could not log in to the other node. That counts as work,
         # because setup enables this login.
-        return any(finding.remedy == BY_SETUP or finding.kind is NOT_COMPARED
-                   for finding in safety.run_checks(self._machine, [], login=True).findings) \
-            or running_pair.has_new_overrides(self._questions, site)
+        return any(
+            finding.remedy == BY_SETUP or finding.kind is NOT_COMPARED
+            for finding in safety.run_checks(self._machine, [], login=True).findings
+        ) or running_pair.has_new_overrides(self._questions, site)

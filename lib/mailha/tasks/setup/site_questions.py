@@ -9,7 +9,7 @@ from mailha.common import errors
 from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import CommandFailed, SiteNode
+from mailha.pair.node import CommandFailed, Node
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
@@ -20,12 +20,27 @@ from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
 from mailha.site.survey import SiteSurvey
-from mailha.steps import (cluster, configuration, corosync, drbd, host_names, postfix, progress,
-                          rehearsal, units)
+from mailha.steps import (
+    cluster,
+    configuration,
+    corosync,
+    drbd,
+    host_names,
+    postfix,
+    progress,
+    rehearsal,
+    units,
+)
 from mailha.steps.corosync import CommonNetwork
 from mailha.tasks import preflight
-from mailha.tasks.setup import (address_questions, alert_questions, inventory_screen, move,
-                                network_questions, timeout_question)
+from mailha.tasks.setup import (
+    address_questions,
+    alert_questions,
+    inventory_screen,
+    move,
+    network_questions,
+    timeout_question,
+)
 from mailha.tasks.setup.disk_questions import DiskQuestions
 from mailha.tasks.setup.fencing_questions import FencingQuestions
 from mailha.tasks.setup.steps import node_timeout
@@ -55,9 +70,17 @@ class SiteQuestions:
     node_timeout: the chosen node timeout, in seconds.
     """
 
-    def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
-                 nodes: Sequence[SiteNode], links: Sequence[CommonNetwork], setup_id: str, *,
-                 reuse: bool) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        terminal: Terminal,
+        questions: Questions,
+        nodes: Sequence[Node],
+        links: Sequence[CommonNetwork],
+        setup_id: str,
+        *,
+        reuse: bool,
+    ) -> None:
         self._machine = machine
         self._terminal = terminal
         self._questions = questions
@@ -86,19 +109,39 @@ class SiteQuestions:
         self.inventory = site_survey.inventory
         contents = self._add_standby_extras(contents, standby, surveys[standby.name].inventory)
         volumes = self._questions.retry(
-            lambda: self.disks.choose(active, contents.group, _sort_for_disks(site_survey),
-                                      contents.machine, reuse=self._reuse), *self.disk_answers)
-        address = address_questions.ask(self._terminal, self._questions, self._nodes,
-                                        self._links[0], contents.group, site_survey)
+            lambda: self.disks.choose(
+                active,
+                contents.group,
+                _sort_for_disks(site_survey),
+                contents.machine,
+                reuse=self._reuse,
+            ),
+            *self.disk_answers,
+        )
+        address = address_questions.ask(
+            self._terminal,
+            self._questions,
+            self._nodes,
+            self._links[0],
+            contents.group,
+            site_survey,
+        )
         contents = survey.contents(
-            site_survey, contents._replace(address=address.parameters["ip"]),
-            {directory: volume.place + directory for volume in volumes
-             for directory in volume.directories})
-        pair = Pair(self._build_site(active, site_survey, contents, address, volumes), active,
-                    standby)
+            site_survey,
+            contents._replace(address=address.parameters["ip"]),
+            {
+                directory: volume.place + directory
+                for volume in volumes
+                for directory in volume.directories
+            },
+        )
+        pair = Pair(
+            self._build_site(active, site_survey, contents, address, volumes), active, standby
+        )
         inventory_screen.show_notes(self._terminal, pair.site)
-        inventory_screen.show_own_files(self._terminal,
-                                        configuration.exclude_node_specific_files(pair))
+        inventory_screen.show_own_files(
+            self._terminal, configuration.exclude_node_specific_files(pair)
+        )
         for sentence in (*configuration.describe_own_files(pair), *host_names.describe(pair)):
             self._terminal.say(sentence)
         preflight.require_no_fixed_address(pair, site_survey.inventory)
@@ -110,92 +153,139 @@ class SiteQuestions:
             rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
         network_questions.ask(self._terminal, self._questions, pair, reuse=self._reuse)
         if not self._reuse:
-            network_questions.warn_of_dns(self._terminal, pair,
-                                          address_questions.address6(self._questions))
+            network_questions.warn_of_dns(
+                self._terminal, pair, address_questions.address6(self._questions)
+            )
         watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
         watch.ask(is_brief=True)
-        alert_questions.warn_of_undeliverable_alerts(self._terminal, self._questions, active,
-                                                     watch.settings)
+        alert_questions.warn_of_undeliverable_alerts(
+            self._terminal, self._questions, active, watch.settings
+        )
         pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
         fencing = FencingQuestions(self._machine, self._terminal, self._questions, self._nodes)
         pair.site.fencing = fencing.choose()
         if fencing.wants_watchdog:
             self.watchdog = self._ask_watchdog(pair.site)
             pair = pair._replace(site=with_watchdog(pair.site, self.watchdog))
-        self.node_timeout = timeout_question.choose(self._questions,
-                                                    node_timeout.default(self._nodes))
-        cluster.require_agents(self._nodes,
-                               render.new_pair(pair.site,
-                                               old=cluster.is_old_pacemaker(active)).agents())
+        self.node_timeout = timeout_question.choose(
+            self._questions, node_timeout.default(self._nodes)
+        )
+        cluster.require_agents(
+            self._nodes, render.new_pair(pair.site, old=cluster.is_old_pacemaker(active)).agents()
+        )
         return pair
 
-    def _survey(self, node: SiteNode) -> SiteSurvey:
+    def _survey(self, node: Node) -> SiteSurvey:
         # A fencing test may just have restarted the machine. Wait until its services are up, so
         # that the survey finds them.
         with progress.reported(self._terminal.line, lambda: f"{node.name} is booting"):
-            node.query(f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
-                       timeout=BOOT_TIMEOUT + 30)
+            node.query(
+                f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
+                timeout=BOOT_TIMEOUT + 30,
+            )
             units.resume(node)
         with progress.reported(self._terminal.line, lambda: f"taking the inventory of {node.name}"):
             return survey.survey_node(node)
 
     def _ask_watchdog(self, site: Site) -> WatchdogConfig:
         try:
-            return WatchdogQuestions(self._machine, self._terminal, self._questions, self._nodes,
-                                     site, is_new=True).choose()
+            return WatchdogQuestions(
+                self._machine, self._terminal, self._questions, self._nodes, site, is_new=True
+            ).choose()
         except errors.Failed:
-            self._questions.forget("fencing")     # the next run may choose a device instead
+            self._questions.forget("fencing")  # the next run may choose a device instead
             raise
 
-    def _ask_original(self, surveys: dict[str, SiteSurvey]) -> SiteNode:
+    def _ask_original(self, surveys: dict[str, SiteSurvey]) -> Node:
         """Return the machine that currently runs the mail server. Ask if both machines run one."""
         candidates = {node.name: node for node in self._nodes if surveys[node.name].title}
         if not candidates:
-            raise FatalError("neither machine runs a mail server: nothing is listening for IMAP or "
-                             "POP3, except perhaps in a container",
-                             remedy="start the mail server, and run 'mailha setup' again")
+            raise FatalError(
+                "neither machine runs a mail server: nothing is listening for IMAP or "
+                "POP3, except perhaps in a container",
+                remedy="start the mail server, and run 'mailha setup' again",
+            )
         if len(candidates) > 1:
-            candidates = {name: node for name, node in candidates.items()
-                          if not _is_prepared(node, surveys[name])} or candidates
+            candidates = {
+                name: node
+                for name, node in candidates.items()
+                if not _is_prepared(node, surveys[name])
+            } or candidates
         default = next(iter(candidates))
         if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):
-            counts = {name: node.call(survey.count_files, timeout=survey.INVENTORY_TIMEOUT,
-                                      directories=surveys[name].inventory.directories)
-                      for name, node in candidates.items()}
+            counts = {
+                name: node.call(
+                    survey.count_files,
+                    timeout=survey.INVENTORY_TIMEOUT,
+                    directories=surveys[name].inventory.directories,
+                )
+                for name, node in candidates.items()
+            }
             # Prefer the machine with more messages, then one with listening services, then the one
             # with more files.
-            default = max(candidates, key=lambda name: (
-                counts[name][0], any(unit.ports for unit in surveys[name].inventory.units),
-                counts[name][1]))
+            default = max(
+                candidates,
+                key=lambda name: (
+                    counts[name][0],
+                    any(unit.ports for unit in surveys[name].inventory.units),
+                    counts[name][1],
+                ),
+            )
             if not self._questions.is_unattended:
-                self._terminal.say("Both machines have a mail server. The cluster will serve the "
-                                   "mail of one of them. Mail on the other machine is neither "
-                                   "merged nor deleted.")
-                self._terminal.items([(f"  {name}", f"{surveys[name].title}; a quick count found "
-                                       f"{messages or 'no'} messages among {files} files")
-                                      for name, (messages, files) in counts.items()])
+                self._terminal.say(
+                    "Both machines have a mail server. The cluster will serve the "
+                    "mail of one of them. Mail on the other machine is neither "
+                    "merged nor deleted."
+                )
+                self._terminal.items(
+                    [
+                        (
+                            f"  {name}",
+                            f"{surveys[name].title}; a quick count found "
+                            f"{messages or 'no'} messages among {files} files",
+                        )
+                        for name, (messages, files) in counts.items()
+                    ]
+                )
         elif len(candidates) == 1 and not self._questions.is_unattended:
             return candidates[default]
-        return candidates[self._questions.ask(
-            "mail", "machine that holds the mail now", default,
-            lambda text: "" if text in candidates else "that machine runs no mail server"
-            if text in surveys else "that is not one of the two machines", reuse=self._reuse)]
+        return candidates[
+            self._questions.ask(
+                "mail",
+                "machine that holds the mail now",
+                default,
+                lambda text: (
+                    ""
+                    if text in candidates
+                    else "that machine runs no mail server"
+                    if text in surveys
+                    else "that is not one of the two machines"
+                ),
+                reuse=self._reuse,
+            )
+        ]
 
-    def _ask_contents(self, active: SiteNode, surveys: dict[str, SiteSurvey]
-                      ) -> tuple[SiteSurvey, Contents]:
+    def _ask_contents(
+        self, active: Node, surveys: dict[str, SiteSurvey]
+    ) -> tuple[SiteSurvey, Contents]:
         """Show what moves, and ask what stays.
 
         Return a new survey that respects the answers, and Contents that do not list any units yet.
         """
         first_survey = surveys[active.name]
         server = first_survey.products[0]
-        contents = Contents(server or DEFAULT_GROUP, server,
-                            nodes=sorted(node.name for node in self._nodes))
+        contents = Contents(
+            server or DEFAULT_GROUP, server, nodes=sorted(node.name for node in self._nodes)
+        )
         # Ask again after a failed migration, because a different answer may help.
         reuse = self._reuse and not active.exists(move.CAUSE)
         if not reuse or self._questions.is_unattended:
-            inventory_screen.show(self._terminal, active, first_survey.inventory,
-                                  survey.contents(first_survey, contents, {}))
+            inventory_screen.show(
+                self._terminal,
+                active,
+                first_survey.inventory,
+                survey.contents(first_survey, contents, {}),
+            )
             inventory_screen.show_stopped(self._terminal, active, surveys)
         answers = inventory_screen.ask(self._questions, active, first_survey.inventory, reuse=reuse)
         self._stays = answers.stays
@@ -205,18 +295,24 @@ class SiteQuestions:
         except CommandFailed as error:
             raise FatalError(str(error)) from None
         product = survey.product(server)
-        if not any(product.runs_unit(unit.name) if product else unit.ports & survey.MAILBOX_PORTS
-                   for unit in site_survey.inventory.units):
+        if not any(
+            product.runs_unit(unit.name) if product else unit.ports & survey.MAILBOX_PORTS
+            for unit in site_survey.inventory.units
+        ):
             self._questions.forget(inventory_screen.MACHINE)
-            raise FatalError(f"{site_survey.title} must move, because it is the mail server",
-                             remedy="run 'mailha setup' again")
-        inventory_screen.confirm_limits(self._terminal, self._questions, active,
-                                        site_survey.inventory)
+            raise FatalError(
+                f"{site_survey.title} must move, because it is the mail server",
+                remedy="run 'mailha setup' again",
+            )
+        inventory_screen.confirm_limits(
+            self._terminal, self._questions, active, site_survey.inventory
+        )
         staying = sorted({*answers.stays, *site_survey.inventory.kept})
         return site_survey, contents._replace(machine=staying, both=answers.both)
 
-    def _add_standby_extras(self, contents: Contents, standby: SiteNode,
-                            standby_inventory: Inventory) -> Contents:
+    def _add_standby_extras(
+        self, contents: Contents, standby: Node, standby_inventory: Inventory
+    ) -> Contents:
         """Return the contents, with a note of the units and paths that only the standby has.
 
         They stay on the standby. Its units that use one of the site's ports cannot, and are saved
@@ -225,36 +321,59 @@ class SiteQuestions:
         site = self.inventory
         extra = survey.standby_only_units(site, standby_inventory)
         self.conflicts = survey.conflicts(site, standby_inventory)
-        paths = [path for path in standby_inventory.directories if path != "/home"
-                 and not is_within(path, [*site.directories, *survey.POSTFIX_DIRECTORIES])]
+        paths = [
+            path
+            for path in standby_inventory.directories
+            if path != "/home"
+            and not is_within(path, [*site.directories, *survey.POSTFIX_DIRECTORIES])
+        ]
         return contents._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})
 
-    def _build_site(self, active: SiteNode, site_survey: SiteSurvey, contents: Contents,
-                    address: Primitive, volumes: list[Volume]) -> Site:
+    def _build_site(
+        self,
+        active: Node,
+        site_survey: SiteSurvey,
+        contents: Contents,
+        address: Primitive,
+        volumes: list[Volume],
+    ) -> Site:
         """Return the site, without fencing and alerts."""
+
         def resources_of(agent: str) -> list[Primitive]:
-            return survey.resources(active, agent, volumes, site_survey) \
-                if agent and agent in site_survey.products else []
+            return (
+                survey.resources(active, agent, volumes, site_survey)
+                if agent and agent in site_survey.products
+                else []
+            )
 
         generic_mta = [render.part(contents, MTA)] if contents.of_part(MTA) else []
         return Site(
-            site_survey.title, list(contents.nodes), active.name, address, volumes,
+            site_survey.title,
+            list(contents.nodes),
+            active.name,
+            address,
+            volumes,
             resources_of(contents.server) or [render.part(contents, MAILSERVER)],
             database=next(iter(resources_of(MARIADB.agent.name)), None),
             needs_database=site_survey.needs_database,
             mta=next(iter(resources_of(POSTFIX.agent.name) or generic_mta), None),
-            sync=f"{contents.group}_config", mirror=drbd.NAME if self.disks.mirrored else "",
+            sync=f"{contents.group}_config",
+            mirror=drbd.NAME if self.disks.mirrored else "",
             backing=self.disks.named if self.disks.mirrored else {},
-            gateway=corosync.gateway(active), contents=contents)
+            gateway=corosync.gateway(active),
+            contents=contents,
+        )
 
 
-def _is_prepared(node: SiteNode, node_survey: SiteSurvey) -> bool:
+def _is_prepared(node: Node, node_survey: SiteSurvey) -> bool:
     """Return True if setup has made a machine the standby, where guards keep the server stopped."""
     server = survey.product(node_survey.products[0])
-    server_units = [unit for unit in node_survey.inventory.units
-                    if server and server.runs_unit(unit.name)]
-    return not any(unit.ports for unit in server_units) \
-        and any(node.exists(guards.path_of(unit.name)) for unit in server_units)
+    server_units = [
+        unit for unit in node_survey.inventory.units if server and server.runs_unit(unit.name)
+    ]
+    return not any(unit.ports for unit in server_units) and any(
+        node.exists(guards.path_of(unit.name)) for unit in server_units
+    )
 
 
 def _sort_for_disks(site_survey: SiteSurvey) -> list[str]:
@@ -264,5 +383,9 @@ def _sort_for_disks(site_survey: SiteSurvey) -> list[str]:
     """
     server = survey.product(site_survey.products[0])
     first = [*site_survey.databases, *(server.directories if server else ())]
-    return sorted(site_survey.inventory.directories, key=lambda directory: next(
-        (rank for rank, path in enumerate(first) if is_within(path, [directory])), len(first)))
+    return sorted(
+        site_survey.inventory.directories,
+        key=lambda directory: next(
+            (rank for rank, path in enumerate(first) if is_within(path, [directory])), len(first)
+        ),
+    )

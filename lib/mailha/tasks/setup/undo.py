@@ -7,7 +7,8 @@ from typing import Sequence
 
 from mailha.cluster import boot
 from mailha.common import errors
-from mailha.pair.node import BACKUP_SUFFIX, TESTED_DEVICES, WATCH_BEFORE, SiteNode
+from mailha.pair.node import Node
+from mailha.pair.paths import BACKUP_SUFFIX, TESTED_DEVICES, WATCH_BEFORE
 from mailha.services.contents import FILE
 from mailha.site import watch_settings
 from mailha.site.devices import remove_secrets
@@ -21,7 +22,7 @@ MARKER = "^# Made by 'mailha setup'"
 """Matches the first line of a file that setup has written."""
 
 
-def undo(hosts: Sequence[SiteNode]) -> None:
+def undo(hosts: Sequence[Node]) -> None:
     """Remove the cluster, DRBD and the passwords. Raises errors.Failed if the mail has moved.
 
     A disk keeps its new file system, and any copy of the mail on it. The standby keeps the users,
@@ -30,21 +31,27 @@ def undo(hosts: Sequence[SiteNode]) -> None:
     """
     for host in hosts:
         if move.is_in_progress(host):
-            raise errors.Failed(f"{host.name} is migrating its mail",
-                                remedy="'mailha setup' shows the progress; 'systemctl stop "
-                                       f"{move.UNIT}' on {host.name} aborts the migration")
-        for test, reason in ((f"[ -e {COMMITTED} ]", "the mail has already moved"),
-                             (f"grep -q '<primitive' {corosync.CIB}/cib.xml",
-                              "the cluster has resources")):
+            raise errors.Failed(
+                f"{host.name} is migrating its mail",
+                remedy="'mailha setup' shows the progress; 'systemctl stop "
+                f"{move.UNIT}' on {host.name} aborts the migration",
+            )
+        for test, reason in (
+            (f"[ -e {COMMITTED} ]", "the mail has already moved"),
+            (f"grep -q '<primitive' {corosync.CIB}/cib.xml", "the cluster has resources"),
+        ):
             if host.test(test):
-                raise errors.Failed(f"on {host.name}: {reason}",
-                                    remedy="'mailha setup' finishes the pair; 'mailha setup "
-                                           "--undo' then goes back to one machine")
+                raise errors.Failed(
+                    f"on {host.name}: {reason}",
+                    remedy="'mailha setup' finishes the pair; 'mailha setup "
+                    "--undo' then goes back to one machine",
+                )
     for host in hosts:
         watchdog.remove(host)
         host.call(ports.remove)
     for host, other in zip(hosts, hosts[::-1]):
-        host.run(f"""ours() {{ grep -qs "{MARKER}" "$1"; }}
+        host.run(
+            f"""ours() {{ grep -qs "{MARKER}" "$1"; }}
 mailha sync pair {other.name} --remove >/dev/null 2>&1 || :
 # With the site's configuration the standby would run the site's jobs a second time.
 [ -e {OVERWRITTEN} ] || mailha guards off --all >/dev/null
@@ -69,5 +76,6 @@ elif [ -e {WATCH_BEFORE} ]; then
     rm -f {watch_settings.FILE} {WATCH_BEFORE}
 fi
 rm -f {TESTED_DEVICES} {FILE}""",
-                 timeout=corosync.STOP_TIMEOUT)
+            timeout=corosync.STOP_TIMEOUT,
+        )
         remove_secrets(host)

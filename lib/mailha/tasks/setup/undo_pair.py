@@ -8,7 +8,8 @@ from typing import Sequence
 
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode, authorize_peer
+from mailha.pair.keys import authorize_peer
+from mailha.pair.node import Node
 from mailha.products import programs
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site.model import Pair
@@ -21,7 +22,7 @@ ARGUMENTS = ["setup", "--undo"]
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
-        nodes: Sequence[SiteNode], pair: Pair | None) -> None:
+        nodes: Sequence[Node], pair: Pair | None) -> None:
     """Show the plan, ask for confirmation, and apply the plan. Raises errors.Failed.
 
     nodes: both machines, with this one first.

@@ -22,7 +22,8 @@ from mailha.cluster import devices, quorum
 from mailha.cluster.witness import require_spare_vote
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import SiteNode
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
 from mailha.site import model, render
 from mailha.site.model import DISK, WITNESS, Pair, Site
 from mailha.steps import corosync, disk, watchdog, witness
@@ -52,7 +53,7 @@ class WatchdogConfig:
     softdog: list[str] = field(default_factory=list)
 
 
-def read_config(node: SiteNode) -> WatchdogConfig:
+def read_config(node: Node) -> WatchdogConfig:
     """Return the settings that setup has configured on a node, even if they are incomplete."""
     settings, host = watchdog.settings(node), witness.address(node)
     if settings and settings.disks:
@@ -60,7 +61,7 @@ def read_config(node: SiteNode) -> WatchdogConfig:
     return WatchdogConfig(WITNESS, host) if settings or host else WatchdogConfig()
 
 
-def require_not_pausable(site: Site, nodes: Sequence[SiteNode]) -> None:
+def require_not_pausable(site: Site, nodes: Sequence[Node]) -> None:
     """Raise errors.Failed for virtual machines with a shared disk and no fence device.
 
     The watchdog would be their only fencing.
@@ -71,54 +72,70 @@ def require_not_pausable(site: Site, nodes: Sequence[SiteNode]) -> None:
                 f"{node.name} is a virtual machine on a shared disk. Its watchdog stops while it "
                 "is paused, so it can destroy mail when it resumes",
                 remedy="either fence it through the hypervisor, with the watchdog as the last "
-                       "resort, or use DRBD")
+                "resort, or use DRBD",
+            )
 
 
-def require_compatible_sbd(nodes: Sequence[SiteNode], kind: str) -> None:
+def require_compatible_sbd(nodes: Sequence[Node], kind: str) -> None:
     """Raise errors.Failed if sbd was not configured by setup, or uses a different tie-breaker."""
     for node in nodes:
         configured_kind = read_config(node).kind
         if not watchdog.settings(node) and watchdog.is_running(node):
-            raise errors.Failed(f"{node.name} runs an sbd that setup has not configured",
-                                remedy="disable it, and reboot that node while it is the standby")
+            raise errors.Failed(
+                f"{node.name} runs an sbd that setup has not configured",
+                remedy="disable it, and reboot that node while it is the standby",
+            )
         if NONE not in (configured_kind, kind) and configured_kind != kind:
-            raise errors.Failed(f"{node.name} already has a watchdog with a {configured_kind}",
-                                remedy=f"turn that off first ('watchdog: {NONE}')")
+            raise errors.Failed(
+                f"{node.name} already has a watchdog with a {configured_kind}",
+                remedy=f"turn that off first ('watchdog: {NONE}')",
+            )
 
 
 def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
     """Raise errors.Failed unless a running pair can get this kind of watchdog now."""
-    running = model.configuration(pair.active)
+    running = Cluster(pair.active).configuration()
     corosync.require_both(pair.nodes)
     require_compatible_sbd(pair.nodes, kind)
     for node in pair.nodes:
         votes = quorum.parse_partial(node.run(f"cat {corosync.FILE}"))
         if not witness.address(node) and (votes.device_votes or not votes.two_node):
-            raise errors.Failed(f"{node.name} has quorum settings that setup has not configured",
-                                remedy=f"setup needs 'two_node: 1' in {corosync.FILE}, and no "
-                                       "quorum device")
-    if is_on(running, "maintenance-mode") \
-            or 'managed="false"' in pair.active.run("crm_mon -1r --output-as=xml"):
-        raise errors.Failed("some resources are unmanaged, so Pacemaker would not move them",
-                            remedy="'mailha check' shows how to fix that")
-    if kind == NONE and pair.site.watchdog and not all(
-            render.power_devices(running, node) for node in running.members()):
-        raise errors.Failed("the watchdog is the only fencing method for these nodes",
-                            remedy="add a fencing device for each node first, or remove the "
-                                   "cluster with 'mailha setup --undo'")
+            raise errors.Failed(
+                f"{node.name} has quorum settings that setup has not configured",
+                remedy=f"setup needs 'two_node: 1' in {corosync.FILE}, and no quorum device",
+            )
+    if is_on(running, "maintenance-mode") or 'managed="false"' in pair.active.run(
+        "crm_mon -1r --output-as=xml"
+    ):
+        raise errors.Failed(
+            "some resources are unmanaged, so Pacemaker would not move them",
+            remedy="'mailha check' shows how to fix that",
+        )
+    if (
+        kind == NONE
+        and pair.site.watchdog
+        and not all(render.power_devices(running, node) for node in running.members())
+    ):
+        raise errors.Failed(
+            "the watchdog is the only fencing method for these nodes",
+            remedy="add a fencing device for each node first, or remove the "
+            "cluster with 'mailha setup --undo'",
+        )
     if kind != NONE and not pair.site.watchdog:
         if devices.uses_watchdog(running) or any(
-                not level.get("target") or level.get("index") == render.LAST_RESORT
-                for level in running.section("fencing-topology")):
-            raise errors.Failed("setup cannot add the watchdog to this fencing topology",
-                                remedy="give each level a target node, and leave level "
-                                       f"{render.LAST_RESORT} free")
+            not level.get("target") or level.get("index") == render.LAST_RESORT
+            for level in running.section("fencing-topology")
+        ):
+            raise errors.Failed(
+                "setup cannot add the watchdog to this fencing topology",
+                remedy=f"give each level a target node, and leave level {render.LAST_RESORT} free",
+            )
         if all(read_config(node).kind == NONE for node in pair.nodes):
             view = roles.read_view(machine)
             roles.require_ready(machine, view, roles.default_target(view), ())
 
 
-def validate_disk(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
+def validate_disk(site: Site, nodes: Sequence[Node], device: str) -> str:
     """Return the problem with an sbd disk, "" if there is none.
 
     Raises errors.Failed if the disk is in use.
@@ -128,8 +145,9 @@ def validate_disk(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
     if re.fullmatch(r"/dev/(sd|vd|xvd|nvme|dm-)[a-z0-9]+", device):
         return "that name can change after a reboot; use one in /dev/disk/by-id or /dev/mapper"
     for node in nodes:
-        if _device_numbers(node, [device]) \
-                & _device_numbers(node, [volume.device for volume in site.volumes]):
+        if _device_numbers(node, [device]) & _device_numbers(
+            node, [volume.device for volume in site.volumes]
+        ):
             return "that is the mail disk, or a part of it; sbd needs a separate disk"
         if len(node.query(f"lsblk --noheadings --list --output NAME {device}").splitlines()) > 1:
             return f"{node.name} has partitions or volumes on that disk"
@@ -137,83 +155,120 @@ def validate_disk(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
     return ""
 
 
-def _device_numbers(node: SiteNode, names: Sequence[str]) -> set[str]:
+def _device_numbers(node: Node, names: Sequence[str]) -> set[str]:
     """Return the major:minor numbers of these devices, and of all devices below them."""
-    return set(node.query("\n".join(
-        f"printf '%d:%d\\n' $(stat -L -c '0x%t 0x%T' {name}); lsblk --noheadings --list --inverse "
-        f"--output MAJ:MIN {name} || :" for name in map(shlex.quote, names))).split()) - {"0:0"}
+    return set(
+        node.query(
+            "\n".join(
+                f"printf '%d:%d\\n' $(stat -L -c '0x%t 0x%T' {name}); lsblk --noheadings --list --inverse "
+                f"--output MAJ:MIN {name} || :"
+                for name in map(shlex.quote, names)
+            )
+        ).split()
+    ) - {"0:0"}
 
 
 def with_watchdog(site: Site, planned: WatchdogConfig) -> Site:
     """Return the site with the planned watchdog."""
-    return replace(site, watchdog="" if planned.kind == NONE else planned.kind,
-                   sbd_disk=planned.disk)
+    return replace(
+        site, watchdog="" if planned.kind == NONE else planned.kind, sbd_disk=planned.disk
+    )
 
 
-def _cluster_name(site: Site, node: SiteNode) -> str:
+def _cluster_name(site: Site, node: Node) -> str:
     return next(name for name in site.nodes if name.partition(".")[0].lower() == node.name.lower())
 
 
-def _install(node: SiteNode, planned: WatchdogConfig) -> list[Step]:
-    return [watchdog.InstallSbd(node, ["sbd", *[witness.UNIT] * (planned.kind == WITNESS)]),
-            *[watchdog.LoadSoftdog(node)] * (node.name in planned.softdog)]
+def _install(node: Node, planned: WatchdogConfig) -> list[Step]:
+    return [
+        watchdog.InstallSbd(node, ["sbd", *[witness.UNIT] * (planned.kind == WITNESS)]),
+        *[watchdog.LoadSoftdog(node)] * (node.name in planned.softdog),
+    ]
 
 
-def _change_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode],
-                  planned: WatchdogConfig, *,
-                  switchover: Callable[[], list[Step]] | None) -> list[Step]:
+def _change_steps(
+    machine: Machine,
+    site: Site,
+    nodes: Sequence[Node],
+    planned: WatchdogConfig,
+    *,
+    switchover: Callable[[], list[Step]] | None,
+) -> list[Step]:
     """Return the steps that change the watchdog on both nodes, in the order given by `nodes`.
 
     switchover: returns the steps of a switchover to the first node; None in a new pair.
     """
     first, second = nodes
 
-    def require_standby(node: SiteNode) -> None:
+    def require_standby(node: Node) -> None:
         corosync.require_both(nodes)
         other = second if node is first else first
         if switchover and model.locate(other, site.server[-1].name) != _cluster_name(site, other):
-            raise errors.Failed(f"{other.name} is no longer the active node, so {node.name} was "
-                                "not stopped", remedy="run 'mailha setup' again")
+            raise errors.Failed(
+                f"{other.name} is no longer the active node, so {node.name} was not stopped",
+                remedy="run 'mailha setup' again",
+            )
 
-    def require_safe_reset(node: SiteNode) -> None:
+    def require_safe_reset(node: Node) -> None:
         require_standby(node)
         require_spare_vote(machine, f"the reset of {node.name}")
 
-    def watchdog_test(node: SiteNode) -> Step:
+    def watchdog_test(node: Node) -> Step:
         is_original = not switchover and node.name == site.active
-        return watchdog.VerifyWatchdog(node, require_safe_reset, site.contents if is_original
-                                       else None)
+        return watchdog.VerifyWatchdog(
+            node, require_safe_reset, site.contents if is_original else None
+        )
 
     def with_waits(*steps: Step) -> list[Step]:
         """Return the steps, with a wait for the cluster after each one that is not done."""
-        return [part for step in steps
-                for part in [step, *[watchdog.WaitForBoth(nodes)] * (not step.done())]]
+        return [
+            part
+            for step in steps
+            for part in [step, *[watchdog.WaitForBoth(nodes)] * (not step.done())]
+        ]
 
     def with_switchover(first_node_step: Step, *second_node_steps: Step) -> list[Step]:
         """Return the last step of the first node, a switchover, and the second node's steps."""
         if not switchover or all(step.done() for step in second_node_steps):
             return with_waits(first_node_step, *second_node_steps)
-        return [first_node_step, watchdog.WaitForBoth(nodes, site.mirror), *switchover(),
-                *with_waits(*second_node_steps)]
+        return [
+            first_node_step,
+            watchdog.WaitForBoth(nodes, site.mirror),
+            *switchover(),
+            *with_waits(*second_node_steps),
+        ]
 
     if planned.kind == NONE:
-        return [*with_switchover(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
-                witness.RemoveVote(nodes), *map(watchdog.RemoveSbdSettings, nodes)]
+        return [
+            *with_switchover(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
+            witness.RemoveVote(nodes),
+            *map(watchdog.RemoveSbdSettings, nodes),
+        ]
     has_witness = planned.kind == WITNESS
     return [
-        *_install(first, planned), *_install(second, planned),
-        witness.GetCertificate(machine, nodes, planned.witness, planned.authority) if has_witness
+        *_install(first, planned),
+        *_install(second, planned),
+        witness.GetCertificate(machine, nodes, planned.witness, planned.authority)
+        if has_witness
         else watchdog.CreateSbdDisk(nodes, planned.disk),
-        *(watchdog.WriteSbdSettings(node, _cluster_name(site, node), planned.disk)
-          for node in nodes),
-        *map(corosync.DelayBoot, nodes), *with_waits(watchdog_test(first)),
+        *(
+            watchdog.WriteSbdSettings(node, _cluster_name(site, node), planned.disk)
+            for node in nodes
+        ),
+        *map(corosync.DelayBoot, nodes),
+        *with_waits(watchdog_test(first)),
         *[witness.AddVote(nodes, planned.witness, site.volumes[0].place)] * has_witness,
-        *with_switchover(watchdog.StartSbd(first, require_standby), watchdog_test(second),
-                         watchdog.StartSbd(second, require_standby))]
+        *with_switchover(
+            watchdog.StartSbd(first, require_standby),
+            watchdog_test(second),
+            watchdog.StartSbd(second, require_standby),
+        ),
+    ]
 
 
-def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig
-                   ) -> list[Step]:
+def new_pair_steps(
+    machine: Machine, site: Site, nodes: Sequence[Node], planned: WatchdogConfig
+) -> list[Step]:
     """Return the steps for a cluster without resources.
 
     Pacemaker relies on the watchdogs only once the site has started; see render.new_pair().
@@ -228,8 +283,13 @@ def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], plan
 def steps(machine: Machine, pair: Pair, planned: WatchdogConfig) -> list[Step]:
     """Return the steps for a running pair. They need at most one switchover, even if resumed."""
     site, nodes = pair.site, (pair.standby, pair.active)
-    node_steps = _change_steps(machine, site, nodes, planned, switchover=lambda: roles.switchover(
-        machine, roles.read_view(machine), site.standby, ()))
+    node_steps = _change_steps(
+        machine,
+        site,
+        nodes,
+        planned,
+        switchover=lambda: roles.switchover(machine, roles.read_view(machine), site.standby, ()),
+    )
     if planned.kind == NONE:
         return [watchdog.DisableWatchdogFencing(pair.active), *node_steps]
     return [*node_steps, watchdog.EnableWatchdogFencing(pair.nodes, with_watchdog(site, planned))]
@@ -241,18 +301,28 @@ def replacement_steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]
     if planned.kind == NONE:
         return [], []
     planned.softdog = [new.name] * softdog
-    return ([*_install(new, planned),
-             watchdog.WriteSbdSettings(new, pair.site.standby, planned.disk),
-             watchdog.VerifyWatchdog(new, lambda node: None)],
-            [watchdog.EnableSbd(new),
-             *[witness.JoinWitness(new, pair.active)] * (planned.kind == WITNESS)])
+    return (
+        [
+            *_install(new, planned),
+            watchdog.WriteSbdSettings(new, pair.site.standby, planned.disk),
+            watchdog.VerifyWatchdog(new, lambda node: None),
+        ],
+        [
+            watchdog.EnableSbd(new),
+            *[witness.JoinWitness(new, pair.active)] * (planned.kind == WITNESS),
+        ],
+    )
 
 
 def require_same_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
-    command = f"dd if={shlex.quote(device)} bs=4096 count=1 iflag=direct status=none " \
+    command = (
+        f"dd if={shlex.quote(device)} bs=4096 count=1 iflag=direct status=none "
         "| head -c 512 | sha256sum"
+    )
     active_digest, standby_digest = (node.query(command) for node in pair.nodes)
     if active_digest != standby_digest:
-        raise errors.Failed(f"{device} on {pair.standby.name} is not the sbd disk",
-                            remedy=f"give that disk the name that it has on {pair.active.name}")
+        raise errors.Failed(
+            f"{device} on {pair.standby.name} is not the sbd disk",
+            remedy=f"give that disk the name that it has on {pair.active.name}",
+        )

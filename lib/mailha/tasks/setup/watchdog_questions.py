@@ -15,7 +15,8 @@ from mailha.console.questions import Check, FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import SiteNode, public_key
+from mailha.pair.keys import public_key
+from mailha.pair.node import Node
 from mailha.site.model import DISK, SBD, WITNESS, Site
 from mailha.steps import cluster, corosync, disk, witness
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
@@ -29,9 +30,11 @@ ANSWER, SBD_DISK, SOFTDOG = "watchdog", "sbd-disk", "softdog"
 
 TIE_BREAKERS = {WITNESS: "the witness", DISK: "the sbd disk"}
 
-PAUSE_WARNING = "{} is a virtual machine, and its watchdog stops while it is paused. If the " \
-    "hypervisor is unreachable at that time, the other node takes over, and the paused node {} " \
+PAUSE_WARNING = (
+    "{} is a virtual machine, and its watchdog stops while it is paused. If the "
+    "hypervisor is unreachable at that time, the other node takes over, and the paused node {} "
     "when it resumes. Never resume a paused node: power it off"
+)
 
 
 def validate_kind(text: str) -> str:
@@ -39,7 +42,7 @@ def validate_kind(text: str) -> str:
     return "" if text in KINDS else f"'{text}' is not one of {', '.join(KINDS)}"
 
 
-def asks_for_change(answers: dict[str, str], site: Site, node: SiteNode) -> bool:
+def asks_for_change(answers: dict[str, str], site: Site, node: Node) -> bool:
     """Return True if the answers file asks for a different watchdog from the one the pair has.
 
     A witness that is not voting also counts as a difference: it may have been reinstalled, and must
@@ -64,8 +67,16 @@ class WatchdogQuestions:
     is_new: True if the pair is being set up. Remembered answers are used only in that case.
     """
 
-    def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
-                 nodes: Sequence[SiteNode], site: Site, *, is_new: bool) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        terminal: Terminal,
+        questions: Questions,
+        nodes: Sequence[Node],
+        site: Site,
+        *,
+        is_new: bool,
+    ) -> None:
         self._machine = machine
         self._terminal = terminal
         self._questions = questions
@@ -75,11 +86,12 @@ class WatchdogQuestions:
 
     def _ask(self, name: str, text: str, default: str, check: Check) -> str:
         if not self._is_new:
-            self._questions.forget(name)      # the default comes from the running pair
+            self._questions.forget(name)  # the default comes from the running pair
         return self._questions.ask(name, text, default, check)
 
-    def choose(self, unfinished: WatchdogConfig | None = None, *,
-               ask: bool = True) -> WatchdogConfig:
+    def choose(
+        self, unfinished: WatchdogConfig | None = None, *, ask: bool = True
+    ) -> WatchdogConfig:
         """Return the chosen watchdog. reach_witness() later adds the witness's CA certificate.
 
         unfinished: the watchdog that an unfinished change has chosen.
@@ -91,23 +103,40 @@ class WatchdogQuestions:
         if unfinished and not ask:
             return unfinished
         previous = unfinished or current
-        usable_disks = [] if self._site.mirror else [
-            name for name in disk.shared_disks(self._nodes)
-            if not watchdog.validate_disk(self._site, self._nodes, name)]
+        usable_disks = (
+            []
+            if self._site.mirror
+            else [
+                name
+                for name in disk.shared_disks(self._nodes)
+                if not watchdog.validate_disk(self._site, self._nodes, name)
+            ]
+        )
         default = DISK if usable_disks else WITNESS
         if not self._questions.is_unattended:
-            self._terminal.items([
-                *[(f"  {DISK}", "sbd on a second, small shared disk")]
-                * (not self._site.mirror),
-                (f"  {WITNESS}", "the vote of a third machine, which may be small"),
-                (f"  {NONE}", "no watchdog")])
+            self._terminal.items(
+                [
+                    *[(f"  {DISK}", "sbd on a second, small shared disk")]
+                    * (not self._site.mirror),
+                    (f"  {WITNESS}", "the vote of a third machine, which may be small"),
+                    (f"  {NONE}", "no watchdog"),
+                ]
+            )
         kind = self._ask(
-            ANSWER, "tie-breaker that decides which node resets itself",
+            ANSWER,
+            "tie-breaker that decides which node resets itself",
             default if self._is_new and previous.kind == NONE else previous.kind,
-            lambda text: validate_kind(text) or (
-                "this pair has no shared disk" if text == DISK and self._site.mirror else
-                "nothing else fences these machines" if text == NONE and self._is_new
-                and not self._site.fencing else ""))
+            lambda text: (
+                validate_kind(text)
+                or (
+                    "this pair has no shared disk"
+                    if text == DISK and self._site.mirror
+                    else "nothing else fences these machines"
+                    if text == NONE and self._is_new and not self._site.fencing
+                    else ""
+                )
+            ),
+        )
         watchdog.require_compatible_sbd(self._nodes, kind)
         if kind == NONE:
             return WatchdogConfig()
@@ -116,8 +145,9 @@ class WatchdogQuestions:
         if kind == DISK:
             planned.disk = self._ask_disk(current.disk, previous.disk, usable_disks)
         else:
-            planned.witness = self._ask(WITNESS, "address of the witness", previous.witness,
-                                        self._validate_witness)
+            planned.witness = self._ask(
+                WITNESS, "address of the witness", previous.witness, self._validate_witness
+            )
             planned.authority = previous.authority if previous.witness == planned.witness else ""
         return planned
 
@@ -126,26 +156,38 @@ class WatchdogQuestions:
         watchdog.require_not_pausable(self._site, self._nodes)
         for node in self._nodes:
             require_usable(node)
-        self._terminal.say(f"Note: a node that loses both the other node and {TIE_BREAKERS[kind]} "
-                           "resets itself, even if its mail services are healthy. A failover takes "
-                           "about 30 s longer with the watchdog than with a BMC.")
+        self._terminal.say(
+            f"Note: a node that loses both the other node and {TIE_BREAKERS[kind]} "
+            "resets itself, even if its mail services are healthy. A failover takes "
+            "about 30 s longer with the watchdog than with a BMC."
+        )
         if virtual := next(filter(corosync.is_virtual, self._nodes), None):
-            self._terminal.warn(PAUSE_WARNING.format(virtual.name, "causes a DRBD split brain"
-                                                     if self._site.mirror else "destroys mail"))
+            self._terminal.warn(
+                PAUSE_WARNING.format(
+                    virtual.name,
+                    "causes a DRBD split brain" if self._site.mirror else "destroys mail",
+                )
+            )
 
     def _ask_softdog(self, previous: WatchdogConfig) -> list[str]:
         """Return the nodes that get softdog. Raises errors.Failed unless that is accepted."""
         softdog_nodes = [node for node in self._nodes if needs_softdog(node)]
-        unconfirmed = [node.name for node in softdog_nodes
-                       if node.name not in previous.softdog and not node.exists(MODULES)]
+        unconfirmed = [
+            node.name
+            for node in softdog_nodes
+            if node.name not in previous.softdog and not node.exists(MODULES)
+        ]
         if unconfirmed and not self._questions.accept(
-                SOFTDOG,
-                f"{' and '.join(unconfirmed)}: there is no hardware watchdog. softdog is a kernel "
-                "timer, and cannot reset a machine whose kernel hangs. Use softdog"):
-            raise FatalError(f"there is no hardware watchdog on {' and '.join(unconfirmed)}",
-                             remedy="enable it in the firmware, or add one to the virtual machine; "
-                                    f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
-                                    "hangs")
+            SOFTDOG,
+            f"{' and '.join(unconfirmed)}: there is no hardware watchdog. softdog is a kernel "
+            "timer, and cannot reset a machine whose kernel hangs. Use softdog",
+        ):
+            raise FatalError(
+                f"there is no hardware watchdog on {' and '.join(unconfirmed)}",
+                remedy="enable it in the firmware, or add one to the virtual machine; "
+                f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
+                "hangs",
+            )
         return [node.name for node in softdog_nodes]
 
     def _ask_disk(self, disk_in_use: str, previous_choice: str, free: Sequence[str]) -> str:
@@ -154,27 +196,35 @@ class WatchdogQuestions:
         # An unattended run erases only a disk that the answers file names.
         default = previous_choice or ("" if self._questions.is_unattended else next(iter(free), ""))
         device = self._ask(
-            SBD_DISK, "disk for sbd; it is erased", default,
-            lambda text: f"sbd already uses {disk_in_use}; turn the watchdog off first"
-            if disk_in_use not in ("", text)
-            else watchdog.validate_disk(self._site, self._nodes, text))
+            SBD_DISK,
+            "disk for sbd; it is erased",
+            default,
+            lambda text: (
+                f"sbd already uses {disk_in_use}; turn the watchdog off first"
+                if disk_in_use not in ("", text)
+                else watchdog.validate_disk(self._site, self._nodes, text)
+            ),
+        )
         for node in self._nodes if device != disk_in_use else ():
             if content := disk.describe_contents(node, device, "", disk.SCAN_SECONDS):
-                confirm_erasing(self._terminal, self._questions, node, device, content,
-                                self._nodes)
+                confirm_erasing(self._terminal, self._questions, node, device, content, self._nodes)
         return device
 
     def _validate_witness(self, text: str) -> str:
         """Return the problem with the address of the witness, "" if there is none."""
-        node_addresses = {str(card.interface.ip) for node in self._nodes
-                          for card in corosync.cards(node)}
+        node_addresses = {
+            str(card.interface.ip) for node in self._nodes for card in corosync.cards(node)
+        }
         for node in self._nodes:
             addresses = node.query(
-                f"getent ahosts -- {shlex.quote(text)} | cut -d ' ' -f 1").split()
+                f"getent ahosts -- {shlex.quote(text)} | cut -d ' ' -f 1"
+            ).split()
             if not addresses:
                 return f"{node.name} cannot resolve '{text}'"
-            if any(address in (*node_addresses, self._site.ip, "::1") or address.startswith("127.")
-                   for address in addresses):
+            if any(
+                address in (*node_addresses, self._site.ip, "::1") or address.startswith("127.")
+                for address in addresses
+            ):
                 return "that address belongs to the pair; the witness must be a third machine"
         return ""
 
@@ -184,13 +234,17 @@ class WatchdogQuestions:
         corosync.conf must already exist. Raises errors.Failed.
         """
         machine, host = self._machine, planned.witness
-        if planned.kind != WITNESS \
-                or witness.GetCertificate(machine, self._nodes, host, planned.authority).done():
+        if (
+            planned.kind != WITNESS
+            or witness.GetCertificate(machine, self._nodes, host, planned.authority).done()
+        ):
             return
         keys = access.scan(machine, host)
         if not keys:
-            raise errors.Failed(f"cannot connect to the SSH server of the witness {host}",
-                                remedy="start the witness and its sshd")
+            raise errors.Failed(
+                f"cannot connect to the SSH server of the witness {host}",
+                remedy="start the witness and its sshd",
+            )
         public_key(machine)
         access.trust(machine, host, keys)
         planned.authority = self._fetch_ca(host, peers.fingerprint(keys[0]))
@@ -198,7 +252,8 @@ class WatchdogQuestions:
             if problem := node.call(witness.port_error, host=host):
                 raise errors.Failed(
                     f"{node.name} cannot connect to the witness {host}: {problem}",
-                    remedy=f"start corosync-qnetd on the witness, and open TCP port {witness.PORT}")
+                    remedy=f"start corosync-qnetd on the witness, and open TCP port {witness.PORT}",
+                )
 
     def _fetch_ca(self, host: str, fingerprint: str) -> str:
         while True:
@@ -207,9 +262,13 @@ class WatchdogQuestions:
             except errors.Failed as error:
                 if access.REFUSED not in error.reason:
                     raise
-            self._terminal.say(f"Install mailha on the witness {host}, and run this command there "
-                               f"as root. It must print the fingerprint {fingerprint}:")
+            self._terminal.say(
+                f"Install mailha on the witness {host}, and run this command there "
+                f"as root. It must print the fingerprint {fingerprint}:"
+            )
             self._terminal.line(f"    {witness.command(self._machine, self._nodes[0])}")
             if not self._questions.agree("", "is it done", "no"):
-                raise errors.Failed(f"the witness {host} is not prepared",
-                                    remedy="prepare it, and run 'mailha setup' again")
+                raise errors.Failed(
+                    f"the witness {host} is not prepared",
+                    remedy="prepare it, and run 'mailha setup' again",
+                )

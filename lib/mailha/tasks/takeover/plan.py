@@ -11,7 +11,8 @@ from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
-from mailha.pair.node import local, wait_until
+from mailha.pair.node import local
+from mailha.pair.waiting import wait_until
 from mailha.status import gather
 from mailha.status.gather import View
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
@@ -32,10 +33,12 @@ PORTS = (22, 25, 143)
 
 def wait_for_boot(machine: Machine, say: Reporter) -> None:
     """Wait if the cluster is still starting on this node, as in the first minute after a boot."""
+
     def is_starting() -> bool:
         # Look for the job first. In the other order, a job that ends in between would be missed.
         return not isinstance(gather.read_view(machine), View) and local(machine).test(
-            "systemctl list-jobs | grep -q pacemaker || systemctl --quiet is-active pacemaker")
+            "systemctl list-jobs | grep -q pacemaker || systemctl --quiet is-active pacemaker"
+        )
 
     if is_starting():
         say("Waiting for the cluster to start on this node. That takes about a minute.")
@@ -46,39 +49,58 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
     """Raise errors.Failed if the other node responds in any way."""
     situation = view.situation
     if other in situation.status.online:
-        raise errors.Failed(f"{other} is online, so no takeover is needed",
-                            remedy="use 'mailha switchover' to change the active node; 'mailha "
-                                   "status' shows which node is active")
+        raise errors.Failed(
+            f"{other} is online, so no takeover is needed",
+            remedy="use 'mailha switchover' to change the active node; 'mailha "
+            "status' shows which node is active",
+        )
     sign = _find_sign_of_life(machine, view, other)
     if sign:
-        raise errors.Failed(f"{other} may still be running: {sign}",
-                            remedy=f"start the cluster on {other} (systemctl start corosync "
-                                   "pacemaker), or power it off")
+        raise errors.Failed(
+            f"{other} may still be running: {sign}",
+            remedy=f"start the cluster on {other} (systemctl start corosync "
+            "pacemaker), or power it off",
+        )
     # Watchdog fencing merely waits until the other node must have reset itself. But if this node
     # has no quorum, the other one may have the witness's vote and still be running, so refuse.
     if situation.votes.device_votes and not situation.status.quorate:
-        raise errors.Failed(f"{situation.here} can reach neither {other} nor the witness, so it "
-                            "has no quorum; nothing was changed",
-                            remedy=witness.single_node_remedy(situation.corosync, other))
+        raise errors.Failed(
+            f"{situation.here} can reach neither {other} nor the witness, so it "
+            "has no quorum; nothing was changed",
+            remedy=witness.single_node_remedy(situation.corosync, other),
+        )
 
 
 def _find_sign_of_life(machine: Machine, view: View, other: str) -> str:
-    if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) \
-            in (pacemaker.ONLINE, pacemaker.STOPPED):
+    if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) in (
+        pacemaker.ONLINE,
+        pacemaker.STOPPED,
+    ):
         return "it is a Corosync member"
-    if _drbd_resources(view) \
-            and any(mirror.peer for mirror in drbd.status(machine, QUERY_TIMEOUT).values()):
+    if _drbd_resources(view) and any(
+        mirror.peer for mirror in drbd.status(machine, QUERY_TIMEOUT).values()
+    ):
         return "DRBD is connected to it"
     _, nodes, _ = quorum.settings(view.situation.corosync)
-    candidates = [value for node in nodes
-                  if other.lower() in (node.get("name", "").lower(), node.get("ring0_addr"))
-                  for key, value in node.items() if key.endswith("_addr")]
+    candidates = [
+        value
+        for node in nodes
+        if other.lower() in (node.get("name", "").lower(), node.get("ring0_addr"))
+        for key, value in node.items()
+        if key.endswith("_addr")
+    ]
     local_addresses = machine.sockets.local_addresses()
-    addresses = [address for address in dict.fromkeys([*candidates, other, view.service.address])
-                 if address and address not in local_addresses]
+    addresses = [
+        address
+        for address in dict.fromkeys([*candidates, other, view.service.address])
+        if address and address not in local_addresses
+    ]
     with ThreadPoolExecutor(len(addresses) * (1 + len(PORTS))) as executor:
-        probes = [(address, executor.submit(_responds, machine, address, port))
-                  for address in addresses for port in (0, *PORTS)]
+        probes = [
+            (address, executor.submit(_responds, machine, address, port))
+            for address in addresses
+            for port in (0, *PORTS)
+        ]
     return next((f"{address} responds" for address, probe in probes if probe.result()), "")
 
 
@@ -90,7 +112,8 @@ def _responds(machine: Machine, address: str, port: int) -> bool:
         else:
             machine.children.run(
                 ["ping", "-c", "1", "-W", f"{RESPONSE_TIMEOUT:.0f}", "--", address],
-                timeout=3 * RESPONSE_TIMEOUT)
+                timeout=3 * RESPONSE_TIMEOUT,
+            )
     except (OSError, errors.Failed):
         return False
     return True
@@ -98,8 +121,11 @@ def _responds(machine: Machine, address: str, port: int) -> bool:
 
 def _drbd_resources(view: View) -> list[str]:
     """Return the names of the cluster's DRBD resources."""
-    return [resource.value("drbd_resource") for resource in all_resources(view.situation.cib)
-            if resource.agent == mirrors.AGENT]
+    return [
+        resource.value("drbd_resource")
+        for resource in all_resources(view.situation.cib)
+        if resource.agent == mirrors.AGENT
+    ]
 
 
 def data_loss_risk(machine: Machine, view: View, other: str) -> str:
@@ -116,30 +142,45 @@ def data_loss_risk(machine: Machine, view: View, other: str) -> str:
     for name in _drbd_resources(view):
         # If the resource is down, ask drbdadm, which then reads the metadata. DRBD 8.4 prints
         # "OWN/PEER" for each volume.
-        states = set(running_mirrors[name].own) if name in running_mirrors else {
-            line.partition("/")[0] for line in machine.children.run(
-                ["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout.decode().split()}
+        states = (
+            set(running_mirrors[name].own)
+            if name in running_mirrors
+            else {
+                line.partition("/")[0]
+                for line in machine.children.run(["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT)
+                .stdout.decode()
+                .split()
+            }
+        )
         unusable = states - {drbd.UP_TO_DATE, "Consistent", "Outdated"}
         if unusable or not states:
             raise errors.Failed(
                 f"this node's copy of the DRBD resource '{name}' is "
                 f"{min(unusable, default='missing')}, so its file system is incomplete",
-                remedy=f"repair {other}, or restore a backup")
+                remedy=f"repair {other}, or restore a backup",
+            )
         node_with_newest_data = mirrors.node_with_newest_data(view.situation.cib, name)
         if "Outdated" in states or node_with_newest_data not in ("", view.situation.here):
-            risks.append(f"this node's copy of the DRBD resource '{name}' is older than the copy "
-                         f"on {other}")
-        elif not node_with_newest_data and not (name in running_mirrors
-                                                and running_mirrors[name].is_up_to_date):
-            risks.append(f"this node's copy of the DRBD resource '{name}' may be older than the "
-                         f"copy on {other}")
+            risks.append(
+                f"this node's copy of the DRBD resource '{name}' is older than the copy on {other}"
+            )
+        elif not node_with_newest_data and not (
+            name in running_mirrors and running_mirrors[name].is_up_to_date
+        ):
+            risks.append(
+                f"this node's copy of the DRBD resource '{name}' may be older than the "
+                f"copy on {other}"
+            )
     return next(iter(risks), "")
 
 
 def steps(machine: Machine, view: View) -> list[Step]:
     """Return the steps that start the mail service once the other node is off."""
     here = view.situation.here
-    return [RaiseEpoch(machine),
-            *(UseLocalCopy(machine, name, here) for name in _drbd_resources(view)),
-            ContinueAlone(machine), *[SetService(machine, here, in_service=True)]
-            * (here in view.situation.status.standby), WaitForMail(machine, view.service)]
+    return [
+        RaiseEpoch(machine),
+        *(UseLocalCopy(machine, name, here) for name in _drbd_resources(view)),
+        ContinueAlone(machine),
+        *[SetService(machine, here, in_service=True)] * (here in view.situation.status.standby),
+        WaitForMail(machine, view.service),
+    ]

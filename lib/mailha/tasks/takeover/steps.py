@@ -10,7 +10,8 @@ from mailha.cluster import cib, mirrors, pacemaker
 from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
-from mailha.pair.node import CommandFailed, wait_until
+from mailha.pair.node import CommandFailed
+from mailha.pair.waiting import wait_until
 from mailha.site.service import MailService
 from mailha.steps import transitions
 from mailha.steps.placement import MailPlacement
@@ -35,22 +36,28 @@ class FencePeer(ClusterStep):
 
     def done(self) -> bool:
         """Return True if Pacemaker knows that the node is off."""
-        return pacemaker.node_states(self._machine, QUERY_TIMEOUT).get(self._peer.lower()) \
-            == pacemaker.OFF and self._peer not in self._status().lost
+        return (
+            pacemaker.node_states(self._machine, QUERY_TIMEOUT).get(self._peer.lower())
+            == pacemaker.OFF
+            and self._peer not in self._status().lost
+        )
 
     def apply(self) -> str:
         """Fence the node, or confirm that it is off."""
         peer, remark = shlex.quote(self._peer), f"{self._peer} is powered off."
         try:
-            self.node.run(f"stonith_admin --fence {peer} --timeout {FENCING_TIMEOUT}",
-                          timeout=4 * FENCING_TIMEOUT)
+            self.node.run(
+                f"stonith_admin --fence {peer} --timeout {FENCING_TIMEOUT}",
+                timeout=4 * FENCING_TIMEOUT,
+            )
         except CommandFailed:
             self._confirm()
             self.node.run(f"stonith_admin --confirm {peer}")
             remark = f"{self._peer} is treated as off."
         if not wait_until(transitions.SIMULATION_TIMEOUT, self.done):
-            raise errors.Failed(f"Pacemaker still treats {self._peer} as lost",
-                                remedy="run 'mailha takeover' again")
+            raise errors.Failed(
+                f"Pacemaker still treats {self._peer} as lost", remedy="run 'mailha takeover' again"
+            )
         return remark
 
 
@@ -80,22 +87,29 @@ class UseLocalCopy(ClusterStep):
     def done(self) -> bool:
         """Return True if DRBD and the cluster would promote this copy."""
         mirror = drbd.status(self._machine, QUERY_TIMEOUT).get(self._resource)
-        return mirror is not None and mirror.is_up_to_date \
+        return (
+            mirror is not None
+            and mirror.is_up_to_date
             and self._node_with_newest_data() in ("", self._local_name)
+        )
 
     def apply(self) -> None:
         """Force a promotion. DRBD's fence-peer handler then bans the other node's promotion."""
         name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUERY_TIMEOUT)
         if self._node_with_newest_data() not in ("", self._local_name):
-            self.node.run("cibadmin --delete --xml-text " + shlex.quote(
-                f'<rsc_location id="{mirrors.constraint(self._resource)}"/>'))
-        self.node.run(f"""modprobe drbd 2>/dev/null || :
+            self.node.run(
+                "cibadmin --delete --xml-text "
+                + shlex.quote(f'<rsc_location id="{mirrors.constraint(self._resource)}"/>')
+            )
+        self.node.run(
+            f"""modprobe drbd 2>/dev/null || :
 drbdadm status {name} >/dev/null 2>&1 || drbdadm up {name}
 drbdadm primary --force {name}
 # Pacemaker may have mounted it meanwhile.
 drbdadm secondary {name} || :
 crm_resource --quiet --cleanup --resource {mirrors.clone_of(configuration, self._resource)}""",
-                      timeout=transitions.SERVING_TIMEOUT)
+            timeout=transitions.SERVING_TIMEOUT,
+        )
 
     def _node_with_newest_data(self) -> str:
         return mirrors.node_with_newest_data(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
@@ -114,9 +128,11 @@ class ContinueAlone(ClusterStep):
         """Cancel wait_for_all."""
         self.node.run("corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
         if not wait_until(QUERY_TIMEOUT, self.done):
-            raise errors.Failed("this node does not have quorum on its own",
-                                remedy="'corosync-quorumtool' shows the votes; a pair needs "
-                                       "'two_node: 1' or a quorum device")
+            raise errors.Failed(
+                "this node does not have quorum on its own",
+                remedy="'corosync-quorumtool' shows the votes; a pair needs "
+                "'two_node: 1' or a quorum device",
+            )
 
 
 class WaitForMail(ClusterStep):

@@ -11,7 +11,8 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import SiteNode, local, wait_until
+from mailha.pair.node import Node, local
+from mailha.pair.waiting import wait_until
 from mailha.steps import apt
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.step import Step
@@ -121,7 +122,7 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
     return task.confirm(terminal, options)
 
 
-def _wait_for_apt(terminal: Terminal, node: SiteNode) -> None:
+def _wait_for_apt(terminal: Terminal, node: Node) -> None:
     if upgrades.is_installing(node):
         terminal.say(f"apt is still running on {node.name}; its output is in {upgrades.LOG} there.")
         wait_until(apt.TIMEOUT, lambda: not upgrades.is_installing(node))

@@ -23,7 +23,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.pair.node import SiteNode, local
+from mailha.pair.node import Node, local
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.services import contents, release
@@ -32,18 +32,31 @@ from mailha.site.packages import DPKG, MACHINE, SITE, kind_of, matcher
 from mailha.status.gather import View
 from mailha.steps import transitions
 from mailha.steps.placement import pending_switchover
-from mailha.steps.roles import (CONFIG_SYNC, ClusterStep, FinishSync, SetService, SwitchOverTo,
-                                WaitForSync)
+from mailha.steps.roles import (
+    CONFIG_SYNC,
+    ClusterStep,
+    FinishSync,
+    SetService,
+    SwitchOverTo,
+    WaitForSync,
+)
 from mailha.steps.step import Step
 from mailha.tasks import roles, unit
 from mailha.tasks.update import upgrades
 from mailha.tasks.update import steps as updating
 from mailha.tasks.update.steps import PauseSync, Reboot, TakeOut
-from mailha.tasks.update.upgrades import (UNCONFIGURED, Download, Install, InstalledVersion,
-                                          InstallOnStandby, UpgradeOffer)
+from mailha.tasks.update.upgrades import (
+    UNCONFIGURED,
+    Download,
+    Install,
+    InstalledVersion,
+    InstallOnStandby,
+    UpgradeOffer,
+)
 
-MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and 'mailha " \
-    "maintenance off'"
+MANUAL_REMEDY = (
+    "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
+)
 
 READY_TIMEOUT = 900.0
 """How long a returning standby may take to become ready, including the DRBD resync, in seconds."""
@@ -51,26 +64,61 @@ READY_TIMEOUT = 900.0
 DIFFERENCES = (CONFIG_SYNC, catalog.VERSION_DIFFERS.name, catalog.FILE_DIFFERS.name)
 """The findings that are normal while the nodes have different packages."""
 
-_disturbs_mail = matcher("""corosync* pacemaker* libqb kronosnet drbd* sbd dlm* open-iscsi
-    multipath-tools network-manager ifupdown* netplan* watchdog""".split())
+_disturbs_mail = matcher(
+    """corosync* pacemaker* libqb kronosnet drbd* sbd dlm* open-iscsi
+    multipath-tools network-manager ifupdown* netplan* watchdog""".split()
+)
 """Matches source packages that restart the cluster, the disks or the network.
 
 They are installed only while a node is out of service, and the node is then rebooted.
 """
 
-_serves_mail = matcher(["postfix", "exim4", "dovecot", "cyrus-imapd", "kopano*", "mariadb*",
-                        "mysql*", "postgresql*", "openldap"])
+_serves_mail = matcher(
+    [
+        "postfix",
+        "exim4",
+        "dovecot",
+        "cyrus-imapd",
+        "kopano*",
+        "mariadb*",
+        "mysql*",
+        "postgresql*",
+        "openldap",
+    ]
+)
 """Matches source packages whose services may be down for the whole apt run.
 
 To keep the outage short, the active node installs them in a separate apt run.
 """
 
-_needs_reboot_after = matcher(["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode",
-                               "libc6"])
+_needs_reboot_after = matcher(
+    ["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode", "libc6"]
+)
 
-_tolerates_restart = matcher(["ocf:mailha:*", "ocf:pacemaker:*", "ocf:linbit:*", "stonith:*", *(
-    f"ocf:heartbeat:{name}" for name in ("Filesystem", "IP*", "LVM*", "SendArp", "Route", "MailTo",
-                                         "ethmonitor", "iscsi", "Raid1", "mdraid", "crypt"))])
+_tolerates_restart = matcher(
+    [
+        "ocf:mailha:*",
+        "ocf:pacemaker:*",
+        "ocf:linbit:*",
+        "stonith:*",
+        *(
+            f"ocf:heartbeat:{name}"
+            for name in (
+                "Filesystem",
+                "IP*",
+                "LVM*",
+                "SendArp",
+                "Route",
+                "MailTo",
+                "ethmonitor",
+                "iscsi",
+                "Raid1",
+                "mdraid",
+                "crypt",
+            )
+        ),
+    ]
+)
 """Matches the agents whose monitors do not fail when a package restarts its service."""
 
 _CONVERTING_DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
@@ -86,7 +134,7 @@ class Member(NamedTuple):
     """
 
     name: str
-    node: SiteNode
+    node: Node
     offer: UpgradeOffer
     is_paused: bool = False
 
@@ -117,23 +165,28 @@ class UpdatePlan(NamedTuple):
     def is_resumed(self) -> bool:
         """True if an earlier run left a paused sync, a node out of service, or a constraint."""
         cib = self.view.situation.cib
-        return self.active.is_paused or self.standby.is_paused \
-            or is_taken_out(cib, self.standby.name) \
+        return (
+            self.active.is_paused
+            or self.standby.is_paused
+            or is_taken_out(cib, self.standby.name)
             or bool(pending_switchover(cib, self.view.service))
+        )
 
     @property
     def is_empty(self) -> bool:
         """True if there is nothing to do."""
         return not self.is_resumed and not any(
             member.offer.pending or member.offer.requires_reboot
-            for member in (self.active, self.standby))
+            for member in (self.active, self.standby)
+        )
 
 
 def needs_reboot(offer: UpgradeOffer, versions: Collection[str] | None = None) -> bool:
     """Return True if a node is known to need a reboot after all or some of its updates."""
     return offer.requires_reboot or any(
         _needs_reboot_after(name) or _disturbs_mail(offer.source(name))
-        for name in (offer.pending if versions is None else versions))
+        for name in (offer.pending if versions is None else versions)
+    )
 
 
 def is_vital(name: str, package: InstalledVersion) -> bool:
@@ -141,8 +194,9 @@ def is_vital(name: str, package: InstalledVersion) -> bool:
 
     A node must not serve while such a package is not configured.
     """
-    return kind_of(name, package.source) != SITE \
-        or bool(_serves_mail(package.source) or _disturbs_mail(package.source))
+    return kind_of(name, package.source) != SITE or bool(
+        _serves_mail(package.source) or _disturbs_mail(package.source)
+    )
 
 
 def require_supported(view: View) -> str:
@@ -150,40 +204,56 @@ def require_supported(view: View) -> str:
     situation = view.situation
     other = roles.other_node(view, situation.here)
     if BLUEMIND in in_cluster(situation.cib).values():
-        raise errors.Failed("BlueMind needs its own setup wizard after each update",
-                            remedy="follow 'Updating BlueMind' in 'man mailha-bluemind'")
+        raise errors.Failed(
+            "BlueMind needs its own setup wizard after each update",
+            remedy="follow 'Updating BlueMind' in 'man mailha-bluemind'",
+        )
     members = {member.identifier for member in view.service.members}
     if any(server.identifier not in members for server in mail_servers(situation.cib)):
-        raise errors.Failed("this cluster has several mail servers, so no node is the standby",
-                            remedy=MANUAL_REMEDY)
+        raise errors.Failed(
+            "this cluster has several mail servers, so no node is the standby", remedy=MANUAL_REMEDY
+        )
     if other not in situation.status.online:
-        raise errors.Failed(f"{other} is not online",
-                            remedy="wait until it has booted, or power it on; if it is up, run "
-                                   f"'systemctl start corosync pacemaker' on {other}")
+        raise errors.Failed(
+            f"{other} is not online",
+            remedy="wait until it has booted, or power it on; if it is up, run "
+            f"'systemctl start corosync pacemaker' on {other}",
+        )
     roles.require_active(view)
     return other
 
 
-def require_tools(nodes: Sequence[SiteNode]) -> None:
+def require_tools(nodes: Sequence[Node]) -> None:
     """Raise errors.Failed unless each node has apt and a mailha release with this command."""
     for node in nodes:
         if not node.test(f"[ -s {DPKG}/status ] && command -v apt-get"):
-            raise errors.Failed(f"apt is missing on {node.name}, and this command supports neither "
-                                "dnf nor zypper", remedy=MANUAL_REMEDY)
+            raise errors.Failed(
+                f"apt is missing on {node.name}, and this command supports neither dnf nor zypper",
+                remedy=MANUAL_REMEDY,
+            )
         if not node.test("mailha update --help"):
-            raise errors.Failed(f"mailha on {node.name} is too old: it has no 'update' command",
-                                remedy=f"install this release of mailha on {node.name} first")
+            raise errors.Failed(
+                f"mailha on {node.name} is too old: it has no 'update' command",
+                remedy=f"install this release of mailha on {node.name} first",
+            )
 
 
-def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
+def plan(machine: Machine, view: View, other: Node) -> UpdatePlan:
     """Return the plan for the current package lists. Raises errors.Failed to refuse the update."""
     situation, name = view.situation, roles.require_active(view)
-    sync = next((resource.identifier for resource in all_resources(situation.cib)
-                 if resource.agent == SYNC), "")
+    sync = next(
+        (
+            resource.identifier
+            for resource in all_resources(situation.cib)
+            if resource.agent == SYNC
+        ),
+        "",
+    )
     active, standby = (
         Member(name, node, upgrades.offer(node), bool(sync) and updating.is_sync_paused(node, sync))
         for name in (name, roles.other_node(view, name))
-        for node in [local(machine) if name == situation.here else other])
+        for node in [local(machine) if name == situation.here else other]
+    )
     for member in (standby, active):
         _refuse_conversions(member)
     server_source, new_release = _new_release(view, active, standby)
@@ -195,27 +265,46 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
     def must_wait(name: str) -> bool:
         return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server_source
 
-    in_place = upgrades.with_dependencies(active.node, {
-        name: version for name, version in offer.pending.items()
-        if name in synced and not must_wait(name)})
+    in_place = upgrades.with_dependencies(
+        active.node,
+        {
+            name: version
+            for name, version in offer.pending.items()
+            if name in synced and not must_wait(name)
+        },
+    )
     if needed := sorted(filter(must_wait, in_place)):
-        raise errors.Failed(f"the site's packages need the new {errors.join_names(needed)}, which "
-                            f"{active.name} cannot install while it is active",
-                            remedy=MANUAL_REMEDY)
+        raise errors.Failed(
+            f"the site's packages need the new {errors.join_names(needed)}, which "
+            f"{active.name} cannot install while it is active",
+            remedy=MANUAL_REMEDY,
+        )
     if in_place:
         _refuse_restart_sensitive_agents(view)
     return UpdatePlan(
-        view, active, standby, in_place,
+        view,
+        active,
+        standby,
+        in_place,
         {name: version for name, version in offer.pending.items() if name not in in_place},
         needs_reboot(offer) or bool(new_release),
-        differing_packages(machine, offer.installed, standby.offer.installed), new_release, sync)
+        differing_packages(machine, offer.installed, standby.offer.installed),
+        new_release,
+        sync,
+    )
 
 
-def differing_packages(machine: Machine, active: Mapping[str, InstalledVersion],
-                       standby: Mapping[str, InstalledVersion]) -> list[str]:
+def differing_packages(
+    machine: Machine,
+    active: Mapping[str, InstalledVersion],
+    standby: Mapping[str, InstalledVersion],
+) -> list[str]:
     """Return the packages whose configuration is replicated, and whose versions differ."""
-    return [name for name in sorted(_synced_packages(machine, active))
-            if name in standby and standby[name].version != active[name].version]
+    return [
+        name
+        for name in sorted(_synced_packages(machine, active))
+        if name in standby and standby[name].version != active[name].version
+    ]
 
 
 def _synced_packages(machine: Machine, installed: Mapping[str, InstalledVersion]) -> set[str]:
@@ -227,9 +316,11 @@ def _synced_packages(machine: Machine, installed: Mapping[str, InstalledVersion]
     would first copy their old files over the standby's new ones, which would then be lost.
     """
     staying = contents.read(machine).machine if machine.files.exists(contents.FILE) else ()
-    sources = {package.source for name, package in installed.items()
-               if kind_of(name, package.source) != MACHINE} \
-        - {installed[name].source if name in installed else name for name in staying}
+    sources = {
+        package.source
+        for name, package in installed.items()
+        if kind_of(name, package.source) != MACHINE
+    } - {installed[name].source if name in installed else name for name in staying}
     return {name for name, package in installed.items() if package.source in sources}
 
 
@@ -240,26 +331,40 @@ def _refuse_conversions(member: Member) -> None:
     """
     offer = member.offer
     installed = offer.installed.get("base-files")
-    if installed and offer.system \
-            and _distribution(offer.system) != _distribution(installed.version):
+    if (
+        installed
+        and offer.system
+        and _distribution(offer.system) != _distribution(installed.version)
+    ):
         raise errors.Failed(
             f"the repositories on {member.name} offer a new distribution release (base-files "
             f"{installed.version} would become {offer.system})",
-            remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}")
-    servers = list(filter(matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
-                          [*offer.installed, *offer.pending]))
-    major_upgrades = [f"PostgreSQL {name.partition('-')[2]}" for name in servers
-                      if name not in offer.installed and servers[0] in offer.installed]
-    major_upgrades += [f"{title} {offer.pending[name]}"
-                       for name, title in _CONVERTING_DATABASES.items()
-                       if name in offer.pending and name in offer.installed
-                       and Version(offer.pending[name]).newer_release(
-                           Version(offer.installed[name].version))]
+            remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}",
+        )
+    servers = list(
+        filter(
+            matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
+            [*offer.installed, *offer.pending],
+        )
+    )
+    major_upgrades = [
+        f"PostgreSQL {name.partition('-')[2]}"
+        for name in servers
+        if name not in offer.installed and servers[0] in offer.installed
+    ]
+    major_upgrades += [
+        f"{title} {offer.pending[name]}"
+        for name, title in _CONVERTING_DATABASES.items()
+        if name in offer.pending
+        and name in offer.installed
+        and Version(offer.pending[name]).newer_release(Version(offer.installed[name].version))
+    ]
     if major_upgrades:
         raise errors.Failed(
             f"{member.name} would get {major_upgrades[0]}, a major version that converts the data",
             remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/site.md; 'apt-mark hold' "
-                   "on both nodes excludes a package")
+            "on both nodes excludes a package",
+        )
 
 
 def _distribution(version: str) -> str:
@@ -284,26 +389,33 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     if not new_version.newer_release(Version(installed.version)):
         return "", ""
     title = f"{product.name} {new_version.software}"
-    approval = re.search(r"(?m)^version (\S+)", standby.node.query(
-        f"cat {shlex.quote(release.path_of(resource))}"))
-    if product.package in standby.offer.pending or not approval \
-            or Version(approval[1]).release != new_version.release:
+    approval = re.search(
+        r"(?m)^version (\S+)", standby.node.query(f"cat {shlex.quote(release.path_of(resource))}")
+    )
+    if (
+        product.package in standby.offer.pending
+        or not approval
+        or Version(approval[1]).release != new_version.release
+    ):
         raise errors.Failed(
             f"{title} is a new release, which may convert the mail irreversibly",
             remedy=f"make a backup; on {standby.name} run 'apt install {product.package}', adapt "
-                   f"the configuration, and run 'mailha accept-version {resource}'; then run "
-                   "'mailha update' again")
+            f"the configuration, and run 'mailha accept-version {resource}'; then run "
+            "'mailha update' again",
+        )
     return installed.source, title
 
 
 def _require_same_versions(active: Member, standby: Member, synced_on_both: Sequence[str]) -> None:
     for name in synced_on_both:
         on_active, on_standby = active.offer.final(name), standby.offer.final(name)
-        if on_active != on_standby and (name in active.offer.pending
-                                        or name in standby.offer.pending):
+        if on_active != on_standby and (
+            name in active.offer.pending or name in standby.offer.pending
+        ):
             raise errors.Failed(
                 f"{name} would be {on_active} on {active.name} and {on_standby} on {standby.name}",
-                remedy=f"compare 'apt-cache policy {name}' and 'apt-mark showhold' on both nodes")
+                remedy=f"compare 'apt-cache policy {name}' and 'apt-mark showhold' on both nodes",
+            )
 
 
 def _refuse_restart_sensitive_agents(view: View) -> None:
@@ -311,7 +423,9 @@ def _refuse_restart_sensitive_agents(view: View) -> None:
         if not _tolerates_restart(resource.agent) and not resource.is_stopped:
             raise errors.Failed(
                 f"Pacemaker would treat a restart of '{resource.identifier}' ({resource.agent}) "
-                "by its package as a failure", remedy=MANUAL_REMEDY)
+                "by its package as a failure",
+                remedy=MANUAL_REMEDY,
+            )
 
 
 def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[str]) -> None:
@@ -324,8 +438,12 @@ def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[s
         updating.require_spare_vote(planned.active.node)
     if not is_taken_out(planned.view.situation.cib, planned.standby.name):
         has_begun = planned.is_resumed or planned.differing
-        roles.require_ready(machine, planned.view, planned.standby.name,
-                            [*ignored, *(DIFFERENCES if has_begun else ())])
+        roles.require_ready(
+            machine,
+            planned.view,
+            planned.standby.name,
+            [*ignored, *(DIFFERENCES if has_begun else ())],
+        )
 
 
 def arguments(ignored: Collection[str]) -> list[str]:
@@ -333,8 +451,13 @@ def arguments(ignored: Collection[str]) -> list[str]:
     return ["update", *(f"--ignore={name}" for name in ignored)]
 
 
-def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
-          asks_for_reboot: Callable[[Member], bool], check_flow: Step) -> Iterator[Step]:
+def steps(
+    machine: Machine,
+    planned: UpdatePlan,
+    ignored: Collection[str],
+    asks_for_reboot: Callable[[Member], bool],
+    check_flow: Step,
+) -> Iterator[Step]:
     """Yield the steps. The caller must apply each step before it takes the next one.
 
     asks_for_reboot: returns True if a package script has requested a reboot by now.
@@ -345,8 +468,12 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
 
     def install_in_place(versions: Mapping[str, str]) -> Iterator[Step]:
         if versions:
-            yield Install(active.node, versions, in_place=True,
-                          needs_reboot=needs_reboot(active.offer, versions))
+            yield Install(
+                active.node,
+                versions,
+                in_place=True,
+                needs_reboot=needs_reboot(active.offer, versions),
+            )
             yield check_flow
 
     def may_wait(name: str, package: InstalledVersion) -> bool:
@@ -361,19 +488,25 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
         yield check_flow
 
     def update_out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
-        if needs_reboot(member.offer):      # these packages may restart Corosync
+        if needs_reboot(member.offer):  # these packages may restart Corosync
             witness.require_spare_vote(machine, f"the update of {member.name}")
         yield TakeOut(machine, service, member.name)
         if versions:
-            install = InstallOnStandby(member.node, versions, may_wait=may_wait,
-                                       needs_reboot=needs_reboot(member.offer, versions))
+            install = InstallOnStandby(
+                member.node,
+                versions,
+                may_wait=may_wait,
+                needs_reboot=needs_reboot(member.offer, versions),
+            )
             yield install
             postponed[member.name] = install.postponed
         if needs_reboot(member.offer) or asks_for_reboot(member):
             other = active if member is standby else standby
-            yield HandOverUpdate(machine, other.node, ignored) \
-                if member.name == view.situation.here \
+            yield (
+                HandOverUpdate(machine, other.node, ignored)
+                if member.name == view.situation.here
                 else Reboot(machine, service, member.node, member.name)
+            )
         yield SetService(machine, member.name, in_service=True)
         yield WaitForStandby(machine, member.name, ignored)
 
@@ -386,19 +519,32 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
         yield SwitchOverTo(machine, service, active.name)
     if not planned.is_resumed and not planned.differing:
         yield from push_steps
-    yield from (Download(member.node, member.offer.pending) for member in (standby, active)
-                if member.offer.pending)
+    yield from (
+        Download(member.node, member.offer.pending)
+        for member in (standby, active)
+        if member.offer.pending
+    )
     if must_pause_sync:
         yield PauseSync(active.node, planned.sync, paused=True)
-    if standby.offer.pending or standby.offer.requires_reboot \
-            or is_taken_out(view.situation.cib, standby.name):
+    if (
+        standby.offer.pending
+        or standby.offer.requires_reboot
+        or is_taken_out(view.situation.cib, standby.name)
+    ):
         yield from update_out_of_service(standby, standby.offer.pending)
     for is_mail_service in (False, True):
-        yield from install_in_place({
-            name: version for name, version in planned.in_place.items()
-            if bool(_serves_mail(active.offer.source(name))) == is_mail_service})
-    yield from (PauseSync(member.node, planned.sync, paused=False) for member in (active, standby)
-                if member.is_paused or must_pause_sync and member is active)
+        yield from install_in_place(
+            {
+                name: version
+                for name, version in planned.in_place.items()
+                if bool(_serves_mail(active.offer.source(name))) == is_mail_service
+            }
+        )
+    yield from (
+        PauseSync(member.node, planned.sync, paused=False)
+        for member in (active, standby)
+        if member.is_paused or must_pause_sync and member is active
+    )
     rest = planned.rest
     if not planned.needs_move and not asks_for_reboot(active):
         yield from install_in_place(rest)
@@ -439,13 +585,14 @@ class WaitForStandby(ClusterStep):
             transitions.wait_for_node(self.node, self._name)
             try:
                 objection = self._objection()
-            except errors.Failed as error:      # Pacemaker may not answer while a node joins
+            except errors.Failed as error:  # Pacemaker may not answer while a node joins
                 objection = error
             if objection is None:
                 return
             if machine.clock.monotonic() > deadline:
-                raise errors.Failed(f"{self._name} cannot take over: {objection.reason}",
-                                    remedy=objection.remedy)
+                raise errors.Failed(
+                    f"{self._name} cannot take over: {objection.reason}", remedy=objection.remedy
+                )
             machine.clock.sleep(10)
 
     def _objection(self) -> errors.Failed | None:
@@ -456,17 +603,20 @@ class WaitForStandby(ClusterStep):
         # it may remain until the next monitor operation of the fencing-guard resource.
         for resource in all_resources(view.situation.cib):
             name = resource.value("drbd_resource")
-            if resource.agent == mirrors.AGENT \
-                    and mirrors.node_with_newest_data(view.situation.cib, name):
-                return errors.Failed(f"the constraint {mirrors.constraint(name)} blocks its copy",
-                                     remedy=f"see 'drbdadm status {name}'")
+            if resource.agent == mirrors.AGENT and mirrors.node_with_newest_data(
+                view.situation.cib, name
+            ):
+                return errors.Failed(
+                    f"the constraint {mirrors.constraint(name)} blocks its copy",
+                    remedy=f"see 'drbdadm status {name}'",
+                )
         return None
 
 
 class HandOverUpdate(ClusterStep):
     """Hand the task over to the other node, because a node cannot watch its own reboot."""
 
-    def __init__(self, machine: Machine, other: SiteNode, ignored: Collection[str]) -> None:
+    def __init__(self, machine: Machine, other: Node, ignored: Collection[str]) -> None:
         super().__init__(machine)
         self.title = f"reboot; the update continues on {other.name}"
         self._other = other
@@ -478,5 +628,6 @@ class HandOverUpdate(ClusterStep):
 
     def apply(self) -> None:
         """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
-        unit.hand_over(self._machine, self._other, arguments(self._ignored),
-                       f"{self.node.name} reboots")
+        unit.hand_over(
+            self._machine, self._other, arguments(self._ignored), f"{self.node.name} reboots"
+        )

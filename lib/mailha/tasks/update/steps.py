@@ -10,7 +10,8 @@ from mailha.cluster import pacemaker, quorum
 from mailha.cluster.update_labels import PAUSE_REASON, standby_attribute_id
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import NodeUnreachable, SiteNode, local, wait_until
+from mailha.pair.node import Node, NodeUnreachable, local
+from mailha.pair.waiting import wait_until
 from mailha.site.service import MailService
 from mailha.steps import transitions
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
@@ -22,10 +23,11 @@ BOOT_TIMEOUT = 1200.0
 """Guarantee: a node has this many seconds to reboot, and as long again to join the cluster."""
 
 
-def is_sync_paused(node: SiteNode, resource: str) -> bool:
+def is_sync_paused(node: Node, resource: str) -> bool:
     """Return True if an update has paused config-sync on a node."""
     return node.test(
-        f"grep -qsF '{PAUSE_REASON}' {shlex.quote(SyncPlaces(resource).state_directory)}/paused")
+        f"grep -qsF '{PAUSE_REASON}' {shlex.quote(SyncPlaces(resource).state_directory)}/paused"
+    )
 
 
 class PauseSync(Step):
@@ -35,7 +37,7 @@ class PauseSync(Step):
     the update of a file from another package, such as /etc/logrotate.conf.
     """
 
-    def __init__(self, node: SiteNode, resource: str, *, paused: bool) -> None:
+    def __init__(self, node: Node, resource: str, *, paused: bool) -> None:
         super().__init__(node)
         self.title = "pause config-sync" if paused else "resume config-sync"
         self._resource = resource
@@ -50,8 +52,11 @@ class PauseSync(Step):
     def apply(self) -> None:
         """Pause or resume config-sync."""
         name = shlex.quote(self._resource)
-        self.node.run(f"mailha sync pause --reason '{PAUSE_REASON}' {name}" if self._paused else
-                      f"mailha sync resume {name}")
+        self.node.run(
+            f"mailha sync pause --reason '{PAUSE_REASON}' {name}"
+            if self._paused
+            else f"mailha sync resume {name}"
+        )
 
 
 class TakeOut(SetService):
@@ -66,23 +71,29 @@ class TakeOut(SetService):
         """Set the attribute, and wait for Pacemaker. Raises errors.Failed after a failover."""
         _require_mail_elsewhere(self._machine, self._service, self.name)
         command = f"crm_attribute --quiet --node {shlex.quote(self.name)} --name standby"
-        self.node.run(f"{command} --delete; {command} "
-                      f"--id {shlex.quote(standby_attribute_id(self.name))} --update on")
+        self.node.run(
+            f"{command} --delete; {command} "
+            f"--id {shlex.quote(standby_attribute_id(self.name))} --update on"
+        )
         transitions.wait_for_node(self.node, self.name)
 
 
 def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -> None:
     if service.node(pacemaker.status(machine, QUERY_TIMEOUT)) in (None, name):
-        raise errors.Failed(f"{name} must stay in service, because the other node is no longer "
-                            "active", remedy="'mailha why' shows the cause")
+        raise errors.Failed(
+            f"{name} must stay in service, because the other node is no longer active",
+            remedy="'mailha why' shows the cause",
+        )
 
 
-def require_spare_vote(node: SiteNode) -> None:
+def require_spare_vote(node: Node) -> None:
     """Raise errors.Failed if the cluster would lose quorum when one node leaves."""
     votes = quorum.parse_votes(node.run("corosync-quorumtool -s || :"))
     if votes.total <= votes.needed:
-        raise errors.Failed("rebooting a node would lose quorum and stop the mail server",
-                            remedy="'corosync-quorumtool -s' shows the votes")
+        raise errors.Failed(
+            "rebooting a node would lose quorum and stop the mail server",
+            remedy="'corosync-quorumtool -s' shows the votes",
+        )
 
 
 class Reboot(Step):
@@ -93,7 +104,7 @@ class Reboot(Step):
 
     title = "reboot"
 
-    def __init__(self, machine: Machine, service: MailService, node: SiteNode, name: str) -> None:
+    def __init__(self, machine: Machine, service: MailService, node: Node, name: str) -> None:
         super().__init__(node)
         self._machine = machine
         self._service = service
@@ -106,8 +117,10 @@ class Reboot(Step):
     def _boot_id(self) -> str:
         """Return an id of the current boot, or "" while the node does not respond."""
         try:
-            return self.node.query("cat /proc/sys/kernel/random/boot_id; "
-                                   "systemctl show --property=UserspaceTimestampMonotonic")
+            return self.node.query(
+                "cat /proc/sys/kernel/random/boot_id; "
+                "systemctl show --property=UserspaceTimestampMonotonic"
+            )
         except NodeUnreachable:
             return ""
 
@@ -119,18 +132,22 @@ class Reboot(Step):
         """
         node = self.node
         _require_mail_elsewhere(self._machine, self._service, self._name)
-        require_spare_vote(local(self._machine))        # only this node's votes count afterwards
+        require_spare_vote(local(self._machine))  # only this node's votes count afterwards
         before = self._boot_id()
         with contextlib.suppress(NodeUnreachable):
             node.run("systemctl reboot")
         if not wait_until(BOOT_TIMEOUT, lambda: self._boot_id() not in ("", before)):
             raise errors.Failed(
                 f"{node.name} is not back {BOOT_TIMEOUT / 60:.0f} minutes after its reboot",
-                remedy="check its console")
+                remedy="check its console",
+            )
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.query("systemctl start --no-block corosync pacemaker")
         if not wait_until(
-                BOOT_TIMEOUT,
-                lambda: self._name in pacemaker.status(self._machine, QUERY_TIMEOUT).online):
-            raise errors.Failed(f"{node.name} has booted, but has not joined the cluster",
-                                remedy="see 'journalctl -b -u corosync -u pacemaker' there")
+            BOOT_TIMEOUT,
+            lambda: self._name in pacemaker.status(self._machine, QUERY_TIMEOUT).online,
+        ):
+            raise errors.Failed(
+                f"{node.name} has booted, but has not joined the cluster",
+                remedy="see 'journalctl -b -u corosync -u pacemaker' there",
+            )

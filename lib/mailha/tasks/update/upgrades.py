@@ -2,7 +2,7 @@
 """List the upgrades that apt offers to a node, and install them.
 
 This module uses only shell commands. mailha itself may be upgraded, so the nodes may have different
-releases, and SiteNode.call() needs the same release on both.
+releases, and Node.call() needs the same release on both.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from typing import Callable, Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.node import editing
-from mailha.pair.node import BACKUP_SUFFIX, SiteNode
+from mailha.pair.node import Node
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.postfix.agent import STANDBY
 from mailha.services.updating import ANNOUNCEMENT
 from mailha.steps import apt, progress
@@ -40,8 +41,9 @@ UNCONFIGURED = "unconfigured"
 """The value of --ignore that lets the standby serve while a vital package is not configured."""
 
 # Phased updates are excluded, because Ubuntu might offer one to only one of the two nodes.
-_APT = shlex.join(["apt-get", *apt.OPTIONS, "--fix-broken",
-                   "-o", "APT::Get::Never-Include-Phased-Updates=true"])
+_APT = shlex.join(
+    ["apt-get", *apt.OPTIONS, "--fix-broken", "-o", "APT::Get::Never-Include-Phased-Updates=true"]
+)
 _CONFIGURE = "dpkg --force-confold --configure --pending >/dev/null 2>&1"
 _FORMAT = "${db:Status-Status} ${binary:Package} ${source:Package} ${Version}\\n"
 
@@ -134,52 +136,65 @@ class UpgradeOffer:
 
     def final(self, name: str) -> str:
         """Return the version of a package after the update, "" if the node will not have it."""
-        return self.pending.get(name) or (self.installed[name].version
-                                          if name in self.installed else "")
+        return self.pending.get(name) or (
+            self.installed[name].version if name in self.installed else ""
+        )
 
 
-def refresh(node: SiteNode) -> None:
+def refresh(node: Node) -> None:
     """Fetch the package lists. Raises errors.Failed, even if only one repository fails."""
     _apt(node, "read its repositories", "apt-get -o APT::Update::Error-Mode=any update")
 
 
-def is_installing(node: SiteNode) -> bool:
+def is_installing(node: Node) -> bool:
     """Return True if the installation of an interrupted run is still in progress."""
     # Exit code 1: systemd does not answer, because its new package is re-executing it.
     return node.test(f"systemctl --quiet is-active {UNIT} || [ $? = 1 ]")
 
 
-def installed(node: SiteNode) -> dict[str, InstalledVersion]:
+def installed(node: Node) -> dict[str, InstalledVersion]:
     """Return the packages of a node by the names that apt uses."""
-    architecture, *lines = node.run("dpkg --print-architecture; dpkg-query --show --showformat "
-                                    f"'{_FORMAT}'").splitlines()
+    architecture, *lines = node.run(
+        f"dpkg --print-architecture; dpkg-query --show --showformat '{_FORMAT}'"
+    ).splitlines()
     rows = [line.split(" ") for line in lines]
-    return {name.removesuffix(f":{architecture}"):
-            InstalledVersion(source, version, state == "installed", state != "half-installed")
-            for state, name, source, version in rows
-            if state not in ("not-installed", "config-files")}
+    return {
+        name.removesuffix(f":{architecture}"): InstalledVersion(
+            source, version, state == "installed", state != "half-installed"
+        )
+        for state, name, source, version in rows
+        if state not in ("not-installed", "config-files")
+    }
 
 
-def offer(node: SiteNode) -> UpgradeOffer:
+def offer(node: Node) -> UpgradeOffer:
     """Return what apt offers to a node. Changes nothing. Raises errors.Failed."""
     packages = installed(node)
     output = _apt(node, "plan the update", f"{_APT} --simulate --no-remove --with-new-pkgs upgrade")
-    unfinished = {name: package.version for name, package in packages.items()
-                  if not package.is_complete}
+    unfinished = {
+        name: package.version for name, package in packages.items() if not package.is_complete
+    }
     kept_back = re.search(r"(?m)kept back:\n((?: .*\n)+)", output)
-    system = re.search(r"Candidate: (\d\S*)", node.run("apt-cache policy base-files",
-                                                       timeout=QUERY_TIMEOUT))
-    return UpgradeOffer(packages, {**unfinished, **_parse_simulation(output)},
-                        kept_back[1].split() if kept_back else [], system[1] if system else "",
-                        node.exists(REBOOT_FLAG))
+    system = re.search(
+        r"Candidate: (\d\S*)", node.run("apt-cache policy base-files", timeout=QUERY_TIMEOUT)
+    )
+    return UpgradeOffer(
+        packages,
+        {**unfinished, **_parse_simulation(output)},
+        kept_back[1].split() if kept_back else [],
+        system[1] if system else "",
+        node.exists(REBOOT_FLAG),
+    )
 
 
-def with_dependencies(node: SiteNode, versions: Mapping[str, str]) -> dict[str, str]:
+def with_dependencies(node: Node, versions: Mapping[str, str]) -> dict[str, str]:
     """Return these upgrades together with their dependencies. Raises errors.Failed."""
     if not versions:
         return {}
-    return {**versions, **_parse_simulation(_apt(node, "plan the update",
-                                                 f"{_command(versions)} --simulate"))}
+    return {
+        **versions,
+        **_parse_simulation(_apt(node, "plan the update", f"{_command(versions)} --simulate")),
+    }
 
 
 def _parse_simulation(simulation: str) -> dict[str, str]:
@@ -189,12 +204,14 @@ def _parse_simulation(simulation: str) -> dict[str, str]:
 def _command(versions: Mapping[str, str]) -> str:
     """Return the apt command. It adds new packages only as dependencies, marked as automatic."""
     return f"{_APT} --no-remove --only-upgrade install " + shlex.join(
-        f"{name}={version}" for name, version in sorted(versions.items()))
+        f"{name}={version}" for name, version in sorted(versions.items())
+    )
 
 
-def _apt(node: SiteNode, action: str, command: str, timeout: float = QUERY_TIMEOUT) -> str:
-    output, _, code = node.run(f"{command} 2>&1 && echo 0 || echo 1",
-                               timeout=timeout).rpartition("\n")
+def _apt(node: Node, action: str, command: str, timeout: float = QUERY_TIMEOUT) -> str:
+    output, _, code = node.run(f"{command} 2>&1 && echo 0 || echo 1", timeout=timeout).rpartition(
+        "\n"
+    )
     if code != "0":
         raise errors.Failed(f"apt on {node.name} cannot {action}: {apt.cause(output)}")
     return f"{output}\n"
@@ -207,7 +224,7 @@ def _format_count(versions: Mapping[str, str]) -> str:
 class Download(Step):
     """Fetch the packages first, so that both nodes can get the same versions."""
 
-    def __init__(self, node: SiteNode, versions: Mapping[str, str]) -> None:
+    def __init__(self, node: Node, versions: Mapping[str, str]) -> None:
         super().__init__(node)
         self.title = f"download {_format_count(versions)}"
         self._versions = versions
@@ -218,8 +235,12 @@ class Download(Step):
 
     def apply(self) -> None:
         """Download without dpkg's lock, which would fail after an interrupted installation."""
-        _apt(self.node, "download the packages", f"{_command(self._versions)} --download-only "
-             "-o Debug::NoLocking=true", apt.TIMEOUT)
+        _apt(
+            self.node,
+            "download the packages",
+            f"{_command(self._versions)} --download-only -o Debug::NoLocking=true",
+            apt.TIMEOUT,
+        )
 
 
 class Install(Step):
@@ -229,11 +250,13 @@ class Install(Step):
     needs_reboot: True to request a reboot, as a package would.
     """
 
-    def __init__(self, node: SiteNode, versions: Mapping[str, str], *, in_place: bool,
-                 needs_reboot: bool) -> None:
+    def __init__(
+        self, node: Node, versions: Mapping[str, str], *, in_place: bool, needs_reboot: bool
+    ) -> None:
         super().__init__(node)
         self.title = f"install {_format_count(versions)}" + (
-            " on the active node" if in_place else "; none of the site's services will start")
+            " on the active node" if in_place else "; none of the site's services will start"
+        )
         self._versions = versions
         self._in_place = in_place
         self._needs_reboot = needs_reboot
@@ -247,8 +270,12 @@ class Install(Step):
 
     def _missing(self) -> list[str]:
         packages = installed(self.node)
-        return [name for name, version in self._versions.items() if name in packages
-                and not (packages[name].is_complete and packages[name].version == version)]
+        return [
+            name
+            for name, version in self._versions.items()
+            if name in packages
+            and not (packages[name].is_complete and packages[name].version == version)
+        ]
 
     def progress(self) -> str:
         """Return how many packages apt has installed."""
@@ -256,22 +283,26 @@ class Install(Step):
 
     def script(self) -> str:
         """Return the script that the unit runs."""
-        return "\n".join([
-            f"exec >{LOG} 2>&1 </dev/null",
-            f"export {shlex.join(f'{name}={value}' for name, value in apt.UNATTENDED.items())}",
-            _PREPARE_ACTIVE_NODE if self._in_place
-            else editing.shell_function() + _PREPARE_STANDBY,
-            # apt marks a package as manual if it is named with a version, so restore the marks.
-            "automatic=$(apt-mark showauto)",
-            "trap 'code=$?; finish; apt-mark auto $automatic >/dev/null; sync; exit $code' EXIT",
-            "trap 'exit 1' TERM",
-            *[f"touch {REBOOT_FLAG}"] * self._needs_reboot,
-            _CONFIGURE,
-            # apt stops at a package that it cannot unpack, and leaves the others unconfigured.
-            f"{_command(self._versions)} || {{ {_CONFIGURE}; exit 1; }}",
-            # Otherwise the config-sync sender would keep running the old release.
-            *["systemctl try-restart 'mailha-sync@*.service'"] * ("mailha" in self._versions),
-            "exit 0\n"])
+        return "\n".join(
+            [
+                f"exec >{LOG} 2>&1 </dev/null",
+                f"export {shlex.join(f'{name}={value}' for name, value in apt.UNATTENDED.items())}",
+                _PREPARE_ACTIVE_NODE
+                if self._in_place
+                else editing.shell_function() + _PREPARE_STANDBY,
+                # apt marks a package as manual if it is named with a version, so restore the marks.
+                "automatic=$(apt-mark showauto)",
+                "trap 'code=$?; finish; apt-mark auto $automatic >/dev/null; sync; exit $code' EXIT",
+                "trap 'exit 1' TERM",
+                *[f"touch {REBOOT_FLAG}"] * self._needs_reboot,
+                _CONFIGURE,
+                # apt stops at a package that it cannot unpack, and leaves the others unconfigured.
+                f"{_command(self._versions)} || {{ {_CONFIGURE}; exit 1; }}",
+                # Otherwise the config-sync sender would keep running the old release.
+                *["systemctl try-restart 'mailha-sync@*.service'"] * ("mailha" in self._versions),
+                "exit 0\n",
+            ]
+        )
 
     def apply(self) -> str | None:
         """Run apt in its unit. Raises AptFailed with the package's error, or errors.Failed."""
@@ -280,14 +311,17 @@ class Install(Step):
         node.write(f"{DIRECTORY}/install", self.script())
         has_passed = node.test(
             f"mkdir -p {os.path.dirname(LOG)}; systemd-run --quiet --wait --collect --unit={UNIT} "
-            f"--description='mailha update' sh {DIRECTORY}/install", timeout=apt.TIMEOUT)
+            f"--description='mailha update' sh {DIRECTORY}/install",
+            timeout=apt.TIMEOUT,
+        )
         missing = self._missing()
         if missing or not has_passed:
             cause = apt.cause(node.query(f"cat {LOG}"))
             raise AptFailed(
                 f"apt failed on {node.name}"
                 f"{f' at {errors.join_names(missing)}' if missing else ''}: {cause}",
-                remedy=f"see {LOG} on that node")
+                remedy=f"see {LOG} on that node",
+            )
         return None
 
 
@@ -300,8 +334,14 @@ class InstallOnStandby(Install):
     postponed: after apply(), the packages to configure once the node is active.
     """
 
-    def __init__(self, node: SiteNode, versions: Mapping[str, str], *, needs_reboot: bool,
-                 may_wait: Callable[[str, InstalledVersion], bool]) -> None:
+    def __init__(
+        self,
+        node: Node,
+        versions: Mapping[str, str],
+        *,
+        needs_reboot: bool,
+        may_wait: Callable[[str, InstalledVersion], bool],
+    ) -> None:
         super().__init__(node, versions, in_place=False, needs_reboot=needs_reboot)
         self._may_wait = may_wait
         self.postponed: dict[str, str] = {}
@@ -312,22 +352,33 @@ class InstallOnStandby(Install):
             return super().apply()
         except AptFailed as error:
             self.postponed = self._postpone(error)
-            return f"{error.reason}\nA script may need a running service, so it runs again when " \
+            return (
+                f"{error.reason}\nA script may need a running service, so it runs again when "
                 f"{self.node.name} is active."
+            )
 
     def _postpone(self, error: AptFailed) -> dict[str, str]:
         packages = installed(self.node)
-        incomplete = {name: package for name, package in packages.items()
-                      if not package.is_complete}
-        if any(not packages[name].is_unpacked or packages[name].version != self._versions[name]
-               for name in self._missing()):
+        incomplete = {
+            name: package for name, package in packages.items() if not package.is_complete
+        }
+        if any(
+            not packages[name].is_unpacked or packages[name].version != self._versions[name]
+            for name in self._missing()
+        ):
             # The old version must not meet data that the new one has converted on the other node.
-            raise AptFailed(error.reason, remedy=f"{error.remedy}; to update without a package, "
-                            "run 'apt-mark hold PACKAGE' on both nodes")
+            raise AptFailed(
+                error.reason,
+                remedy=f"{error.remedy}; to update without a package, "
+                "run 'apt-mark hold PACKAGE' on both nodes",
+            )
         if not incomplete:
             raise error
         if not all(self._may_wait(name, package) for name, package in incomplete.items()):
-            raise AptFailed(error.reason, remedy=f"{error.remedy}; if the script only needs a "
-                            f"running service, 'mailha update --ignore {UNCONFIGURED}' runs it "
-                            "after a switchover")
+            raise AptFailed(
+                error.reason,
+                remedy=f"{error.remedy}; if the script only needs a "
+                f"running service, 'mailha update --ignore {UNCONFIGURED}' runs it "
+                "after a switchover",
+            )
         return {name: package.version for name, package in incomplete.items()}

@@ -11,7 +11,7 @@ from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.pair.node import host_fingerprints
+from mailha.pair.keys import host_fingerprints
 from mailha.steps.witness import PORT
 from mailha.sync import peers
 from mailha.tasks.witness import plan as witness

@@ -47,8 +47,10 @@ def _key_comment(cluster: str) -> str:
 def require_name(cluster: str) -> None:
     """Raise errors.Failed for an invalid cluster name."""
     if not CLUSTER_NAME.fullmatch(cluster):
-        raise errors.Failed(f"'{cluster}' is not a valid cluster name",
-                            remedy="copy the whole line that 'mailha setup' shows")
+        raise errors.Failed(
+            f"'{cluster}' is not a valid cluster name",
+            remedy="copy the whole line that 'mailha setup' shows",
+        )
 
 
 def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> None:
@@ -59,9 +61,11 @@ def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> No
     local_addresses = set(map(canonical, machine.sockets.local_addresses()))
     for name, _, address in (node.partition("=") for node in nodes):
         if canonical(address) in local_addresses:
-            raise errors.Failed(f"this machine is {name}, a node of the pair, and its vote would "
-                                "fail together with that node",
-                                remedy="run the command on a third machine")
+            raise errors.Failed(
+                f"this machine is {name}, a node of the pair, and its vote would "
+                "fail together with that node",
+                remedy="run the command on a third machine",
+            )
     record = f"{CLUSTERS_DIRECTORY}/{cluster}"
     recorded = machine.files.read(record).decode().split() if machine.files.exists(record) else []
     if recorded != sorted(nodes) and (recorded or machine.files.exists(_certificate_path(cluster))):
@@ -69,7 +73,8 @@ def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> No
             f"this witness serves another cluster with the name '{cluster}'"
             f"{' (' + ' '.join(recorded) + ')' if recorded else ''}, and would treat both as one",
             remedy="use another machine; if that cluster no longer uses this witness, run 'mailha "
-                   f"witness --remove {cluster}' first")
+            f"witness --remove {cluster}' first",
+        )
 
 
 def start(machine: Machine) -> None:
@@ -80,8 +85,11 @@ def start(machine: Machine) -> None:
     here = local(machine)
     if not here.test(f"command -v {UNIT}"):
         packages.install_named(machine, [UNIT])
-    here.run(f"""[ -e {DATABASE}/qnetd-cacert.crt ] || corosync-qnetd-certutil -i >&2
-SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UNIT}""", timeout=300)
+    here.run(
+        f"""[ -e {DATABASE}/qnetd-cacert.crt ] || corosync-qnetd-certutil -i >&2
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UNIT}""",
+        timeout=300,
+    )
 
 
 def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, program: str) -> None:
@@ -91,12 +99,16 @@ def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, progra
     """
     machine.files.make_directory(CLUSTERS_DIRECTORY.rpartition("/")[0])
     machine.files.make_directory(CLUSTERS_DIRECTORY)
-    machine.files.write_atomic(f"{CLUSTERS_DIRECTORY}/{cluster}",
-                               f"{' '.join(sorted(nodes))}\n".encode())
+    machine.files.write_atomic(
+        f"{CLUSTERS_DIRECTORY}/{cluster}", f"{' '.join(sorted(nodes))}\n".encode()
+    )
     expiry = key_expiry(machine.clock.wall() + KEY_LIFETIME)
     command = shlex.join([program, "witness", "--serve", cluster]).replace('"', '\\"')
-    peers.authorize(machine, lambda line: line.endswith(_key_comment(cluster)),
-                    [f'restrict,{expiry},command="{command}" {key}{_key_comment(cluster)}'])
+    peers.authorize(
+        machine,
+        lambda line: line.endswith(_key_comment(cluster)),
+        [f'restrict,{expiry},command="{command}" {key}{_key_comment(cluster)}'],
+    )
 
 
 def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
@@ -104,17 +116,21 @@ def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
     if request == AUTHORITY:
         return machine.files.read(f"{DATABASE}/qnetd-cacert.crt").decode()
     if request != SIGN:
-        raise errors.Failed("this key may only fetch the CA certificate, and have one certificate "
-                            "signed")
+        raise errors.Failed(
+            "this key may only fetch the CA certificate, and have one certificate signed"
+        )
     try:
         binary = base64.b64decode(body)
     except (binascii.Error, ValueError):
         binary = b""
     if requested_common_name(binary) != cluster:
         raise errors.Failed(f"this is not a certificate request for the cluster '{cluster}'")
-    return local(machine).run(f"""request=$(mktemp); trap 'rm -f $request' EXIT
+    return local(machine).run(
+        f"""request=$(mktemp); trap 'rm -f $request' EXIT
 base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
-base64 {_certificate_path(cluster)}""", stdin=base64.b64encode(binary).decode())
+base64 {_certificate_path(cluster)}""",
+        stdin=base64.b64encode(binary).decode(),
+    )
 
 
 def requested_common_name(request: bytes) -> str:
@@ -123,25 +139,35 @@ def requested_common_name(request: bytes) -> str:
     Return "" unless the subject consists of that name alone.
     """
     # Two sequences, the version, then: sequence, set, sequence, the OID 2.5.4.3, a string.
-    match = re.match(rb"(?s)\x30\x82..\x30\x82..\x02\x01\x00\x30(.)\x31(.)\x30(.)"
-                     rb"\x06\x03\x55\x04\x03[\x0c\x13](.)", request)
+    match = re.match(
+        rb"(?s)\x30\x82..\x30\x82..\x02\x01\x00\x30(.)\x31(.)\x30(.)"
+        rb"\x06\x03\x55\x04\x03[\x0c\x13](.)",
+        request,
+    )
     if not match:
         return ""
     # The lengths of the three enclosing elements show whether they hold anything besides the name.
     *outer, length = map(ord, match.groups())
-    return request[match.end():][:length].decode("ascii", "replace") \
-        if outer == [length + 11, length + 9, length + 7] else ""
+    return (
+        request[match.end() :][:length].decode("ascii", "replace")
+        if outer == [length + 11, length + 9, length + 7]
+        else ""
+    )
 
 
 def remove(machine: Machine, cluster: str) -> None:
     """Remove a cluster from this witness. Raises errors.Failed while it is connected."""
     paths = [f"{CLUSTERS_DIRECTORY}/{cluster}", _certificate_path(cluster)]
     if not any(map(machine.files.exists, paths)):
-        raise errors.Failed(f"this witness has no cluster '{cluster}'",
-                            remedy=f"'ls {CLUSTERS_DIRECTORY}' shows the names")
+        raise errors.Failed(
+            f"this witness has no cluster '{cluster}'",
+            remedy=f"'ls {CLUSTERS_DIRECTORY}' shows the names",
+        )
     if f'Cluster "{cluster}":' in local(machine).query("corosync-qnetd-tool -l"):
-        raise errors.Failed(f"the cluster '{cluster}' is connected to this witness",
-                            remedy="turn its watchdog off first: mailha setup --change")
+        raise errors.Failed(
+            f"the cluster '{cluster}' is connected to this witness",
+            remedy="turn its watchdog off first: mailha setup --change",
+        )
     peers.authorize(machine, lambda line: line.endswith(_key_comment(cluster)), [])
     for path in paths:
         machine.files.remove(path)

@@ -15,7 +15,10 @@ from mailha.common import errors
 from mailha.node import editing
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.pair.node import DIRECTORY, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.cluster import Cluster
+from mailha.pair.node import Node
+from mailha.pair.paths import DIRECTORY
 from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.product import Primitive
@@ -41,66 +44,87 @@ class AddressNetwork(NamedTuple):
     card: str
 
 
-def global_addresses(node: SiteNode, version: int
-                     ) -> list[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
+def global_addresses(
+    node: Node, version: int
+) -> list[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
     """Return a node's addresses of global scope, each after the name of its interface."""
     interfaces = []
     for card in json.loads(node.run(f"ip -json -{version} address show scope global") or "[]"):
         for info in card.get("addr_info", []):
             if info.get("local"):
-                interfaces.append((card["ifname"],
-                                   ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}")))
+                interfaces.append(
+                    (card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
+                )
     return interfaces
 
 
-def find_network(nodes: Sequence[SiteNode], address_text: str) -> AddressNetwork:
+def find_network(nodes: Sequence[Node], address_text: str) -> AddressNetwork:
     """Return the nodes' common network that contains an address, or raise errors.Failed."""
     address = ipaddress.ip_address(address_text)
     by_node = [global_addresses(node, address.version) for node in nodes]
-    matching = [[(name, interface.network) for name, interface in cards
-                 if address in interface.network and interface.ip != address] for cards in by_node]
+    matching = [
+        [
+            (name, interface.network)
+            for name, interface in cards
+            if address in interface.network and interface.ip != address
+        ]
+        for cards in by_node
+    ]
     for node, cards in zip(nodes, matching):
         if not cards:
-            networks = sorted({str(interface.network)
-                               for _, interface in by_node[nodes.index(node)]})
+            networks = sorted(
+                {str(interface.network) for _, interface in by_node[nodes.index(node)]}
+            )
             raise errors.Failed(
                 f"{address_text} is not in any network of {node.name}, which has "
                 + (" and ".join(networks) or f"no IPv{address.version} address"),
-                remedy="choose an address in a network in which both nodes have a fixed address")
+                remedy="choose an address in a network in which both nodes have a fixed address",
+            )
     network, names = matching[0][0][1], {cards[0][0] for cards in matching}
-    if address == network.network_address or address.version == 4 \
-            and address == network.broadcast_address:
-        raise errors.Failed(f"{address_text} is not a host address in {network}",
-                            remedy="choose another address")
+    if (
+        address == network.network_address
+        or address.version == 4
+        and address == network.broadcast_address
+    ):
+        raise errors.Failed(
+            f"{address_text} is not a host address in {network}", remedy="choose another address"
+        )
     return AddressNetwork(network.prefixlen, names.pop() if len(names) == 1 else "")
 
 
-def require_free(nodes: Sequence[SiteNode], address: str) -> None:
+def require_free(nodes: Sequence[Node], address: str) -> None:
     """Raise errors.Failed if an address is in use.
 
     A firewall may drop pings but not ARP, so the ARP table is checked as well.
     """
     for node in nodes:
-        if node.test(f"ping -c 1 -W 1 {address} || ip neighbour show to {address} nud reachable "
-                     f"| grep -q . || ip -oneline address show to {address} | grep -q ."):
+        if node.test(
+            f"ping -c 1 -W 1 {address} || ip neighbour show to {address} nud reachable "
+            f"| grep -q . || ip -oneline address show to {address} | grep -q ."
+        ):
             raise errors.Failed(f"{address} is already in use", remedy="choose a free address")
 
 
 def require_unbound(pair: Pair, old_address: str) -> None:
     """Raise errors.Failed if a service would not start without the old address."""
-    configuration, site = model.configuration(pair.active), pair.site
-    server = next(resource for resource in all_resources(configuration)
-                  if resource.identifier == site.server[-1].name)
+    configuration, site = Cluster(pair.active).configuration(), pair.site
+    server = next(
+        resource
+        for resource in all_resources(configuration)
+        if resource.identifier == site.server[-1].name
+    )
     product = of_resource(server)
     if product and pair.active.call(_required_address, agent=product.agent.name) == old_address:
         raise errors.Failed(
             f"{product.name} was installed for {old_address}, and that address is in its settings",
-            remedy="setup cannot change them; keep the address")
+            remedy="setup cannot change them; keep the address",
+        )
     for resource in all_resources(configuration):
         if resource.agent != model.ADDRESS and old_address in resource.parameters().values():
             raise errors.Failed(
                 f"the resource '{resource.identifier}' uses {old_address} in a parameter",
-                remedy="change both resources together, with crm or pcs")
+                remedy="change both resources together, with crm or pcs",
+            )
     for row in map(str.split, pair.active.run("ss -Hltnp").splitlines()):
         if canonical(row[3].rpartition(":")[0]) == old_address:
             program = "".join(row[5:]).partition('"')[2].partition('"')[0] or "a service"
@@ -108,10 +132,11 @@ def require_unbound(pair: Pair, old_address: str) -> None:
             raise errors.Failed(
                 f"{program} listens on {row[3]}, and would not start without that address"
                 + (f" (see {errors.join_names(files)})" if files else ""),
-                remedy="configure it to listen on all addresses, and restart it")
+                remedy="configure it to listen on all addresses, and restart it",
+            )
 
 
-@remote
+@remote("addresses.required_address")
 def _required_address(machine: Machine, agent: str) -> str:
     product = survey.product(agent)
     return product.address(machine) if product else ""
@@ -123,39 +148,55 @@ def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
         return []
     pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
     paths = shlex.join(["/etc", "/usr/local", *pair.site.contents.files])
-    return sorted({path for node in pair.nodes for path in node.run(
-        f"grep -rIlsEZ --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
-        timeout=units.RELOAD_TIMEOUT).split("\0")[:-1]})
+    return sorted(
+        {
+            path
+            for node in pair.nodes
+            for path in node.run(
+                f"grep -rIlsEZ --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
+                timeout=units.RELOAD_TIMEOUT,
+            ).split("\0")[:-1]
+        }
+    )
 
 
-def ipv4_only_ports(node: SiteNode) -> list[int]:
+def ipv4_only_ports(node: Node) -> list[int]:
     """Return the mail ports on which a node accepts remote clients over IPv4 but not IPv6."""
     sockets = [row.split()[3].rpartition(":") for row in node.run("ss -Hltn").splitlines()]
-    by_ipv4 = {int(port) for host, _, port in sockets
-               if not host.startswith(("127.", "[")) and int(port) in MAIL_PORTS}
-    return sorted(by_ipv4 - {int(port) for host, _, port in sockets
-                             if host == "*" or host.startswith("[") and host != "[::1]"})
+    by_ipv4 = {
+        int(port)
+        for host, _, port in sockets
+        if not host.startswith(("127.", "[")) and int(port) in MAIL_PORTS
+    }
+    return sorted(
+        by_ipv4
+        - {
+            int(port)
+            for host, _, port in sockets
+            if host == "*" or host.startswith("[") and host != "[::1]"
+        }
+    )
 
 
-@remote
+@remote("addresses.leftovers")
 def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[str, str]:
     """Return this node's files that contain an outdated floating address, with that address."""
     return addresses.find_outdated_addresses(machine, floating, is_active=is_active)
 
 
-@remote
+@remote("addresses.files_to_correct")
 def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     """Return the files on this node that WriteAddresses would change."""
     return list(addresses.corrected_texts(machine, ip, ip6, old))
 
 
-@remote
+@remote("addresses.correct")
 def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     texts = addresses.corrected_texts(machine, ip, ip6, old)
     for path, text in texts.items():
         editing.rewrite(machine, path, text)
     if machine.files.exists(closed_ports.LOADED):
-        with contextlib.suppress(errors.MailhaError):       # `mailha check` reports the open ports
+        with contextlib.suppress(errors.MailhaError):  # `mailha check` reports the open ports
             closed_ports.load(machine, [*old, *filter(None, (ip, ip6))])
     return list(texts)
 
@@ -168,7 +209,7 @@ class WriteAddresses(Step):
 
     title = "write the floating address into the MTA and mailha settings"
 
-    def __init__(self, node: SiteNode, ip: str, ip6: str, old: Sequence[str]) -> None:
+    def __init__(self, node: Node, ip: str, ip6: str, old: Sequence[str]) -> None:
         super().__init__(node)
         self._arguments = {"ip": ip, "ip6": ip6, "old": list(old)}
 
@@ -202,8 +243,10 @@ class ReloadMta(Step):
 
     def apply(self) -> None:
         """Reload the MTA, and remove the marker."""
-        self.node.run(programs.reload_mta(CHANGED) if self._is_active else programs.RESTART_RELAY,
-                      timeout=units.RELOAD_TIMEOUT)
+        self.node.run(
+            programs.reload_mta(CHANGED) if self._is_active else programs.RESTART_RELAY,
+            timeout=units.RELOAD_TIMEOUT,
+        )
         self.node.run(f"rm -f {CHANGED}")
 
 
@@ -215,9 +258,12 @@ class SetAddress(cluster.ChangeResources):
         values = {"ip": ip, "cidr_netmask": str(network.prefix)}
         if network.card or "nic" in resource.parameters:
             values["nic"] = network.card
-        super().__init__(pair.active, f"change the floating address to {ip}"
-                         + ("" if ":" in ip else "; the mail services restart"),
-                         {resource.name: values})
+        super().__init__(
+            pair.active,
+            f"change the floating address to {ip}"
+            + ("" if ":" in ip else "; the mail services restart"),
+            {resource.name: values},
+        )
         self._name, self._ip = resource.name, ip
 
     def apply(self) -> None:
@@ -240,15 +286,17 @@ class AddAddress6(Step):
 
     def done(self) -> bool:
         """Return True if the cluster keeps the address on the active node."""
-        return self._name in on_same_node(model.configuration(self.node),
-                                          self._pair.site.address.name)
+        return self._name in on_same_node(
+            Cluster(self.node).configuration(), self._pair.site.address.name
+        )
 
     def apply(self) -> None:
         """Simulate the patch, apply it, and wait for the address."""
         patch = Patch(old=cluster.is_old_pacemaker(self.node))
         if not cluster.has_element(self.node, self._name):
-            patch.companion(render.address6(self._name, self._ip,
-                                            *find_network(self._pair.nodes, self._ip)))
+            patch.companion(
+                render.address6(self._name, self._ip, *find_network(self._pair.nodes, self._ip))
+            )
         render.tie_address6(patch, self._pair.site, self._name)
         cluster.require_harmless(self.node, patch, [self._name])
         self.node.run(cluster.MODIFY, stdin=str(patch), timeout=transitions.SIMULATION_TIMEOUT)
@@ -256,13 +304,21 @@ class AddAddress6(Step):
         _require_started(self.node, self._name, self._ip)
 
 
-def find_resource(node: SiteNode, ip: str) -> str:
+def find_resource(node: Node, ip: str) -> str:
     """Return the resource that manages an address, or "" if there is none."""
-    return next((resource.identifier for resource in all_resources(model.configuration(node))
-                 if resource.agent == model.ADDRESS and canonical(resource.value("ip")) == ip), "")
+    return next(
+        (
+            resource.identifier
+            for resource in all_resources(Cluster(node).configuration())
+            if resource.agent == model.ADDRESS and canonical(resource.value("ip")) == ip
+        ),
+        "",
+    )
 
 
-def _require_started(node: SiteNode, resource: str, ip: str) -> None:
+def _require_started(node: Node, resource: str, ip: str) -> None:
     if not model.locate(node, resource):
-        raise errors.Failed(f"the address {ip} did not start", remedy="'mailha status' shows why; "
-                            "'mailha setup --change' sets a different address")
+        raise errors.Failed(
+            f"the address {ip} did not start",
+            remedy="'mailha status' shows why; 'mailha setup --change' sets a different address",
+        )

@@ -14,7 +14,9 @@ from typing import Callable, Collection, Iterator, Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.node import BACKUP_SUFFIX, SiteNode, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import Node
+from mailha.pair.paths import BACKUP_SUFFIX
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
@@ -22,8 +24,16 @@ from mailha.site import messages, model, originals, render
 from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.places import is_within
-from mailha.steps import (cluster, configuration, data, holders, proofs, rehearsal, transitions,
-                          units)
+from mailha.steps import (
+    cluster,
+    configuration,
+    data,
+    holders,
+    proofs,
+    rehearsal,
+    transitions,
+    units,
+)
 from mailha.steps.step import Step
 
 HOLD_DROP_IN = "zz-mailha-hold.conf"
@@ -33,9 +43,10 @@ MAIL = ""
 """Stands for the mail server and the MTA in the list of units that use a directory."""
 
 
-@remote
-def units_using(machine: Machine, directories: Sequence[str], names: Sequence[str]
-                ) -> dict[str, list[str]]:
+@remote("adoption.units_using")
+def units_using(
+    machine: Machine, directories: Sequence[str], names: Sequence[str]
+) -> dict[str, list[str]]:
     """Return which of the named units use each directory, plus MAIL if it holds messages."""
     users: dict[str, set[str]] = {directory: set() for directory in directories}
     owners = {directory: os.stat(directory).st_uid for directory in directories}
@@ -43,11 +54,14 @@ def units_using(machine: Machine, directories: Sequence[str], names: Sequence[st
         with contextlib.suppress(OSError):
             if unit in names:
                 uid = os.stat(f"/proc/{pid}").st_uid
-                paths = [os.readlink(f"/proc/{pid}/cwd"),
-                         *(path for path, _ in found_units.open_files(machine, pid))]
+                paths = [
+                    os.readlink(f"/proc/{pid}/cwd"),
+                    *(path for path, _ in found_units.open_files(machine, pid)),
+                ]
                 for directory in directories:
-                    if 0 != uid == owners[directory] \
-                            or any(is_within(path, [directory]) for path in paths):
+                    if 0 != uid == owners[directory] or any(
+                        is_within(path, [directory]) for path in paths
+                    ):
                         users[directory].add(unit)
     for directory in directories:
         if any(messages.message_files(*folder) for folder in messages.walk(machine, [directory])):
@@ -55,10 +69,13 @@ def units_using(machine: Machine, directories: Sequence[str], names: Sequence[st
     return {directory: sorted(names) for directory, names in users.items()}
 
 
-def read_site_list(node: SiteNode) -> Contents:
+def read_site_list(node: Node) -> Contents:
     """Return the site list of a node, or an empty list if the node has none."""
-    return contents.parse(node.run(f"cat {contents.FILE}")) if node.exists(contents.FILE) \
+    return (
+        contents.parse(node.run(f"cat {contents.FILE}"))
+        if node.exists(contents.FILE)
         else Contents()
+    )
 
 
 def publish_site_list(pair: Pair, listed: Contents) -> None:
@@ -87,8 +104,9 @@ class CreateSiteList(Step):
 
     def apply(self) -> None:
         """Write the list."""
-        publish_site_list(self._pair,
-                          self._pair.site.contents._replace(units=(), guarded={}, mounts={}))
+        publish_site_list(
+            self._pair, self._pair.site.contents._replace(units=(), guarded={}, mounts={})
+        )
 
 
 class ConfigurePrograms(Step):
@@ -111,8 +129,15 @@ class ConfigurePrograms(Step):
     def apply(self) -> str:
         """Back up the files, change them, and copy them to the standby."""
         configuration.back_up(self.node, self._rows)
-        return "\n".join(filter(None, [configuration.configure(self._pair, self._rows),
-                                       configuration.copy(self._pair, self._pair.site.contents)]))
+        return "\n".join(
+            filter(
+                None,
+                [
+                    configuration.configure(self._pair, self._rows),
+                    configuration.copy(self._pair, self._pair.site.contents),
+                ],
+            )
+        )
 
 
 class Adoption:
@@ -153,9 +178,12 @@ class CopyDirectories(Step):
         free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
         needed = data.size(self.node, list(adoption.sources), site.contents.machine)
         if free * 0.9 < needed < data.UNKNOWN_SIZE:
-            raise errors.Failed(f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "
-                                f"and {place} has {free} MiB free", remedy="free space on the mail "
-                                "disk, or answer that the directory belongs to the machine")
+            raise errors.Failed(
+                f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "
+                f"and {place} has {free} MiB free",
+                remedy="free space on the mail "
+                "disk, or answer that the directory belongs to the machine",
+            )
         data.reserve(self.node, adoption.sources, site.contents.machine)
         adoption.start_time = data.clock(self.node)
         self._meter.expect(needed, [place])
@@ -178,13 +206,16 @@ class MountDirectories(Step):
         self._may_start = True
         # A unit with a resource of its own is stopped through Pacemaker, unless it is being added.
         added_units = site.contents.guarded.keys() - read_site_list(self.node).guarded.keys()
-        managed = {MAIL,
-                   *(unit.name for unit in site.contents.units if not unit.part)} - added_units
+        managed = {
+            MAIL,
+            *(unit.name for unit in site.contents.units if not unit.part),
+        } - added_units
         self._stops_mail = not managed.isdisjoint(adoption.users)
         self._units = [name for name in adoption.users if name not in managed]
         stopped = [*self._units, *([site.title] if self._stops_mail else [])]
         self.title = f"mount {errors.join_names(list(adoption.sources))} from the mail disk" + (
-            f"; {errors.join_names(stopped)} stops for a moment" if stopped else "")
+            f"; {errors.join_names(stopped)} stops for a moment" if stopped else ""
+        )
 
     def done(self) -> bool:
         """Return True if the directories have moved."""
@@ -205,13 +236,19 @@ class MountDirectories(Step):
                 # A program that keeps no file open was not stopped, and may have written to the
                 # original since the final copy. Copy those files, too.
                 old = shlex.quote(directory + BACKUP_SUFFIX)
-                node.run(f"find {old} -mindepth 1 -type f -newerct @{final_copy_time - 1} "
-                         "-printf '%P\\0' | "
-                         f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
-                         f"{shlex.quote(directory)}/", timeout=data.COPY_TIMEOUT)
+                node.run(
+                    f"find {old} -mindepth 1 -type f -newerct @{final_copy_time - 1} "
+                    "-printf '%P\\0' | "
+                    f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
+                    f"{shlex.quote(directory)}/",
+                    timeout=data.COPY_TIMEOUT,
+                )
         adoption.pair.standby.call(
-            originals.set_aside, kept=site.contents.machine, timeout=data.COPY_TIMEOUT,
-            directories=[directory for directory in adoption.sources if directory != "/home"])
+            originals.set_aside,
+            kept=site.contents.machine,
+            timeout=data.COPY_TIMEOUT,
+            directories=[directory for directory in adoption.sources if directory != "/home"],
+        )
 
     def _switch_to_copies(self) -> list[str]:
         """Add the copies to the site list and mount them. Return the renamed originals."""
@@ -223,8 +260,12 @@ class MountDirectories(Step):
                 self._mount()
             raise
         try:
-            return self.node.call(originals.set_aside, directories=list(adoption.sources),
-                                  kept=listed.machine, timeout=data.COPY_TIMEOUT)
+            return self.node.call(
+                originals.set_aside,
+                directories=list(adoption.sources),
+                kept=listed.machine,
+                timeout=data.COPY_TIMEOUT,
+            )
         finally:
             self._mount()
 
@@ -238,8 +279,11 @@ class MountDirectories(Step):
             # Make Pacemaker probe the resource and see the failure. It then recovers the mounts
             # before it starts the mail service.
             self.node.query(f"crm_resource --refresh --resource {mounts.name}")
-            raise errors.Failed(error.reason, remedy="the services that use the directory stay "
-                                "stopped; fix the cause, and run 'mailha setup'") from None
+            raise errors.Failed(
+                error.reason,
+                remedy="the services that use the directory stay "
+                "stopped; fix the cause, and run 'mailha setup'",
+            ) from None
         self._may_start = True
 
     def _extend_site_list(self, listed: Contents) -> Contents:
@@ -250,18 +294,23 @@ class MountDirectories(Step):
         return listed._replace(
             units=[*(unit for unit in listed.units if unit.name not in names), *added],
             guarded={**listed.guarded, **{name: complete_list.guarded[name] for name in names}},
-            mounts={**listed.mounts, **self._adoption.sources}, machine=complete_list.machine,
-            mount_options=complete_list.mount_options)
+            mounts={**listed.mounts, **self._adoption.sources},
+            machine=complete_list.machine,
+            mount_options=complete_list.mount_options,
+        )
 
     @contextlib.contextmanager
     def _units_stopped(self) -> Iterator[None]:
         """Keep the units stopped, so that no socket, timer or monitor starts them."""
         active = units.running(self.node, self._units)
         try:
-            self.node.run(f"""for unit in {shlex.join(self._units)}; do
+            self.node.run(
+                f"""for unit in {shlex.join(self._units)}; do
     mkdir -p "/run/systemd/system/$unit.d"
     printf '[Unit]\\nConditionPathExists=!/\\n' >"/run/systemd/system/$unit.d/{HOLD_DROP_IN}"
-done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
+done; systemctl daemon-reload""",
+                timeout=units.RELOAD_TIMEOUT,
+            )
             units.stop(self.node, self._units)
             yield
         finally:
@@ -277,47 +326,60 @@ done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
         dies. Yields a function that raises errors.Failed if they are still running.
         """
         site = self._site
-        names = [resource.name for resource in filter(None, [
-            site.server[-1], site.mta, site.database]) if self._stops_mail
-            and cluster.has_element(self.node, resource.name)]
+        names = [
+            resource.name
+            for resource in filter(None, [site.server[-1], site.mta, site.database])
+            if self._stops_mail and cluster.has_element(self.node, resource.name)
+        ]
 
         def require_stopped() -> None:
             for name in names:
                 if model.locate(self.node, name):
-                    raise errors.Failed(f"Pacemaker is not keeping {name} stopped",
-                                        remedy="leave maintenance mode, and run 'mailha setup'")
+                    raise errors.Failed(
+                        f"Pacemaker is not keeping {name} stopped",
+                        remedy="leave maintenance mode, and run 'mailha setup'",
+                    )
 
         try:
             until = self.node.run("date -u -d '30 minutes' +%FT%TZ")
             for name in names:
-                self.node.run("cibadmin --modify --xml-pipe --scope resources", stdin=(
-                    f'<primitive id="{name}"><meta_attributes id="{name}-hold" score="INFINITY">'
-                    f'<rule id="{name}-hold-rule" score="0"><date_expression id="{name}-hold-date" '
-                    f'operation="lt" end="{until}"/></rule><nvpair id="{name}-hold-role" '
-                    'name="target-role" value="Stopped"/></meta_attributes></primitive>'))
+                self.node.run(
+                    "cibadmin --modify --xml-pipe --scope resources",
+                    stdin=(
+                        f'<primitive id="{name}"><meta_attributes id="{name}-hold" score="INFINITY">'
+                        f'<rule id="{name}-hold-rule" score="0"><date_expression id="{name}-hold-date" '
+                        f'operation="lt" end="{until}"/></rule><nvpair id="{name}-hold-role" '
+                        'name="target-role" value="Stopped"/></meta_attributes></primitive>'
+                    ),
+                )
             if names:
                 transitions.wait_for(self.node, names)
             yield require_stopped
         finally:
             for name in names:
-                self.node.run("cibadmin --delete --xml-text "
-                              f"'<meta_attributes id=\"{name}-hold\"/>'")
+                self.node.run(
+                    f"cibadmin --delete --xml-text '<meta_attributes id=\"{name}-hold\"/>'"
+                )
             if names:
                 transitions.wait_for(self.node, names, [site.sync])
 
 
-def release_units(node: SiteNode) -> None:
+def release_units(node: Node) -> None:
     """Allow the units that were kept stopped to start again."""
-    node.run(f"rm -f /run/systemd/system/*.d/{HOLD_DROP_IN}; systemctl daemon-reload",
-             timeout=units.RELOAD_TIMEOUT)
+    node.run(
+        f"rm -f /run/systemd/system/*.d/{HOLD_DROP_IN}; systemctl daemon-reload",
+        timeout=units.RELOAD_TIMEOUT,
+    )
 
 
 def _require_disk(pair: Pair) -> str:
     """Return where the last mail disk is mounted. Raises errors.Failed after a failover."""
     place = pair.site.volumes[-1].place
     if not pair.active.test(f"mountpoint -q {place}"):
-        raise errors.Failed(f"the mail disk is no longer mounted on {pair.active.name}",
-                            remedy="run 'mailha setup' again")
+        raise errors.Failed(
+            f"the mail disk is no longer mounted on {pair.active.name}",
+            remedy="run 'mailha setup' again",
+        )
     return place
 
 
@@ -379,5 +441,6 @@ class SwitchoverTest(cluster.Switchover):
             rehearsal.require_listeners(self.node, self._pair.site.contents)
         except errors.Failed as error:
             cluster.Switchover(self._pair.active, self._pair.site).apply()
-            raise errors.Failed(f"{error}. {self._pair.active.name} is the active node "
-                                "again") from None
+            raise errors.Failed(
+                f"{error}. {self._pair.active.name} is the active node again"
+            ) from None

@@ -18,7 +18,8 @@ from typing import Sequence
 
 from mailha.cluster import boot, quorum
 from mailha.common import errors
-from mailha.pair.node import SiteNode, wait_until
+from mailha.pair.node import Node
+from mailha.pair.waiting import wait_until
 from mailha.steps import corosync
 from mailha.steps.step import Step
 
@@ -52,23 +53,28 @@ RELOAD_TIMEOUT = 30.0
 
 _COMMENT = "# The node timeout; 'mailha setup --change' changes it."
 
-_REPLACED = re.compile(rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stops .*"
-                       r"|(?:token|consensus|knet_ping_interval|knet_ping_timeout) *:.*)\n")
+_REPLACED = re.compile(
+    rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stops .*"
+    r"|(?:token|consensus|knet_ping_interval|knet_ping_timeout) *:.*)\n"
+)
 """Matches the lines that set the previous timeout. "# A busy host" is from earlier releases."""
 
 
 def timeout_error(text: str) -> str:
     """Return why a string is not a valid node timeout, or "" if it is valid."""
-    return "" if text.isdecimal() and 1 <= int(text) <= MAXIMUM \
+    return (
+        ""
+        if text.isdecimal() and 1 <= int(text) <= MAXIMUM
         else f"'{text}' is not a whole number of seconds from 1 to {MAXIMUM}"
+    )
 
 
-def default(nodes: Sequence[SiteNode]) -> int:
+def default(nodes: Sequence[Node]) -> int:
     """Return the timeout that suits the machines."""
     return VIRTUAL_DEFAULT if any(map(corosync.is_virtual, nodes)) else PHYSICAL_DEFAULT
 
 
-def configured(node: SiteNode) -> int:
+def configured(node: Node) -> int:
     """Return a node's token timeout, in whole seconds."""
     token = corosync.settings(node).get("totem.token", "")
     return round((int(token) if token.isdecimal() else boot.TOKEN) / 1000)
@@ -77,11 +83,16 @@ def configured(node: SiteNode) -> int:
 def with_timeout(text: str, seconds: int) -> str:
     """Return corosync.conf with this timeout. Raises errors.Failed if the file is unsuitable."""
     values, nodes, _ = quorum.settings(text)
-    if len(nodes) != 2 or values.get("totem.transport", "knet") != "knet" \
-            or "totem.join" in values or "totem.interface.knet_pong_count" in values:
+    if (
+        len(nodes) != 2
+        or values.get("totem.transport", "knet") != "knet"
+        or "totem.join" in values
+        or "totem.interface.knet_pong_count" in values
+    ):
         raise errors.Failed(
             f"{corosync.FILE} is not for two nodes with knet, or it sets join or knet_pong_count",
-            remedy="change 'token' by hand on all nodes, and run 'corosync-cfgtool -R'")
+            remedy="change 'token' by hand on all nodes, and run 'corosync-cfgtool -R'",
+        )
     before, totem, after = corosync.split_section(text, "totem")
     first, *lines, last = _REPLACED.sub("", totem).splitlines(keepends=True)
     body, token = "".join(lines), seconds * 1000
@@ -89,25 +100,32 @@ def with_timeout(text: str, seconds: int) -> str:
         number = re.compile(rf"(?m)^([ \t]*)(?:link|ring)number *: *{link}\b.*\n")
         if not number.search(body):
             body += f"    interface {{\n        linknumber: {link}\n    }}\n"
-        body = number.sub(rf"\g<0>\1knet_ping_interval: {PING_INTERVAL}\n"
-                          rf"\1knet_ping_timeout: {max(PING_TIMEOUT, token // 6)}\n", body)
-    return f"{before}{first}    {_COMMENT}\n    token: {token}\n    consensus: {CONSENSUS}\n" \
+        body = number.sub(
+            rf"\g<0>\1knet_ping_interval: {PING_INTERVAL}\n"
+            rf"\1knet_ping_timeout: {max(PING_TIMEOUT, token // 6)}\n",
+            body,
+        )
+    return (
+        f"{before}{first}    {_COMMENT}\n    token: {token}\n    consensus: {CONSENSUS}\n"
         f"{body}{last}{after}"
+    )
 
 
-def is_set(node: SiteNode, seconds: int) -> bool:
+def is_set(node: Node, seconds: int) -> bool:
     """Return True if a node has this timeout, both in its file and in the running Corosync."""
     expected = {"token": seconds * 1000, "consensus": CONSENSUS}
     written, running = corosync.settings(node), node.query("corosync-cmapctl runtime.config.totem.")
-    return all(written.get(f"totem.{name}") == str(value)
-               and f"totem.{name} (u32) = {value}\n" in f"{running}\n"
-               for name, value in expected.items())
+    return all(
+        written.get(f"totem.{name}") == str(value)
+        and f"totem.{name} (u32) = {value}\n" in f"{running}\n"
+        for name, value in expected.items()
+    )
 
 
 class SetNodeTimeout(Step):
     """Set the timeout on both nodes. Corosync and the mail services keep running."""
 
-    def __init__(self, nodes: Sequence[SiteNode], seconds: int) -> None:
+    def __init__(self, nodes: Sequence[Node], seconds: int) -> None:
         super().__init__(nodes[0])
         self.title = f"set the node timeout to {seconds} s"
         self._nodes = nodes
@@ -122,5 +140,7 @@ class SetNodeTimeout(Step):
         corosync.require_both(self._nodes)
         corosync.edit(self._nodes, lambda text: with_timeout(text, self._seconds))
         if not wait_until(RELOAD_TIMEOUT, self.done):
-            raise errors.Failed(f"Corosync has not applied the new settings in {corosync.FILE}",
-                                remedy="see 'journalctl -u corosync' on both nodes")
+            raise errors.Failed(
+                f"Corosync has not applied the new settings in {corosync.FILE}",
+                remedy="see 'journalctl -u corosync' on both nodes",
+            )

@@ -10,7 +10,9 @@ from typing import Any, Sequence
 from mailha.check import ports as port_check
 from mailha.node import firewall, routes
 from mailha.node.machine import Machine
-from mailha.pair.node import CommandFailed, SiteNode, install_hint, remote
+from mailha.pair.calls import remote
+from mailha.pair.node import CommandFailed, Node
+from mailha.pair.software import install_hint
 from mailha.services import contents, records
 from mailha.site import closed_ports, observation
 from mailha.site.model import Pair
@@ -21,7 +23,7 @@ NEVER_CLOSED = (22, 25, 2224, 3121, 5403, drbd.PORT)
 """SSH and the cluster's ports; and SMTP, where an outdated list of senders would bounce mail."""
 
 
-@remote
+@remote("ports.closed_today")
 def _closed_today(machine: Machine, ip: str, ports: Sequence[int]) -> dict[str, list[str]]:
     """Return the ports that the single server closes, each with the networks that it admits."""
     rules = firewall.read(machine)
@@ -32,41 +34,47 @@ def _closed_today(machine: Machine, ip: str, ports: Sequence[int]) -> dict[str, 
         version = ipaddress.ip_address(address).version
         closed = firewall.closed_ports(machine, rules, address, ports)
         if closed:
-            closed = firewall.closed_ports(machine, rules, address, ports,
-                                           firewall.named_networks(rules, version))
+            closed = firewall.closed_ports(
+                machine, rules, address, ports, firewall.named_networks(rules, version)
+            )
         for port in ports:
             admitted[port].update(closed.get(port, [firewall.EVERYONE[version]]))
     public = [port for port in ports if firewall.EVERYONE[4] in admitted[port]]
     if not public:
-        return {}       # the clients of a working server must come in some way that was not tried
-    return {str(port): sorted(admitted[port]) for port in ports
-            if port not in (*public, *NEVER_CLOSED)}
+        return {}  # the clients of a working server must come in some way that was not tried
+    return {
+        str(port): sorted(admitted[port]) for port in ports if port not in (*public, *NEVER_CLOSED)
+    }
 
 
-@remote
+@remote("ports.open_ports")
 def _open_ports(machine: Machine, ip: str, ports: Sequence[int]) -> list[int]:
     closed = firewall.closed_ports(machine, firewall.read(machine), ip, ports)
     return [port for port in ports if port not in closed]
 
 
-@remote
+@remote("ports.facts")
 def _facts(machine: Machine, listed: str) -> dict[str, Any]:
     return asdict(port_check.collect(machine, contents.parse(listed), is_active=False))
 
 
-@remote
+@remote("ports.addresses")
 def _addresses(machine: Machine) -> list[str]:
-    return sorted(address for address in machine.sockets.local_addresses()
-                  if not address.startswith(("127.", "::1", "fe80:")))
+    return sorted(
+        address
+        for address in machine.sockets.local_addresses()
+        if not address.startswith(("127.", "::1", "fe80:"))
+    )
 
 
-def exposed(pair: Pair) -> dict[SiteNode, dict[str, list[str]]]:
+def exposed(pair: Pair) -> dict[Node, dict[str, list[str]]]:
     """Return the ports that each node would newly open, with the clients that use them today.
 
     Raises CommandFailed if that is unknown.
     """
-    today = pair.active.call(_closed_today, ip=pair.site.ip,
-                             ports=sorted(observation.public_ports(pair.site.contents)))
+    today = pair.active.call(
+        _closed_today, ip=pair.site.ip, ports=sorted(observation.public_ports(pair.site.contents))
+    )
     by_node = {}
     for node in pair.nodes if today else ():
         if ports := node.call(_open_ports, ip=pair.site.ip, ports=list(map(int, today))):
@@ -95,25 +103,31 @@ class CompareFirewalls(Uncommitted):
         except CommandFailed as error:
             remarks.append(f"warning: setup closes no port: {error}")
         listed = self.site.contents.to_json()
-        facts = {node.name: port_check.PortFacts(**node.call(_facts, listed=listed))
-                 for node in self.pair.nodes}
-        remarks += [f"warning: {finding.found}; {finding.remedy}"
-                    for finding in port_check.find_problems(facts)]
+        facts = {
+            node.name: port_check.PortFacts(**node.call(_facts, listed=listed))
+            for node in self.pair.nodes
+        }
+        remarks += [
+            f"warning: {finding.found}; {finding.remedy}"
+            for finding in port_check.find_problems(facts)
+        ]
         return "\n".join(remarks)
 
-    def _close(self, node: SiteNode, allowed: dict[str, list[str]]) -> str:
+    def _close(self, node: Node, allowed: dict[str, list[str]]) -> str:
         if node.exists(closed_ports.FILE):
             return f"{node.name} keeps its {closed_ports.FILE}"
         trusted = self.pair.active.call(_addresses) + self.pair.standby.call(_addresses)
-        node.write(closed_ports.FILE,
-                   closed_ports.file_text({closed_ports.EVERY_PORT: trusted, **allowed}))
+        node.write(
+            closed_ports.FILE, closed_ports.file_text({closed_ports.EVERY_PORT: trusted, **allowed})
+        )
         ports = port_check.describe(list(allowed))
         try:
             if not node.test("command -v nft"):
                 node.call(packages.install_named, names=["nftables"], timeout=packages.TIMEOUT)
         except CommandFailed:
-            return f"warning: {node.name} cannot close {ports} without nft; " \
-                + install_hint(node, "nftables")
+            return f"warning: {node.name} cannot close {ports} without nft; " + install_hint(
+                node, "nftables"
+            )
         return f"{node.name} closes {ports} at the floating address: see {closed_ports.FILE} there"
 
 
@@ -130,7 +144,7 @@ def reload(machine: Machine) -> str:
     return f"{closed_ports.FILE} {result}."
 
 
-@remote
+@remote("ports.remove")
 def remove(machine: Machine) -> bool:
     """Delete the table, and the list if setup has made it. Return True if there was a list."""
     closed_ports.unload(machine)

@@ -15,7 +15,9 @@ from typing import Sequence
 
 from mailha.cluster import boot
 from mailha.common import errors
-from mailha.pair.node import TESTED_DEVICES, SiteNode, wait_until
+from mailha.pair.node import Node
+from mailha.pair.paths import TESTED_DEVICES
+from mailha.pair.waiting import wait_until
 from mailha.products import programs
 from mailha.services import contents, guards
 from mailha.services.contents import SINGLE_UNIT
@@ -122,7 +124,7 @@ def resource_file(name: str) -> str:
     return f"/etc/drbd.d/{name}.res"
 
 
-def require_good_copy(node: SiteNode, resources: Sequence[str]) -> None:
+def require_good_copy(node: Node, resources: Sequence[str]) -> None:
     """Raise errors.Failed unless the node's local disks have the newest data."""
     for name in resources:
         mirror = drbd.status(node, name)
@@ -131,7 +133,8 @@ def require_good_copy(node: SiteNode, resources: Sequence[str]) -> None:
                 f"the disk of the DRBD resource '{name}' on {node.name} is "
                 f"{'/'.join(mirror.own) if mirror else 'down'}, not UpToDate; nothing was changed",
                 remedy="'mailha status' shows how to repair it; run 'mailha setup --undo' again "
-                       "when it is synchronised")
+                "when it is synchronised",
+            )
 
 
 class VerifyCopy(Step):
@@ -139,15 +142,18 @@ class VerifyCopy(Step):
 
     title = "verify that this node's DRBD disk is up to date"
 
-    def __init__(self, node: SiteNode, standby: SiteNode, single: SingleMachine) -> None:
+    def __init__(self, node: Node, standby: Node, single: SingleMachine) -> None:
         super().__init__(node)
         self._standby = standby
         self._single = single
 
     def done(self) -> bool:
         """Return True if the standby has left the cluster, so its data cannot become newer."""
-        return not self._standby.exists(corosync.FILE) \
-            or self._single.has_watchdog and watchdog.StopPacemaker(self._standby).done()
+        return (
+            not self._standby.exists(corosync.FILE)
+            or self._single.has_watchdog
+            and watchdog.StopPacemaker(self._standby).done()
+        )
 
     def apply(self) -> None:
         """Raise errors.Failed unless the copy is up to date."""
@@ -165,19 +171,22 @@ class StopTimer(Step):
 
     def apply(self) -> None:
         """Stop and disable the timer."""
-        self.node.run(f"systemctl stop {watch_settings.TIMER}\n"
-                      f"systemctl disable --quiet {watch_settings.TIMER}")
+        self.node.run(
+            f"systemctl stop {watch_settings.TIMER}\n"
+            f"systemctl disable --quiet {watch_settings.TIMER}"
+        )
 
 
 class LeaveCluster(Step):
     """Stop and disable the cluster on a node. Pacemaker stops the resources in their order."""
 
-    def __init__(self, node: SiteNode, single: SingleMachine) -> None:
+    def __init__(self, node: Node, single: SingleMachine) -> None:
         super().__init__(node)
         self._single = single
         self._is_active = node.name == single.node
         self.title = "stop and disable the cluster; " + (
-            "the mail services stop for a moment" if self._is_active else "the guards are kept")
+            "the mail services stop for a moment" if self._is_active else "the guards are kept"
+        )
 
     def done(self) -> bool:
         """Return True if the node has no corosync.conf."""
@@ -192,14 +201,17 @@ class LeaveCluster(Step):
         self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP_TIMEOUT)
         for place in self._single.places:
             if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
-                raise errors.Failed(f"{place} is still mounted on {self.node.name}",
-                                    remedy="unmount it, and run 'mailha setup --undo' again")
+                raise errors.Failed(
+                    f"{place} is still mounted on {self.node.name}",
+                    remedy="unmount it, and run 'mailha setup --undo' again",
+                )
         if self._single.has_watchdog:
             self.node.run(watchdog.DISABLE)
         watchdog.remove(self.node)
         had_list = self.node.call(ports.remove)
         remove_secrets(self.node)
-        self.node.run(f"""\
+        self.node.run(
+            f"""\
 for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
     SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet $unit 2>/dev/null || :
     systemctl disable --quiet $unit 2>/dev/null || :
@@ -207,7 +219,9 @@ done
 mkdir -p -m 700 {BACKUP_DIRECTORY}
 [ ! -e {corosync.CIB}/cib.xml ] || cp --backup=numbered {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
 rm -f {corosync.CIB}/cib* {corosync.KEY} {TESTED_DEVICES}
-mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.RELOAD_TIMEOUT)
+mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""",
+            timeout=units.RELOAD_TIMEOUT,
+        )
         if had_list and self._is_active:
             return f"warning: mailha no longer closes ports; check the firewall of {self.node.name}"
         return None
@@ -216,7 +230,7 @@ mv --backup=numbered {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.
 class RemoveMirror(Step):
     """Remove a DRBD resource and its metadata, which would not reflect later writes to the disk."""
 
-    def __init__(self, node: SiteNode, resource: str) -> None:
+    def __init__(self, node: Node, resource: str) -> None:
         super().__init__(node)
         self._resource = resource
         self.title = f"remove the DRBD resource '{resource}' and its metadata; the data is kept"
@@ -230,12 +244,19 @@ class RemoveMirror(Step):
         name = shlex.quote(self._resource)
         self.node.run(f"! drbdadm status {name} >/dev/null 2>&1 || drbdadm down {name}")
         # Only warn if this fails: a broken disk on the standby must not keep the mail down.
-        is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}",
-                                  timeout=drbd.METADATA_TIMEOUT)
-        self.node.run(f"mv --backup=numbered {shlex.quote(resource_file(self._resource))} "
-                      f"{BACKUP_DIRECTORY}; sync", timeout=units.RELOAD_TIMEOUT)
-        return None if is_wiped else \
-            "warning: cannot remove the metadata; never use this disk with DRBD again"
+        is_wiped = self.node.test(
+            f"drbdadm -- --force wipe-md {name}", timeout=drbd.METADATA_TIMEOUT
+        )
+        self.node.run(
+            f"mv --backup=numbered {shlex.quote(resource_file(self._resource))} "
+            f"{BACKUP_DIRECTORY}; sync",
+            timeout=units.RELOAD_TIMEOUT,
+        )
+        return (
+            None
+            if is_wiped
+            else "warning: cannot remove the metadata; never use this disk with DRBD again"
+        )
 
 
 class WriteSiteUnit(Step):
@@ -243,7 +264,7 @@ class WriteSiteUnit(Step):
 
     title = f"write {SINGLE_UNIT}, which mounts the mail disk and adds the address at each boot"
 
-    def __init__(self, node: SiteNode, single: SingleMachine) -> None:
+    def __init__(self, node: Node, single: SingleMachine) -> None:
         super().__init__(node)
         self._single = single
 
@@ -257,11 +278,15 @@ class WriteSiteUnit(Step):
             self.node.back_up(path)
         self.node.write(SCRIPT, self._single.script, 0o755)
         self.node.write(contents.SINGLE_FILE, UNIT_TEXT)
-        self.node.run(f"""umask 022; text=$(cat); cd {guards.DIRECTORY}
+        self.node.run(
+            f"""umask 022; text=$(cat); cd {guards.DIRECTORY}
 for unit in {shlex.join(self._single.guarded)}; do
     mkdir -p "$unit.d"; printf '%s\\n' "$text" >"$unit.d/{DROP_IN}"
 done
-sync; systemctl enable --quiet {SINGLE_UNIT}""", stdin=DROP_IN_TEXT, timeout=units.RELOAD_TIMEOUT)
+sync; systemctl enable --quiet {SINGLE_UNIT}""",
+            stdin=DROP_IN_TEXT,
+            timeout=units.RELOAD_TIMEOUT,
+        )
 
 
 class StartSite(Step):
@@ -269,7 +294,7 @@ class StartSite(Step):
 
     title = "remove the guards, and start the site without the cluster"
 
-    def __init__(self, node: SiteNode, single: SingleMachine) -> None:
+    def __init__(self, node: Node, single: SingleMachine) -> None:
         super().__init__(node)
         self._single = single
 
@@ -280,7 +305,8 @@ class StartSite(Step):
     def apply(self) -> str | None:
         """Enable and start the units. Raises errors.Failed if a mail port stays closed."""
         single = self._single
-        self.node.run(f"""mailha guards off --all >/dev/null
+        self.node.run(
+            f"""mailha guards off --all >/dev/null
 for unit in {shlex.join(single.units)}; do
     ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx enabled || continue
     # Enable an init script only if the service has no native unit.
@@ -289,24 +315,31 @@ for unit in {shlex.join(single.units)}; do
     ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx static ||
         systemctl add-wants --quiet --no-reload multi-user.target "$unit"
 done
-sync; systemctl daemon-reload""", timeout=units.STOP_TIMEOUT)
+sync; systemctl daemon-reload""",
+            timeout=units.STOP_TIMEOUT,
+        )
         if units.start(self.node, [SINGLE_UNIT]):
-            raise errors.Failed(f"the mail service is down: {SINGLE_UNIT} failed on "
-                                f"{self.node.name}",
-                                remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup "
-                                       "--undo' again")
+            raise errors.Failed(
+                f"the mail service is down: {SINGLE_UNIT} failed on {self.node.name}",
+                remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup --undo' again",
+            )
         failed = units.start(self.node, single.units)
         if not wait_until(LISTEN_TIMEOUT, lambda: not self._closed_ports()):
             raise errors.Failed(
                 f"nothing is listening on port {self._closed_ports()[0]} of {self.node.name}",
-                remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again")
-        return "\n".join(f"warning: {name} did not start; see 'journalctl -u {name}'"
-                         for name in failed) or None
+                remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again",
+            )
+        return (
+            "\n".join(
+                f"warning: {name} did not start; see 'journalctl -u {name}'" for name in failed
+            )
+            or None
+        )
 
     def _closed_ports(self) -> list[int]:
         return sorted(set(self._single.ports) - listening(self.node))
 
 
-def listening(node: SiteNode) -> set[int]:
+def listening(node: Node) -> set[int]:
     """Return the TCP ports on which any process is listening."""
     return {int(row.split()[3].rpartition(":")[2]) for row in node.run("ss -Hltn").splitlines()}

@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Copy files between the nodes."""
+
+from __future__ import annotations
+
+import os
+from typing import Sequence
+
+from mailha.common import errors
+from mailha.node import login_text
+from mailha.pair.node import TIMEOUT, CommandFailed, Node
+from mailha.pair.ssh import login
+
+FILES_VANISHED = 24
+"""rsync's exit code if files were deleted during the copy."""
+
+
+def rsync(
+    source: Node,
+    target: Node,
+    options: Sequence[str],
+    path: str,
+    destination: str,
+    *,
+    stdin: str = "",
+    timeout: float = TIMEOUT,
+) -> None:
+    """Copy a path from one node to the other one, and flush it to the disk there."""
+    local_node, remote_node = (target, source) if source.address else (source, target)
+    host = f"[{remote_node.address}]:" if ":" in remote_node.address else f"{remote_node.address}:"
+    paths = [host + path, destination] if source is remote_node else [path, host + destination]
+    command = [
+        "rsync",
+        "--rsh",
+        login_text.rsync_shell(login(remote_node.address)[:-2]),
+        "--rsync-path",
+        login_text.RSYNC_PATH,
+        *options,
+        "--",
+        *paths,
+    ]
+    reply = local_node.attempt(command, stdin=stdin, timeout=timeout)
+    if reply.code not in (0, FILES_VANISHED):
+        # rsync's first error line gives the cause.
+        cause = os.fsdecode(login_text.unframe(os.fsencode(reply.stderr))).partition("\n")[0]
+        raise CommandFailed(f"on {local_node.name}: {errors.one_line(cause) or 'rsync failed'}")
+    target.run(["sync"], timeout=timeout)

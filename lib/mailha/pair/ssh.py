@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The root login to the other node, through OpenSSH."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Sequence
+
+from mailha.node import login_text
+from mailha.node.commands import ENVIRONMENT, ChildResult
+from mailha.node.machine import Machine
+from mailha.pair.paths import DIRECTORY, KEY, KNOWN_HOSTS
+
+SSH_FAILED = 255
+"""The exit code of ssh itself."""
+
+PENALTY_TIMEOUT = 30.0
+"""Seconds to wait for an sshd that drops each connection. Its usual penalty is 15 to 20 s."""
+
+_DROPPED = re.compile(
+    rb"^Connection (closed|reset) by \S+ port |: Connection closed by remote host"
+    rb"|^read \(\S+\): Connection reset",
+    re.MULTILINE,
+)
+"""What ssh and ssh-keyscan print if the server ends a connection before the login."""
+
+
+def task_key() -> str:
+    """Return the path of this process's temporary key, if any: see mailha.pair.access."""
+    return f"/run/mailha/task/key-{os.getpid()}"
+
+
+def login(address: str) -> list[str]:
+    """Return the ssh command that logs in as root, with mailha's key or the administrator's."""
+    keys = [task_key(), KEY] if os.path.exists(task_key()) else [KEY]
+    # If one key is named, ssh no longer tries the default keys, so name those as well.
+    for name in ("id_ed25519", "id_ecdsa", "id_rsa"):
+        path = os.path.expanduser(f"~/.ssh/{name}")
+        if os.path.exists(path):
+            keys.append(path)
+    options = [
+        "BatchMode=yes",
+        "ConnectTimeout=10",
+        *(f"IdentityFile={path}" for path in keys),
+        "StrictHostKeyChecking=accept-new",
+        f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
+        # Use keepalives, because a node that has lost its power does not close the connection.
+        "ServerAliveInterval=5",
+        "ServerAliveCountMax=6",
+        "ControlMaster=auto",
+        "ControlPersist=60",
+        # Each process has its own socket, because the connections may end with the process.
+        f"ControlPath={DIRECTORY}/%C-{os.getpid()}",
+    ]
+    command = ["ssh", "-T", "-l", "root"]
+    for option in options:
+        command += ["-o", option]
+    return [*command, "--", address]
+
+
+def run_ssh_client(
+    machine: Machine, argv: Sequence[str], *, timeout: float, stdin: bytes = b""
+) -> ChildResult:
+    """Run ssh or ssh-keyscan, and wait for the end of a penalty. Raises ChildFailed.
+
+    Since OpenSSH 9.8, sshd shuts out an address after several connections without a login. Key
+    scans and the wait for `setup --join` cause that. A command that has begun is never repeated.
+    """
+    environment = dict(ENVIRONMENT)
+    for name in ("HOME", "SSH_AUTH_SOCK"):
+        if name in os.environ:
+            environment[name] = os.environ[name]
+    deadline = machine.clock.monotonic() + min(timeout, PENALTY_TIMEOUT)
+    while True:
+        result = machine.children.run(
+            argv,
+            timeout=timeout,
+            stdin=stdin,
+            environment=environment,
+            accept=range(SSH_FAILED + 1),
+        )
+        is_dropped = login_text.BEGIN not in result.stdout and _DROPPED.search(result.stderr)
+        if not is_dropped or machine.clock.monotonic() > deadline:
+            return result
+        machine.clock.sleep(5)
