@@ -21,7 +21,7 @@ from mailha.cli import check
 from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
-from mailha.pair import node
+from mailha.pair.copying import rsync
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable
 from mailha.status.report import StatusReport
 from mailha.steps import witness
@@ -73,11 +73,11 @@ def test_output_and_error_are_those_of_the_script(bob):
 def test_rsync_copies_in_both_directions(bob, tmp_path):
     alice, data = Node(Machine(), "alice"), os.urandom(1 << 20)
     (tmp_path / "first").write_bytes(data)
-    node.rsync(alice, bob, [], f"{tmp_path}/first", f"{tmp_path}/second")
-    node.rsync(bob, alice, [], f"{tmp_path}/second", f"{tmp_path}/third")
+    rsync(alice, bob, [], f"{tmp_path}/first", f"{tmp_path}/second")
+    rsync(bob, alice, [], f"{tmp_path}/second", f"{tmp_path}/third")
     assert (tmp_path / "third").read_bytes() == data
     with pytest.raises(CommandFailed, match="^on alice: rsync: .*absent.*No such file"):
-        node.rsync(bob, alice, [], f"{tmp_path}/absent", f"{tmp_path}/third")
+        rsync(bob, alice, [], f"{tmp_path}/absent", f"{tmp_path}/third")
 
 
 def test_config_sync_replicates(bob, bashrc, tmp_path, monkeypatch):
@@ -108,7 +108,7 @@ def test_json_replies_are_found(bob, bashrc, tmp_path):
 
 def test_facts_from_the_administrators_own_ssh_are_read(bob, bashrc, tmp_path):
     reply_with(bashrc, "mailha", facts.Facts("bob", 0).to_json())
-    Node(Machine(), "alice").run(f"ssh bob {ssh.FACTS} >{tmp_path}/facts")
+    Node(Machine(), "alice").script(f"ssh bob {ssh.FACTS} >{tmp_path}/facts")
     assert check._read(f"{tmp_path}/facts").node == "bob"
 
 

@@ -12,15 +12,13 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
-import shlex
 import time
 from typing import Iterator, Sequence
 
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.pair.keys import make_key, public_key, revocation
+from mailha.pair.keys import create_key, public_key, revoke
 from mailha.pair.node import Node, NodeUnreachable, local
 from mailha.pair.paths import DIRECTORY, KNOWN_HOSTS
 from mailha.pair.ssh import run_ssh_client, task_key
@@ -54,7 +52,7 @@ def other_node(machine: Machine, name: str) -> Iterator[Node]:
     node = Node(machine, name.partition(".")[0], address)
     with temporary_key(machine, address):
         try:
-            node.run(":")
+            node.run(["true"])
         except NodeUnreachable as error:
             if REFUSED not in error.reason:
                 raise NodeUnreachable(
@@ -85,17 +83,15 @@ def temporary_key(machine: Machine, address: str) -> Iterator[None]:
         with contextlib.suppress(errors.Failed):
             for peer in peers.peers(machine)[:1]:
                 trust(machine, address, _host_keys(machine, peer.node))
-                new_key = local(machine).run(
-                    f"umask 077; mkdir -p {os.path.dirname(key)}; rm -f {key}\n"
-                    f"{make_key(key, COMMENT)}\ncut -d ' ' -f 1,2 {key}.pub"
-                )
+                machine.files.remove(key)
+                new_key = create_key(local(machine), key, COMMENT).removesuffix(f" {COMMENT}")
                 _offer(machine, peer.node, new_key)
                 accepted_key = new_key
         yield
     finally:
         if accepted_key:
             with contextlib.suppress(errors.Failed):
-                Node(machine, address, address).run_editor(revocation(COMMENT, accepted_key))
+                revoke(Node(machine, address, address), COMMENT, accepted_key)
         machine.files.remove(key)
         machine.files.remove(f"{key}.pub")
 
@@ -105,11 +101,12 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
 
     keys: the new keys, each as "type base64".
     """
-    local(machine).run(
-        f"umask 077; mkdir -p {DIRECTORY}; touch {KNOWN_HOSTS}\n"
-        f"ssh-keygen -q -R {shlex.quote(address)} -f {KNOWN_HOSTS} >/dev/null 2>&1 || :\n"
-        f"rm -f {KNOWN_HOSTS}.old"
-    )
+    node = local(machine)
+    node.make_directory(DIRECTORY, 0o700)
+    if node.exists(KNOWN_HOSTS):
+        # Only ssh-keygen finds the hashed names. It refuses a file with a damaged line.
+        node.succeeds(["ssh-keygen", "-q", "-R", address, "-f", KNOWN_HOSTS])
+        node.remove(f"{KNOWN_HOSTS}.old")
     peers.set_host_keys(machine, KNOWN_HOSTS, address, keys)
 
 
@@ -129,8 +126,12 @@ def scan(machine: Machine, address: str) -> list[str]:
 
 def _host_keys(machine: Machine, node: str) -> list[str]:
     """Return the host keys that the pairing has recorded."""
-    lines = local(machine).run(f"cat {peers.KNOWN_HOSTS}").splitlines()
-    return [key for line in lines for name, _, key in [line.partition(" ")] if name == node]
+    keys = []
+    for line in local(machine).run(["cat", peers.KNOWN_HOSTS]).splitlines():
+        name, _, key = line.partition(" ")
+        if name == node:
+            keys.append(key)
+    return keys
 
 
 def _offer(machine: Machine, node: str, key: str) -> None:

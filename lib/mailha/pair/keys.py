@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import re
 import shlex
@@ -16,6 +17,14 @@ from mailha.sync.peers import AUTHORIZED_KEYS, KEY_TYPES, authorize
 
 COMMENT = "mailha-setup"
 """The comment on setup's key in authorized_keys. It identifies the key for removal."""
+
+REMOVE_KEYS = """edit "$1" replace "$2"
+directory=$3 kept=$4; shift 4; rm -f -- "$@"
+[ -d "$directory" ] && [ ! -e "$directory/answers" ] || exit 0
+find "$directory" -ignore_readdir_race -mindepth 1 ! -path "$kept" -delete
+rmdir --ignore-fail-on-non-empty "$directory"
+"""
+"""This is one script, because its first line ends the right to log in."""
 
 
 def create_key(node: Node, path: str, comment: str) -> str:
@@ -42,21 +51,17 @@ def make_key(path: str, comment: str) -> str:
     )
 
 
-def _setup_public_key(host: Node) -> str:
-    """Return setup's public key on a machine. The key is created if it is missing."""
-    return host.run(f"umask 077; mkdir -p {DIRECTORY}\n{make_key(KEY, COMMENT)}\ncat {KEY}.pub")
-
-
 def public_key(machine: Machine) -> str:
     """Return setup's public key on this machine. Raises errors.Failed."""
-    return _setup_public_key(Node(machine, "this machine"))
+    return create_key(Node(machine, "this machine"), KEY, COMMENT)
 
 
 def fingerprint(machine: Machine, address: str) -> str:
     """Return the fingerprint of the recorded host key of an address, or "" if there is none."""
-    output = Node(machine, "this machine").query(
-        f"ssh-keygen -l -F {shlex.quote(address.lower())} -f {KNOWN_HOSTS}"
-    )
+    node = Node(machine, "this machine")
+    if not node.exists(KNOWN_HOSTS):
+        return ""
+    output = node.run(["ssh-keygen", "-l", "-F", address.lower(), "-f", KNOWN_HOSTS], accept=(0, 1))
     match = re.search(r"SHA256:\S+", output)
     return match[0] if match else ""
 
@@ -82,9 +87,10 @@ def authorize_key(machine: Machine, key: str) -> str:
 
 def host_fingerprints(machine: Machine) -> str:
     """Return the fingerprints of this machine's SSH server, one on each line."""
-    return Node(machine, "this machine").run(
-        "for key in /etc/ssh/ssh_host_*_key.pub; do ssh-keygen -lf $key; done"
-    )
+    node, lines = Node(machine, "this machine"), []
+    for name in fnmatch.filter(node.names("/etc/ssh"), "ssh_host_*_key.pub"):
+        lines.append(node.run(["ssh-keygen", "-lf", f"/etc/ssh/{name}"]))
+    return "\n".join(lines)
 
 
 def authorize_peer(guest: Node, host: Node) -> None:
@@ -93,7 +99,7 @@ def authorize_peer(guest: Node, host: Node) -> None:
     The administrator's own keys are not enough: they may be in an SSH agent, which a service cannot
     reach.
     """
-    host.run(f"mailha setup --join {shlex.quote(_setup_public_key(guest))}")
+    host.run(["mailha", "setup", "--join", create_key(guest, KEY, COMMENT)])
 
 
 def revocation(comment: str, key: str = "") -> str:
@@ -107,14 +113,24 @@ def revocation(comment: str, key: str = "") -> str:
     )
 
 
+def line_pattern(comment: str, key: str = "") -> str:
+    """Return the pattern of the lines in authorized_keys with this comment, or of one of them.
+
+    The whole line must match. An earlier release may have joined its key to the administrator's.
+    """
+    pattern = re.escape(key) or r"[\w-]+ [A-Za-z0-9+/=]+"
+    return rf'(expiry-time="\d+" )?{pattern} {comment}'
+
+
+def revoke(node: Node, comment: str, key: str = "") -> None:
+    """Remove root's authorized keys with this comment, or one of them."""
+    node.edit(AUTHORIZED_KEYS, "replace", line_pattern(comment, key))
+
+
 def remove_keys(hosts: Sequence[Node]) -> None:
     """Remove setup's keys from both machines, in reverse order. No login is needed any more."""
-    for host in hosts[::-1]:
+    files = [KEY, f"{KEY}.pub", MIRRORED, WATCH_BEFORE]
+    for host in reversed(hosts):
         host.run_editor(
-            f"{revocation(COMMENT)}\n"
-            f"rm -f {KEY} {KEY}.pub {MIRRORED} {WATCH_BEFORE}\n"
-            f"[ -d {DIRECTORY} ] && [ ! -e {DIRECTORY}/answers ] || exit 0\n"
-            f"find {DIRECTORY} -ignore_readdir_race -mindepth 1 "
-            f"! -path {TESTED_DEVICES} -delete\n"
-            f"rmdir --ignore-fail-on-non-empty {DIRECTORY}"
+            REMOVE_KEYS, AUTHORIZED_KEYS, line_pattern(COMMENT), DIRECTORY, TESTED_DEVICES, *files
         )

@@ -9,7 +9,6 @@ unit and shows its output.
 from __future__ import annotations
 
 import contextlib
-import shlex
 import signal
 from dataclasses import dataclass
 from typing import Callable, Iterable, Iterator, NoReturn, Sequence
@@ -180,7 +179,7 @@ def hand_over(machine: Machine, other: Node, arguments: Sequence[str], event: st
     event: what happens to this node, as in "bob reboots".
     """
     pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
-    other.run(shlex.join(["mailha", *arguments, SUCCESSOR_OPTION]))
+    other.run(["mailha", *arguments, SUCCESSOR_OPTION])
     raise HandedOver(
         f"{event} now, which ends this connection. Run 'mailha {arguments[0]}' on "
         f"{other.name} to follow the remaining steps."
@@ -189,7 +188,7 @@ def hand_over(machine: Machine, other: Node, arguments: Sequence[str], event: st
 
 def wait_for_predecessor(other: Node) -> None:
     """Wait until the other node's unit, which handed over the task, has cleaned up and ended."""
-    wait_until(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
+    wait_until(TIMEOUT, lambda: not other.succeeds(["systemctl", "--quiet", "is-active", UNIT]))
 
 
 def follow(machine: Machine, show: Reporter) -> None:

@@ -3,19 +3,23 @@
 
 from __future__ import annotations
 
+import importlib
 import json
+import pkgutil
 import subprocess
 import sys
 
 import pytest
 from fake_machine import FakeMachine
 
+import mailha
+from mailha.cli.setup_answer import MODULES, serve_request
 from mailha.common import errors
 from mailha.node import commands, login_text
 from mailha.node.machine import Machine
-from mailha.pair import node
+from mailha.pair import calls, keys, ssh
 from mailha.pair.node import CommandFailed, Node, NodeUnreachable
-from mailha.site import devices, survey
+from mailha.site import devices
 from mailha.sync import peers
 
 
@@ -26,9 +30,12 @@ def node_with_reply(**reply):
     return Node(machine, "bob", "192.0.2.12")
 
 
-@pytest.mark.parametrize("method", ["run", "query", "test", "exists"])
-@pytest.mark.parametrize("reply", [{"code": 255, "stderr": b"No route to host"}, {"takes": 999}],
-                         ids=["ssh fails", "timeout"])
+@pytest.mark.parametrize("method", ["script", "read", "names", "exists", "has_program"])
+@pytest.mark.parametrize(
+    "reply",
+    [{"code": 255, "stderr": b"No route to host"}, {"takes": 999}],
+    ids=["ssh fails", "timeout"],
+)
 def test_unreachable_node_raises_instead_of_returning_false(method, reply):
     with pytest.raises(NodeUnreachable, match="bob does not answer"):
         getattr(node_with_reply(**reply), method)("/etc/imapd.conf")
@@ -36,48 +43,54 @@ def test_unreachable_node_raises_instead_of_returning_false(method, reply):
 
 def test_failed_command_on_a_reachable_node_returns_false():
     other = node_with_reply(code=1, stdout=login_text.BEGIN, stderr=b"mailha: no such file")
-    assert (other.query("x"), other.test("x"), other.exists("/x")) == ("", False, False)
+    assert not other.succeeds(["x"]) and not other.exists("/x")
     with pytest.raises(CommandFailed, match="on bob: no such file"):
-        other.run("x")
+        other.run(["x"])
 
 
 def test_a_request_of_another_release_is_refused():
     def request(name):
-        return json.dumps({"function": f"{survey.__name__}:{name}",
-                           "arguments": {"directories": []}})
+        return json.dumps({"function": f"survey.{name}", "arguments": {"directories": []}})
 
-    assert node.serve_request(FakeMachine(), request("count_files")) == "[0, 0]"
+    assert serve_request(FakeMachine(), request("count_files")) == "[0, 0]"
     for wrong in (request("product"), request("gone"), '{"do": "move"}', ""):
         with pytest.raises(errors.Failed, match="install the same release"):
-            node.serve_request(FakeMachine(), wrong)
+            serve_request(FakeMachine(), wrong)
 
 
 def test_request_does_not_load_all_of_setup():
-    script = f"import sys; sys.path[:0] = {sys.path!r}; from mailha.cli import main; " \
+    script = (
+        f"import sys; sys.path[:0] = {sys.path!r}; from mailha.cli import main; "
         "main.parser(sys.argv[1:])[0].parse_args(); print(*sys.modules)"
+    )
     loaded = subprocess.check_output([sys.executable, "-c", script, "setup", "--answer"], text=True)
-    assert "mailha.pair.node" in loaded and "mailha.setup" not in loaded
+    assert "mailha.pair.calls" in loaded and "mailha.tasks.setup.session" not in loaded
 
 
 def test_reason_of_a_failed_mount_is_shown():
     machine = FakeMachine()
-    machine.children.answer(["sh"], code=32, stderr=b"mount: /mnt: wrong fs type, bad superblock.\n"
-                            b"       dmesg(1) may have more information after failed mount.\n")
+    machine.children.answer(
+        ["mount"],
+        code=32,
+        stderr=b"mount: /mnt: wrong fs type, bad superblock.\n"
+        b"       dmesg(1) may have more information after failed mount.\n",
+    )
     with pytest.raises(errors.Failed, match="on alice: mount: /mnt: wrong fs type"):
-        Node(machine, "alice").run("mount /dev/sdb /mnt")
+        Node(machine, "alice").run(["mount", "/dev/sdb", "/mnt"])
 
 
 def test_only_a_setup_key_is_authorized():
     for key in ("", "ssh-ed25519 AAAA admin", "ssh-ed25519 AAAA mailha-setup\nssh-rsa BBBB x"):
         with pytest.raises(errors.Failed, match="not a key from 'mailha setup'"):
-            node.authorize_key(FakeMachine(), key)
+            keys.authorize_key(FakeMachine(), key)
 
 
 def test_key_wrapped_by_a_terminal_is_authorized(tmp_path):
     machine = FakeMachine()
     machine.files = Machine(str(tmp_path)).files
-    machine.children.answer(["sh"], stdout=b"SHA256:x")
-    assert node.authorize_key(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
+    machine.children.answer(["sh"], stdout=b"/moduli//ssh_host_rsa_key.pub/")
+    machine.children.answer(["ssh-keygen"], stdout=b"SHA256:x")
+    assert keys.authorize_key(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
     assert "ssh-ed25519 AAAABBBB mailha-setup" in machine.files.read(peers.AUTHORIZED_KEYS).decode()
 
 
@@ -86,30 +99,41 @@ def test_setup_uses_ecdsa_if_fips_forbids_ed25519(tmp_path, monkeypatch, fips, k
     if fips:
         (tmp_path / "ssh-keygen").write_text(
             '#!/bin/sh\ncase "$*" in *"-t ed25519"*) echo "not allowed in FIPS mode" >&2; exit 255'
-            ' ;; esac\nexec /usr/bin/ssh-keygen "$@"\n')
+            ' ;; esac\nexec /usr/bin/ssh-keygen "$@"\n'
+        )
         (tmp_path / "ssh-keygen").chmod(0o700)
     monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
-    monkeypatch.setattr(node, "DIRECTORY", f"{tmp_path}/setup")
-    monkeypatch.setattr(node, "KEY", f"{tmp_path}/setup/key")
+    monkeypatch.setattr(keys, "DIRECTORY", f"{tmp_path}/setup")
+    monkeypatch.setattr(keys, "KEY", f"{tmp_path}/setup/key")
     monkeypatch.setattr(devices, "KEY", f"{tmp_path}/etc/key")
     alice, bob = Node(Machine(), "alice"), FakeMachine()
     bob.files = Machine(str(tmp_path)).files
     bob.children.answer(["sh"])
-    node.authorize_peer(alice, Node(bob, "bob"))
-    key = node.public_key(Machine())
+    bob.children.answer(["mailha"])
+    keys.authorize_peer(alice, Node(bob, "bob"))
+    key = keys.public_key(Machine())
     assert key.startswith(f"{kind} ") and key in bob.children.ran[-1].argv[-1]
-    node.authorize_key(bob, key)
+    keys.authorize_key(bob, key)
     assert key in bob.files.read(peers.AUTHORIZED_KEYS).decode()
     assert devices.share_key([alice]).startswith(f"{kind} ")
 
 
 def test_fingerprint_is_found_for_a_capitalized_name(tmp_path, monkeypatch):
     """Regression: ssh stores 'Bob' as 'bob', so no fingerprint was shown."""
-    subprocess.run(["sh", "-euc", "ssh-keygen -q -t ecdsa -N '' -f key; echo bob $(cat key.pub) "
-                    ">known; ssh-keygen -H -f known"], cwd=tmp_path, check=True)
-    monkeypatch.setattr(node, "KNOWN_HOSTS", tmp_path / "known")
-    assert node.fingerprint(Machine(), "Bob") == peers.fingerprint(
-        (tmp_path / "key.pub").read_text())
+    subprocess.run(
+        [
+            "sh",
+            "-euc",
+            "ssh-keygen -q -t ecdsa -N '' -f key; echo bob $(cat key.pub) "
+            ">known; ssh-keygen -H -f known",
+        ],
+        cwd=tmp_path,
+        check=True,
+    )
+    monkeypatch.setattr(keys, "KNOWN_HOSTS", f"{tmp_path}/known")
+    assert keys.fingerprint(Machine(), "Bob") == peers.fingerprint(
+        (tmp_path / "key.pub").read_text()
+    )
 
 
 def test_setup_also_uses_the_default_key_of_root(tmp_path, monkeypatch):
@@ -117,4 +141,31 @@ def test_setup_also_uses_the_default_key_of_root(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh/id_ed25519").touch()
-    assert f"IdentityFile={tmp_path}/.ssh/id_ed25519" in node.login("bob")
+    assert f"IdentityFile={tmp_path}/.ssh/id_ed25519" in ssh.login("bob")
+
+
+def test_each_remote_function_can_be_found_by_its_name():
+    for module in pkgutil.walk_packages(mailha.__path__, "mailha."):
+        importlib.import_module(module.name)
+    actual = {(name.split(".")[0], call.__module__) for name, call in calls.FUNCTIONS.items()}
+    assert actual == set(MODULES.items())
+
+
+@pytest.mark.parametrize("name", ["plain", " two words ", "-rf", "a\nb", "$(id)'*", "\udcff"])
+def test_file_operations_take_any_name(tmp_path, name):
+    node, directory = Node(Machine(), "alice"), tmp_path / name
+    path = f"{directory}/{name}"
+    assert node.read(path) is None and node.names(str(directory)) == []
+    node.write(path, " text\r\n", 0o600)
+    assert node.read(path) == " text\r\n" and node.names(str(directory)) == [name]
+    assert (directory / name).stat().st_mode & 0o777 == 0o600
+    node.remove(path, path)
+    assert not node.exists(path)
+
+
+def test_failure_is_not_an_empty_answer(tmp_path):
+    node = Node(Machine(), "alice")
+    with pytest.raises(CommandFailed, match="Is a directory"):
+        node.read(str(tmp_path))
+    with pytest.raises(CommandFailed, match="no-such-program"):
+        node.run(["no-such-program"], accept=(0, 1))
