@@ -40,7 +40,8 @@ pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 # The modules that "mailha prove" and "mailha why" need, for the package pacemaker-prove.
 PROVEDIR = $(PREFIX)/share/pacemaker-prove
 proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/console mailha/cli/__init__.py \
-    mailha/cli/main.py mailha/cli/prove.py mailha/cli/why.py mailha/agent \
+    mailha/cli/main.py mailha/cli/commands.py mailha/tasks/__init__.py \
+    mailha/cli/prove.py mailha/cli/why.py mailha/agent \
     mailha/cluster mailha/node mailha/prove mailha/why mailha/fencing/__init__.py \
     mailha/fencing/deadline.py mailha/fencing/failures.py mailha/fencing/secrets.py \
     mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/protocol.py mailha/sync/ssh.py \

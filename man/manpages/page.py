@@ -11,6 +11,7 @@ from manpages import generated, roff
 
 import mailha
 from mailha.agent.declaration import Agent
+from mailha.cli import commands
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS
 
 MAN = Path(__file__).resolve().parents[1]
@@ -97,6 +98,8 @@ def _replacement(word: str, argument: str, name: str, names: Dict[str, str]) -> 
         return []
     if word == "FILE":
         return roff.literal((CHECKOUT / argument).read_text())
+    if word == "COMMANDS":
+        return roff.literal(commands.overview())
     if word == "ERROR":
         return [".TP", roff.message(argument)]
     if word == "SECTION":

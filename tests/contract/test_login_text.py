@@ -63,11 +63,11 @@ def reply_with(bashrc, program, text):
 
 
 def test_output_and_error_are_those_of_the_script(bob):
-    assert (bob.run("cat", stdin="a\nb"), bob.run(":")) == ("a\nb", "")
+    assert (bob.script("cat", stdin="a\nb"), bob.script(":")) == ("a\nb", "")
     with pytest.raises(CommandFailed, match="^on bob: no space$"):
-        bob.run("echo no space >&2; exit 3")
+        bob.script("echo no space >&2; exit 3")
     with pytest.raises(CommandFailed, match="exited with code 1$"):
-        bob.run("false")
+        bob.script("false")
 
 
 def test_rsync_copies_in_both_directions(bob, tmp_path):

@@ -19,7 +19,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import mailha
-from mailha.cli.main import COMMANDS, GROUPS, parser, perform
+from mailha.cli.commands import COMMANDS, GROUPS, module_name
+from mailha.cli.main import parser, perform
 from mailha.console.terminal import Terminal
 from mailha.tasks.accept_version import command as accept_version
 
@@ -109,8 +110,8 @@ def test_help_of_a_command_points_to_the_help_of_its_verbs(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_each_command_has_a_module_of_the_same_name(name: str) -> None:
-    module = importlib.import_module(f"mailha.cli.{name.replace('-', '_')}")
+def test_only_the_named_command_is_loaded(name: str) -> None:
+    module = importlib.import_module(module_name(name))
     parsers = parser(["help", name])[1]
     assert parsers[name].get_default("run") is module.run
     assert all(parsers[other].get_default("run") is None for other in COMMANDS if other != name)

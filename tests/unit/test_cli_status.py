@@ -20,7 +20,6 @@ from mailha.flow.result import FILE, MESSAGE, SMTP, Outcome, PresentedCertificat
 from mailha.node import documents
 from mailha.node.commands import ChildResult
 from mailha.site import watch_settings
-from mailha.status import watch
 
 ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
 
@@ -71,7 +70,7 @@ class Pair:
             self.machine.clock.sleep(60)
             self.machine.children.answer(["ssh"], stdout=json.dumps(
                 {**self._bob, "time": self.machine.clock.wall(), **self.bob_has}).encode())
-            watch.run(self.machine, lambda line: None)
+            assert call(self.machine, "watch").code == 0
         return [alert.subject for alert in self.sent[before:]]
 
     def status(self, *options):

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The administrator's tool, ``mailha``: the options and the output of each subcommand.
 
-Each subcommand is the module of the same name, with three functions:
+Each subcommand is the module of the same name, or the command.py of a folder in mailha.tasks. It
+has a DESCRIPTION for --help, and three functions:
 
 declare(parser)                  adds the arguments to the parser
 needs_root(options)              returns True if only root may run it
@@ -12,6 +13,5 @@ Some subcommands answer a question, such as "is the cluster safe?". They exit wi
 console.terminal.NegativeAnswer), so their errors need a different exit code. Their modules define
 that code as the constant TROUBLE.
 
-mailha.cli.main lists the subcommands, and turns each error into a one-line message and an exit
-code.
+mailha.cli.main turns each error into a one-line message and an exit code.
 """

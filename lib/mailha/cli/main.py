@@ -20,51 +20,11 @@ from typing import Any, Collection, Mapping, NoReturn, Sequence
 import mailha
 from mailha.agent import internal_error
 from mailha.agent.values import Invalid
+from mailha.cli.commands import COMMANDS, module_name, overview
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
-
-GROUPS = {
-    "every day": {
-        "status": "show whether mail flows and the standby can take over",
-        "check": "check that the cluster is safe, and show how to fix it",
-        "backup": "dump the databases, and run your backup program",
-        "here": "exit with 0 on the active node, for cron jobs"},
-    "planned work": {
-        "switchover": "move the mail services to the other node",
-        "schedule": "switch over regularly, to prove that the standby works",
-        "maintenance": "take a node out of service, or put it back",
-        "update": "update the packages of both nodes, and reboot if needed",
-        "grow": "enlarge the mail disk without downtime",
-        "drill": "test a failover by powering off the active node",
-        "accept-version": "allow a new release of the mail server to upgrade the data"},
-    "after a failure": {
-        "takeover": "start the mail services while the other node is dead",
-        "replace": "replace a node with a new machine",
-        "mailboxes": "repair Cyrus mailboxes that a power cut has damaged",
-        "sync": "compare, copy and restore the configuration of the nodes"},
-    "setting up": {
-        "install": "copy an installation by pip to where Pacemaker finds it",
-        "setup": "make two machines a pair, change its settings, or undo it",
-        "witness": "prepare a third machine as the witness of a pair",
-        "alert": "send a test alert from both nodes",
-        "storage": "check that each Cyrus directory is on suitable storage",
-        "guards": "allow only the cluster to start the units of a resource"},
-    "for any Pacemaker cluster": {
-        "why": "explain what happened in the cluster, and why",
-        "prove": "simulate every failure of a cluster configuration"},
-    "for systemd and packages": {
-        "watch": "check mail flow, and send alerts",
-        "boot-delay": "keep Corosync from starting too soon after a boot",
-        "removal": "prepare this node for the removal of the package",
-        "complete": "list tab completions for bash"}}
-"""The subcommands and their purposes, under the headings of --help.
-
-Each subcommand is implemented by the module of the same name.
-"""
-
-COMMANDS = sorted(name for group in GROUPS.values() for name in group)
 
 DEFAULT_COMMAND = "status"
 
@@ -184,7 +144,7 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
     program: the name of a standalone program that offers only the subcommand argv[0].
     """
     top = _Parser(prog="mailha", usage="mailha [-h] [--version] [COMMAND ...]",
-                  description=f"{DESCRIPTION}\n\n{_overview()}", epilog=EPILOG,
+                  description=f"{DESCRIPTION}\n\n{overview()}", epilog=EPILOG,
                   formatter_class=argparse.RawDescriptionHelpFormatter)
     top.add_argument("--version", action="version", version=f"mailha {mailha.__version__}")
     commands = top.add_subparsers(prog="mailha", metavar="COMMAND", dest="command", required=True,
@@ -215,23 +175,12 @@ def _module_name(command: str, argv: Sequence[str]) -> str:
     """Return the name of the module that implements a subcommand for this command line."""
     if list(argv) == ["setup", "--answer"]:
         return "mailha.cli.setup_answer"
-    name = command.replace("-", "_")
-    if os.path.isdir(os.path.join(mailha.__path__[0], "tasks", name)):
-        return f"mailha.tasks.{name}.command"
-    return f"mailha.cli.{name}"
+    return module_name(command)
 
 
 def remainder(words: Sequence[str]) -> list[str]:
     """Return the value of an argument with nargs=REMAINDER, without the "--" before it."""
     return list(words[1:] if words and words[0] == "--" else words)
-
-
-def _overview() -> str:
-    """Return the list of commands for --help."""
-    width = max(map(len, COMMANDS))
-    return "\n\n".join(
-        "\n".join([f"{title}:", *(f"  {name:{width}}  {text}" for name, text in group.items())])
-        for title, group in GROUPS.items())
 
 
 def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:

@@ -7,7 +7,10 @@ import argparse
 
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.site import watch_settings
 from mailha.status import watch
+from mailha.status.gather import View
+from mailha.tasks.schedule.plan import start_if_due
 
 DESCRIPTION = """\
 Check mail flow if this is the active node, and send any alerts that are due.
@@ -24,5 +27,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Run once. Raises errors.Failed."""
-    watch.run(machine, terminal.line)
+    """Run once, and start a regular switchover that is due. Raises errors.Failed."""
+    view = watch.run(machine, terminal.line)
+    if isinstance(view, View) and view.is_serving:
+        start_if_due(machine, view, watch_settings.read(machine)[0], terminal.line)

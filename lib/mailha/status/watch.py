@@ -30,7 +30,6 @@ from mailha.status import comparison, gather, parts, prometheus, text, topics
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
 from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE_PERIOD
-from mailha.tasks.schedule import plan as schedule
 
 FAILOVER_WINDOW = 300.0
 """A start on this node is a failover if the other node failed at most this many seconds before."""
@@ -41,8 +40,8 @@ MAX_QUEUED_ALERTS = 20
 Log = Callable[[str], None]
 
 
-def run(machine: Machine, log: Log) -> None:
-    """Run the probe, the alerts, the metrics and a regular switchover. Raises errors.Failed.
+def run(machine: Machine, log: Log) -> View | Finding:
+    """Run the probe, the alerts and the metrics, and return the view. Raises errors.Failed.
 
     An error in the probe is logged, and does not stop the alerts.
     """
@@ -62,8 +61,7 @@ def run(machine: Machine, log: Log) -> None:
         machine.files.remove(records.FILE)
     if settings.prometheus_file:
         machine.files.write_atomic(settings.prometheus_file, prometheus.render(report).encode())
-    if isinstance(view, View) and view.is_serving:
-        schedule.start_if_due(machine, view, settings, log)
+    return view
 
 
 def _record_failover(machine: Machine, view: View) -> None:
@@ -156,8 +154,10 @@ def _was_fault(view: View, now: float) -> bool:
 
 def _compose(decision: states.Decision, report: StatusReport) -> Alert:
     when = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(report.time))
-    body = [*(f"Resolved: {headline}." for headline in decision.ended),
-            *[""] * bool(decision.ended), *text.lines(report, reasons=True), "",
+    resolved = [f"Resolved: {headline}." for headline in decision.ended]
+    if resolved:
+        resolved.append("")
+    body = [*resolved, *text.lines(report, reasons=True), "",
             f"Sent by {report.node} at {when}. On either node, as root:",
             "    mailha status       the current state, and what to do",
             "    mailha why          failovers and restarts, and their causes"]

@@ -1,2 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha accept-version`: allow a new release of the mail server to upgrade the data."""
+"""The task `mailha accept-version`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine(
+    "allow a new release of the mail server to upgrade the data", "planned work", position=6
+)

@@ -1,2 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha backup`: dump the databases, and run your backup program."""
+"""The task `mailha backup`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine("dump the databases, and run your backup program", "every day", position=2)

@@ -10,3 +10,7 @@ failover        the power cut or the switchover, and Pacemaker's record of it
 watchdog        the reset by the node's watchdog
 report          the timeline, as text and as one HTML file
 """
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine("test a failover by powering off the active node", "planned work", position=5)

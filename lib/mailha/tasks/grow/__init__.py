@@ -1,2 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha grow`: enlarge the mail disk without downtime."""
+"""The task `mailha grow`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine("enlarge the mail disk without downtime", "planned work", position=4)

@@ -1,2 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha schedule`: switch over regularly, to prove that the standby works."""
+"""The task `mailha schedule`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine(
+    "switch over regularly, to prove that the standby works", "planned work", position=1
+)

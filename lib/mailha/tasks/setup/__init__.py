@@ -1,2 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup`: the questions that describe a pair, and the order of its phases."""
+"""The task `mailha setup`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine(
+    "make two machines a pair, change its settings, or undo it", "setting up", position=1
+)

@@ -1,2 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha switchover`: move the mail services to the other node."""
+"""The task `mailha switchover`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine("move the mail services to the other node", "planned work", position=0)

@@ -1,2 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha takeover`: start the mail services while the other node is dead."""
+"""The task `mailha takeover`."""
+
+from mailha.tasks import HelpLine
+
+HELP = HelpLine(
+    "start the mail services while the other node is dead", "after a failure", position=0
+)

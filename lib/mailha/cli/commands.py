@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The subcommands of ``mailha``: the modules that are listed here, and the folders of tasks/."""
+
+from __future__ import annotations
+
+import importlib
+import itertools
+import os
+
+from mailha import tasks
+
+OTHER_COMMANDS: dict[str, list[tuple[str, str]]] = {
+    "every day": [
+        ("status", "show whether mail flows and the standby can take over"),
+        ("check", "check that the cluster is safe, and show how to fix it"),
+        ("here", "exit with 0 on the active node, for cron jobs"),
+    ],
+    "planned work": [],
+    "after a failure": [
+        ("mailboxes", "repair Cyrus mailboxes that a power cut has damaged"),
+        ("sync", "compare, copy and restore the configuration of the nodes"),
+    ],
+    "setting up": [
+        ("install", "copy an installation by pip to where Pacemaker finds it"),
+        ("alert", "send a test alert from both nodes"),
+        ("storage", "check that each Cyrus directory is on suitable storage"),
+        ("guards", "allow only the cluster to start the units of a resource"),
+    ],
+    "for any Pacemaker cluster": [
+        ("why", "explain what happened in the cluster, and why"),
+        ("prove", "simulate every failure of a cluster configuration"),
+    ],
+    "for systemd and packages": [
+        ("watch", "check mail flow, and send alerts"),
+        ("boot-delay", "keep Corosync from starting too soon after a boot"),
+        ("removal", "prepare this node for the removal of the package"),
+        ("complete", "list tab completions for bash"),
+    ],
+}
+"""The commands that are not tasks, with their purposes, under the headings of --help."""
+
+
+def _find_tasks() -> dict[str, tasks.HelpLine]:
+    lines = {}
+    directory = os.path.dirname(tasks.__file__)
+    for folder in sorted(os.listdir(directory)):
+        if os.path.exists(os.path.join(directory, folder, "command.py")):
+            lines[folder.replace("_", "-")] = importlib.import_module(f"mailha.tasks.{folder}").HELP
+    return lines
+
+
+def _group() -> dict[str, dict[str, str]]:
+    groups = {heading: list(lines) for heading, lines in OTHER_COMMANDS.items()}
+    for name, line in sorted(TASKS.items(), key=lambda task: task[1].position):
+        groups[line.heading].insert(line.position, (name, line.purpose))
+    return {heading: dict(lines) for heading, lines in groups.items()}
+
+
+TASKS = _find_tasks()
+
+GROUPS = _group()
+"""All subcommands and their purposes, by heading."""
+
+COMMANDS = sorted(itertools.chain(*GROUPS.values()))
+
+
+def module_name(command: str) -> str:
+    """Return the name of the module that implements a subcommand."""
+    name = command.replace("-", "_")
+    return f"mailha.tasks.{name}.command" if command in TASKS else f"mailha.cli.{name}"
+
+
+def overview() -> str:
+    """Return the list of commands, for --help and the manual page."""
+    width = max(map(len, COMMANDS))
+    lines = []
+    for heading, group in GROUPS.items():
+        lines.append(f"\n{heading}:")
+        for name, purpose in group.items():
+            lines.append(f"  {name:{width}}  {purpose}")
+    return "\n".join(lines).strip()
