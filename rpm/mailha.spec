@@ -8,7 +8,7 @@
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
-Version:        1.0.0
+Version:        1.1.0
 Release:        1%{?dist}
 Summary:        Pacemaker agents for highly available mail servers
 License:        GPL-2.0-or-later
@@ -135,5 +135,8 @@ fi
 %{_mandir}/man8/pacemaker-why.8*
 
 %changelog
+* Mon Dec 28 2026 mailha maintainers <maintainers@mailha.invalid> - 1.1.0-1
+- See CHANGELOG.md.
+
 * Sat Dec 26 2026 mailha maintainers <maintainers@mailha.invalid> - 1.0.0-1
 - See CHANGELOG.md.
