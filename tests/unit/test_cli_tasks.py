@@ -13,6 +13,7 @@ from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
 from mailha.node import drbd
 from mailha.site.model import SYNC
+from mailha.steps.switchover import switchover_steps
 from mailha.tasks import roles
 from mailha.tasks.takeover import plan as takeover
 
@@ -77,7 +78,7 @@ def test_switchover_does_not_end_while_config_sync_connects(node, ignored, last_
     node.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format("".join(
         f'<resource id="{name}"><node name="alice"/></resource>'
         for name in ("imapd", "sync"))).encode())
-    assert roles.switchover(node, roles.read_view(node), "bob", ignored)[-1].title == last_step
+    assert switchover_steps(node, roles.read_view(node), "bob", ignored)[-1].title == last_step
 
 
 @pytest.mark.parametrize("command", [["switchover"], ["maintenance", "on"]])

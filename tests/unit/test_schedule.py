@@ -23,7 +23,7 @@ from mailha.node.commands import ChildResult
 from mailha.services import contents
 from mailha.site import history, schedule, watch_settings
 from mailha.steps.mail_flow import RequireMail
-from mailha.steps.roles import SwitchOverTo
+from mailha.steps.switchover import SwitchOverTo
 
 DAY = 86400
 

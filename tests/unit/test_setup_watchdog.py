@@ -141,7 +141,8 @@ def order(monkeypatch, planned, active={}, standby={}):
     pair = Pair(sample_sites.site(), node("bob", **active), node("alice", **standby))
     pair.standby.address = "alice"
     monkeypatch.setattr(roles, "read_view", lambda machine: None)
-    monkeypatch.setattr(roles, "switchover", lambda *_: [Switchover(pair.standby)])
+    monkeypatch.setattr("mailha.tasks.setup.watchdog.switchover_steps",
+                        lambda *_: [Switchover(pair.standby)])
     return [f"{type(step).__name__} {step.node.name}"
             for step in change.steps(None, pair, change.PairChange(watchdog=planned))
             if not type(step).__name__.startswith(("Wait", "Install", "Write", "Delay", "Get"))]

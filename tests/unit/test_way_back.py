@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import shlex
 import signal
 
 import pytest
@@ -20,7 +19,8 @@ from mailha.pair.node import NodeUnreachable
 from mailha.steps import roles as role_steps
 from mailha.steps.mail_flow import RequireMail
 from mailha.steps.placement import MailPlacement
-from mailha.steps.roles import SetService, SwitchOverTo
+from mailha.steps.roles import SetService
+from mailha.steps.switchover import SwitchOverTo
 from mailha.tasks import roles, safeguard, unit
 
 MEMBERS = ("guard", "lib", "ip", "imapd", "postfix")
@@ -43,9 +43,9 @@ class Cluster(ScriptedNode):
         self.place, self.running, self.preferred = "alice", MEMBERS, ""
         self.after_move = lambda: None
 
-    def run(self, script, **options):
-        output = super().run(script, **options)
-        words = shlex.split(script)
+    def run(self, words, **options):
+        output = super().run(words, **options)
+        script = " ".join(words)
         node = words[words.index("--node") + 1] if "--node" in words else ""
         if "crm_mon" in script:
             return self.monitor()

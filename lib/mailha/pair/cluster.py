@@ -12,6 +12,9 @@ from mailha.pair.node import CommandFailed, Node
 
 TIMEOUT = 120.0
 
+NO_SUCH_OBJECT = 105
+"""Pacemaker's exit code for an unknown resource, attribute or element."""
+
 MODIFY = ("cibadmin", "--modify", "--allow-create", "--scope", "configuration", "--xml-pipe")
 
 
@@ -38,7 +41,22 @@ class Cluster:
 
     def status(self) -> Status:
         """Return what crm_mon shows."""
-        return Status(ElementTree.fromstring(self.node.run(pacemaker.MONITOR, timeout=TIMEOUT)))
+        return _parse_status(self.node.run(pacemaker.MONITOR, timeout=TIMEOUT))
+
+    def nodes_in_service(self) -> set[str]:
+        """Return the online nodes that may run resources; none while no cluster is running."""
+        # crm_mon may hang while Pacemaker starts.
+        result = self.node.attempt(["timeout", "10", *pacemaker.MONITOR])
+        if result.code != 0:
+            return set()
+        status = _parse_status(result.stdout)
+        return set(status.online).intersection(status.watched).difference(status.standby)
+
+    def locate(self, resource: str) -> str:
+        """Return the node that is running a resource, or "" unless exactly one node is."""
+        command = ["crm_resource", "--quiet", "--resource", resource, "--locate"]
+        places = self.node.run(command, accept=(0, NO_SUCH_OBJECT)).split()
+        return places[0] if len(places) == 1 else ""
 
     def modify(self, patch: str) -> None:
         """Merge XML into the configuration."""
@@ -54,8 +72,45 @@ class Cluster:
         change = ["--delete"] if value is None else ["--update", value]
         self.node.run(["crm_attribute", "--quiet", "--name", name, *change], timeout=TIMEOUT)
 
+    def set_standby(self, name: str, attribute_id: str = "") -> None:
+        """Take a node out of service.
+
+        attribute_id: an id for the attribute, which shows later who has set it.
+        """
+        command = _standby_command(name)
+        if attribute_id:
+            self.node.run([*command, "--delete"])  # an existing attribute would keep its id
+            command += ["--id", attribute_id]
+        self.node.run([*command, "--update", "on"])
+
+    def clear_standby(self, name: str) -> None:
+        """Put a node back in service."""
+        self.node.run([*_standby_command(name), "--delete"])
+        # This may fail for an absent node, which has no transient attributes anyway.
+        self.node.attempt([*_standby_command(name), "--lifetime", "reboot", "--delete"])
+
+    def set_transient_attribute(self, node: str, name: str, value: str) -> None:
+        """Set an attribute that a node keeps until it leaves the cluster."""
+        command = [pacemaker.ATTRIBUTES, "--node", node, "--name", name, "--update", value]
+        self.node.run(command, timeout=TIMEOUT)
+
+    def raise_epoch(self) -> None:
+        """Give this node's CIB precedence over that of a node that joins later."""
+        self.node.run(["cibadmin", "--modify", "--xml-text", '<cib admin_epoch="admin_epoch++"/>'])
+
     def resource(self, name: str, *options: str) -> str:
         """Run crm_resource for a resource, and return its output."""
         return self.node.run(
             ["crm_resource", "--quiet", "--resource", name, *options], timeout=TIMEOUT
         )
+
+
+def _standby_command(name: str) -> list[str]:
+    return ["crm_attribute", "--quiet", "--node", name, "--name", "standby"]
+
+
+def _parse_status(document: str) -> Status:
+    try:
+        return Status(ElementTree.fromstring(document.encode("utf-8", "replace")))
+    except ElementTree.ParseError as error:
+        raise CommandFailed(f"crm_mon did not print valid XML: {error}") from None

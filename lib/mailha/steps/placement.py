@@ -10,10 +10,8 @@ the agents' version check, DRBD's constraint, fencing, and a node that is out of
 
 from __future__ import annotations
 
-import shlex
 import time
 from typing import Sequence
-from xml.etree import ElementTree
 
 from mailha.check.outages import FATAL_EXIT_CODE, is_barring
 from mailha.cluster import constraints, pacemaker
@@ -60,11 +58,11 @@ class MailPlacement:
     """
 
     def __init__(self, node: Node, server: str = "") -> None:
-        configuration = Cluster(node).configuration()
+        self._cluster = Cluster(node)
+        configuration = self._cluster.configuration()
         service = mail_service.find(configuration, server)
         if service is None:
             raise errors.Failed("this cluster has no mail server")
-        self._node = node
         self.service = service
         self._needed = {service.server}
         for member in service.members:
@@ -78,7 +76,7 @@ class MailPlacement:
 
     def status(self) -> Status:
         """Return what crm_mon shows."""
-        return Status(ElementTree.fromstring(self._run(*pacemaker.MONITOR)))
+        return self._cluster.status()
 
     def serving(self, status: Status) -> str:
         """Return the node that runs the mail server, the MTA and the address; "" if none does."""
@@ -95,7 +93,7 @@ class MailPlacement:
     def wait(self) -> Status:
         """Wait until the services run or Pacemaker has given up, and return the status."""
         for _ in range(QUIET_POLLS):
-            transitions.wait_for(self._node, self._awaited, self._companions)
+            transitions.wait_for(self._cluster.node, self._awaited, self._companions)
             status = self.status()
             if self.serving(status) or self._bars(status):
                 break
@@ -178,11 +176,11 @@ class MailPlacement:
         """
         try:
             if self.service.node(self.status()) != target:  # crm_resource would refuse
-                self._crm_resource(
+                self._cluster.resource(
                     self.service.server, "--move", "--node", target, "--lifetime", "PT30M"
                 )
             for resource, name in sorted({(failure.resource, failure.node) for failure in cleared}):
-                self._crm_resource(resource, "--cleanup", "--node", name)
+                self._cluster.resource(resource, "--cleanup", "--node", name)
             self.wait()
         finally:
             self._release()
@@ -210,13 +208,11 @@ class MailPlacement:
             f"fail-count-{failure.resource}#start_0": "INFINITY",
         }
         for name, value in attributes.items():
-            self._run(
-                pacemaker.ATTRIBUTES, "--node", failure.node, "--name", name, "--update", value
-            )
+            self._cluster.set_transient_attribute(failure.node, name, value)
 
     def _release(self) -> None:
-        if pending_switchover(Cluster(self._node).configuration(), self.service):
-            self._crm_resource(self.service.server, "--clear")
+        if pending_switchover(self._cluster.configuration(), self.service):
+            self._cluster.resource(self.service.server, "--clear")
 
     def _bars(self, status: Status) -> list[Failure]:
         """Return the failures that keep the services from a node. A failed stop needs fencing."""
@@ -245,12 +241,6 @@ class MailPlacement:
             if failure.node == node and (is_down or is_degraded):
                 lines.append(describe(failure))
         return "\n".join(lines)
-
-    def _crm_resource(self, resource: str, *options: str) -> None:
-        self._run("crm_resource", "--quiet", "--resource", resource, *options)
-
-    def _run(self, *argv: str) -> str:
-        return self._node.run(shlex.join(argv), timeout=transitions.SIMULATION_TIMEOUT)
 
 
 def describe(failure: Failure) -> str:

@@ -64,26 +64,32 @@ def wait_for_node(node: Node, name: str) -> None:
     _wait(node, lambda action: action.node == name, ())
 
 
-def _wait(node: Node, is_awaited: Callable[[OpenAction], bool], companions: Collection[str]
-          ) -> None:
+def _wait(
+    node: Node, is_awaited: Callable[[OpenAction], bool], companions: Collection[str]
+) -> None:
     begin = last_busy = last_without_fencing = time.monotonic()
     while True:
         everything = list(_open_actions(node))
         lost = [action.node for action in everything if action.operation == FENCE_OPERATION]
-        actions = [action for action in everything
-                   if is_awaited(action) or action.resource in companions]
+        actions = [
+            action for action in everything if is_awaited(action) or action.resource in companions
+        ]
         required = [action for action in actions if is_awaited(action) and not action.is_recurring]
         now = time.monotonic()
         if not lost:
             last_without_fencing = now
         if required and now - last_without_fencing > FENCING_TIMEOUT:
-            raise errors.Failed(f"{lost[0]} is lost and has not been fenced",
-                                remedy="'mailha status' shows what to do")
+            raise errors.Failed(
+                f"{lost[0]} is lost and has not been fenced",
+                remedy="'mailha status' shows what to do",
+            )
         if required and now - begin > SERVING_TIMEOUT:
             action = required[0]
             raise errors.Failed(
                 f"Pacemaker has not finished the {action.operation} of '{action.resource}' on "
-                f"{action.node} after {SERVING_TIMEOUT:.0f} s", remedy="'mailha status' shows why")
+                f"{action.node} after {SERVING_TIMEOUT:.0f} s",
+                remedy="'mailha status' shows why",
+            )
         if required:
             last_busy = now
         elif not actions or now - last_busy > COMPANION_TIMEOUT:
@@ -92,24 +98,27 @@ def _wait(node: Node, is_awaited: Callable[[OpenAction], bool], companions: Coll
 
 def _open_actions(node: Node) -> Iterator[OpenAction]:
     """Yield the running actions, and then the planned ones."""
-    snapshot = node.run(SNAPSHOT, timeout=SIMULATION_TIMEOUT).encode("utf-8", "replace")
+    snapshot = node.script(SNAPSHOT, timeout=SIMULATION_TIMEOUT).encode("utf-8", "replace")
     for state in ElementTree.fromstring(snapshot).iter("node_state"):
         status.normalize_membership(state)
         if status.membership(state) == status.ONLINE:
             yield from _running_actions(state)
     for action in scheduler.parse(snapshot).actions:
         if not action.pseudo and action.operation not in _BOOKKEEPING:
-            yield OpenAction(action.operation, action.resource.partition(":")[0], action.node,
-                             action.interval > 0)
+            resource = action.resource.partition(":")[0]
+            yield OpenAction(action.operation, resource, action.node, action.interval > 0)
 
 
 def _running_actions(state: Element) -> Iterator[OpenAction]:
     for history in status.histories(state):
         for entry in history:
             if entry.get("op-status") == PENDING and not _has_ended(entry, history):
-                yield OpenAction(entry.get("operation", ""),
-                                 history.get("id", "").partition(":")[0], state.get("uname", ""),
-                                 status.number(entry, "interval") > 0)
+                yield OpenAction(
+                    entry.get("operation", ""),
+                    history.get("id", "").partition(":")[0],
+                    state.get("uname", ""),
+                    status.number(entry, "interval") > 0,
+                )
 
 
 def _has_ended(pending: Element, history: Element) -> bool:

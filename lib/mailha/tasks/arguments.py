@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import argparse
-from typing import Sequence
+from typing import Iterable, Sequence
 
 from mailha.products.product import Product
 from mailha.tasks import unit
@@ -15,6 +15,17 @@ def add_task_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dry-run", action="store_true", help="show the plan, and change nothing")
     parser.add_argument("--yes", action="store_true", help="start without asking for confirmation")
     parser.add_argument(unit.IN_UNIT_OPTION, action="store_true", help=argparse.SUPPRESS)
+
+
+def add_ignore_option(parser: argparse.ArgumentParser) -> None:
+    """Add the option that overrides a refusal."""
+    parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
+                        help="start despite the finding with this name; may be repeated")
+
+
+def ignore_options(names: Iterable[str]) -> list[str]:
+    """Return the options that pass the values of --ignore on to the unit."""
+    return [f"--ignore={name}" for name in names]
 
 
 def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:

@@ -16,9 +16,10 @@ from mailha.pair.node import local
 from mailha.steps import runner
 from mailha.steps.mail_flow import FlowStopped, RequireMail
 from mailha.steps.placement import MailPlacement, MovedBack, NoNodeServes
-from mailha.steps.roles import CONFIG_SYNC, SetService, SwitchOverTo
+from mailha.steps.roles import SetService
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
+from mailha.steps.switchover import CONFIG_SYNC, SwitchOverTo
 from mailha.tasks import roles
 
 TASKS = ("switchover", "maintenance", "update")

@@ -11,9 +11,10 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.status.gather import View
 from mailha.steps.roles import SetService
+from mailha.steps.step import Step
+from mailha.steps.switchover import switchover_steps
 from mailha.tasks import arguments, roles, task
 from mailha.tasks.replace import plan as replace
-from mailha.tasks.switchover import command as switchover
 
 DESCRIPTION = """\
 'on' takes a node out of service, so that you can update, repair or reboot it. If it is the active
@@ -24,9 +25,13 @@ is possible in between; 'mailha status' and a daily alert remind you of that."""
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("verb", choices=("on", "off"), metavar="on|off")
-    parser.add_argument("node", nargs="?", metavar="NODE", help="default for 'on': this node; for "
-                        "'off': each node that is out of service")
-    switchover.add_ignore_option(parser)
+    parser.add_argument(
+        "node",
+        nargs="?",
+        metavar="NODE",
+        help="default for 'on': this node; for 'off': each node that is out of service",
+    )
+    arguments.add_ignore_option(parser)
     arguments.add_task_options(parser)
 
 
@@ -37,9 +42,13 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Start or end the maintenance. Raises errors.Failed."""
-    if not task.follow_if_running(machine, terminal, options):
-        (_on if options.verb == "on" else _off)(machine, terminal, options,
-                                                roles.read_view(machine))
+    if task.follow_if_running(machine, terminal, options):
+        return
+    view = roles.read_view(machine)
+    if options.verb == "on":
+        _on(machine, terminal, options, view)
+    else:
+        _off(machine, terminal, options, view)
 
 
 def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View) -> None:
@@ -53,17 +62,38 @@ def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view:
         if node in view.situation.status.online:
             witness.require_spare_vote(machine, f"work on {node}")
         roles.require_ready(machine, view, other, options.ignore)
-        move = f"{view.service.title} moves to {other}, and users are disconnected until it has " \
-            "started there. " if view.active == node else ""
-        caution = f"Do not restart the witness or corosync-qdevice while {node} is off: {other} " \
-            "would lose quorum." if view.situation.votes.device_votes \
-            else f"Do not reboot {other} while {node} is off: it would wait for {node}."
-        return f"{move}{node} is then out of service until 'mailha maintenance off', even after " \
-            f"a reboot. {caution}"
+        return _describe_absence(view, node, other)
 
-    task.perform(machine, terminal, options,
-                 ["maintenance", "on", node, *(f"--ignore={name}" for name in options.ignore)],
-                 lambda: roles.maintenance_on(machine, view, node, options.ignore), introduce)
+    def steps() -> list[Step]:
+        take_out = SetService(machine, node, in_service=False)
+        if view.active != node:
+            return [take_out]
+        # The switchover comes first, so that the mail can move back if it does not start.
+        return [*switchover_steps(machine, view, other, options.ignore), take_out]
+
+    command = ["maintenance", "on", node, *arguments.ignore_options(options.ignore)]
+    task.perform(machine, terminal, options, command, steps, introduce)
+
+
+def _describe_absence(view: View, node: str, other: str) -> str:
+    """Return what happens when a node goes out of service, and what to avoid meanwhile."""
+    sentences = []
+    if view.active == node:
+        sentences.append(
+            f"{view.service.title} moves to {other}, and users are disconnected until it has "
+            "started there."
+        )
+    sentences.append(
+        f"{node} is then out of service until 'mailha maintenance off', even after a reboot."
+    )
+    if view.situation.votes.device_votes:
+        sentences.append(
+            f"Do not restart the witness or corosync-qdevice while {node} is off: {other} "
+            "would lose quorum."
+        )
+    else:
+        sentences.append(f"Do not reboot {other} while {node} is off: it would wait for {node}.")
+    return " ".join(sentences)
 
 
 def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View) -> None:
@@ -72,16 +102,26 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
 
     def introduce() -> str:
         if unfinished := replace.read(machine):
-            raise errors.Failed(f"the new {unfinished.node} is not completely set up",
-                                remedy=f"mailha replace {unfinished.node}")
+            raise errors.Failed(
+                f"the new {unfinished.node} is not completely set up",
+                remedy=f"mailha replace {unfinished.node}",
+            )
         for node in nodes:
             if node not in status.online:
-                raise errors.Failed(f"{node} is not online yet",
-                                    remedy="wait until it has booted; if it is up, run "
-                                           f"'systemctl start corosync pacemaker' on {node}")
+                raise errors.Failed(
+                    f"{node} is not online yet",
+                    remedy="wait until it has booted; if it is up, run "
+                    f"'systemctl start corosync pacemaker' on {node}",
+                )
         out_of_service = [node for node in nodes if node in status.standby]
-        return f"{errors.join_names(out_of_service)} will be in service again." if out_of_service \
-            else f"{options.node or 'Each node'} is already in service."
+        if not out_of_service:
+            return f"{options.node or 'Each node'} is already in service."
+        return f"{errors.join_names(out_of_service)} will be in service again."
 
-    task.perform(machine, terminal, options, ["maintenance", "off", *filter(None, [options.node])],
-                 lambda: [SetService(machine, node, in_service=True) for node in nodes], introduce)
+    def steps() -> list[Step]:
+        return [SetService(machine, node, in_service=True) for node in nodes]
+
+    command = ["maintenance", "off"]
+    if options.node:
+        command.append(options.node)
+    task.perform(machine, terminal, options, command, steps, introduce)

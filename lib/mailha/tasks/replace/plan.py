@@ -31,19 +31,11 @@ from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.status.gather import View
-from mailha.steps import (
-    cluster,
-    configuration,
-    corosync,
-    disk,
-    drbd,
-    fencing,
-    fencing_changes,
-    postfix,
-    watch_timer,
-)
-from mailha.steps.roles import QUERY_TIMEOUT, SetService, WaitForSync
+from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
+                          postfix, watch_timer)
+from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.step import Step
+from mailha.steps.switchover import WaitForSync
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 from mailha.tasks import preflight
 from mailha.tasks.replace import steps as replacement

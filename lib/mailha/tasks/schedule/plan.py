@@ -28,6 +28,7 @@ from mailha.steps.mail_flow import FlowStopped
 from mailha.steps.roles import ClusterStep
 from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
+from mailha.steps.switchover import switchover_steps
 from mailha.tasks import roles, unit
 from mailha.tasks.safeguard import Safeguard
 
@@ -38,15 +39,21 @@ def require_suitable(machine: Machine, view: View, settings: WatchSettings) -> N
     if len(view.situation.status.nodes) != 2:
         raise errors.Failed("this cluster is not a pair", remedy="use 'mailha switchover NODE'")
     if not settings.test_mailbox or not settings.test_password:
-        raise errors.Failed("without a test mailbox, it is unknown whether mail flows after a "
-                            "switchover", remedy="add one with 'mailha setup --change'")
+        raise errors.Failed(
+            "without a test mailbox, it is unknown whether mail flows after a switchover",
+            remedy="add one with 'mailha setup --change'",
+        )
     fencing = view.situation.fencing
     if fencing.reason:
-        raise errors.Failed("without fencing, a failed stop would leave the mail down: "
-                            + fencing.reason, remedy=fencing.remedy)
+        raise errors.Failed(
+            "without fencing, a failed stop would leave the mail down: " + fencing.reason,
+            remedy=fencing.remedy,
+        )
     if not machine.files.exists(watch_settings.LINK):
-        raise errors.Failed(f"the timer that starts the switchover is not enabled on {here}",
-                            remedy=f"on both nodes: systemctl enable --now {watch_settings.TIMER}")
+        raise errors.Failed(
+            f"the timer that starts the switchover is not enabled on {here}",
+            remedy=f"on both nodes: systemctl enable --now {watch_settings.TIMER}",
+        )
 
 
 def start_if_due(machine: Machine, view: View, settings: WatchSettings, log: Reporter) -> None:
@@ -71,15 +78,18 @@ def start_if_due(machine: Machine, view: View, settings: WatchSettings, log: Rep
 def _suspend_if_interrupted(machine: Machine) -> None:
     if pacemaker.attributes(machine, pacemaker.TASK, TIMEOUT):
         return
-    ordered = schedule.read(cib.read(machine, TIMEOUT))     # the task may just have ended
+    ordered = schedule.read(cib.read(machine, TIMEOUT))  # the task may just have ended
     if ordered and ordered.running:
         schedule.end_run(machine, f"it was interrupted before {ordered.running} was tested")
 
 
 def _require_green(machine: Machine, view: View, settings: WatchSettings) -> None:
     """Raise errors.Failed unless status and check find nothing, except earlier skipped runs."""
-    report = gather.report(machine, view, replace(
-        settings, ignore=f"{settings.ignore} {catalog.SCHEDULE_SKIPPED.name}"))
+    report = gather.report(
+        machine,
+        view,
+        replace(settings, ignore=f"{settings.ignore} {catalog.SCHEDULE_SKIPPED.name}"),
+    )
     if report.state != OK:
         raise errors.Failed(report.summary.rstrip("."))
     if not report.flow.has_delivered:
@@ -99,8 +109,10 @@ def _require_green(machine: Machine, view: View, settings: WatchSettings) -> Non
 
 def _require_quiet(machine: Machine) -> None:
     """Raise errors.Failed if the switchover would abort or disturb other work."""
-    tasks = [*unit.running_task_arguments(machine)[:1],
-             *pacemaker.attributes(machine, pacemaker.TASK, TIMEOUT).values()]
+    tasks = [
+        *unit.running_task_arguments(machine)[:1],
+        *pacemaker.attributes(machine, pacemaker.TASK, TIMEOUT).values(),
+    ]
     if machine.files.is_locked(history.BACKUP_LOCK):
         tasks.append("backup")
     work = [f"'mailha {task}'" for task in tasks] + jobs.running(machine)
@@ -115,17 +127,18 @@ def run_in_unit(machine: Machine, say: Reporter) -> None:
     def steps() -> Iterator[Step]:
         view = roles.read_view(machine)
         ordered = schedule.read(view.situation.cib)
-        if ordered is None or not view.is_serving:      # changed since the timer has looked
+        if ordered is None or not view.is_serving:  # changed since the timer has looked
             return
         target = roles.other_node(view, view.situation.here)
         schedule.begin_run(machine, ordered, target)
-        yield from safeguard.around([*roles.switchover(machine, view, target, ()),
-                                     RequireTestMessage(machine, target)])
+        yield from safeguard.around(
+            [*switchover_steps(machine, view, target, ()), RequireTestMessage(machine, target)]
+        )
         schedule.end_run(machine, "")
 
     def recover(error: errors.MailhaError) -> str:
         outcome = safeguard.recover(error)
-        with contextlib.suppress(errors.Failed):        # the timer then reports an interruption
+        with contextlib.suppress(errors.Failed):  # the timer then reports an interruption
             schedule.end_run(machine, outcome)
         return outcome
 

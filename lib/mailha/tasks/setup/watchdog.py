@@ -28,6 +28,7 @@ from mailha.site import model, render
 from mailha.site.model import DISK, WITNESS, Pair, Site
 from mailha.steps import corosync, disk, watchdog, witness
 from mailha.steps.step import Step
+from mailha.steps.switchover import switchover_steps
 from mailha.tasks import roles
 
 NONE = "none"
@@ -288,7 +289,7 @@ def steps(machine: Machine, pair: Pair, planned: WatchdogConfig) -> list[Step]:
         site,
         nodes,
         planned,
-        switchover=lambda: roles.switchover(machine, roles.read_view(machine), site.standby, ()),
+        switchover=lambda: switchover_steps(machine, roles.read_view(machine), site.standby, ()),
     )
     if planned.kind == NONE:
         return [watchdog.DisableWatchdogFencing(pair.active), *node_steps]

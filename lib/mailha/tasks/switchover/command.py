@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha switchover``: move the mail services to the other node."""
+"""``mailha switchover``: move the mail services to the other node.
+
+The steps are in mailha.steps.switchover, because other tasks switch over, too.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,8 @@ import argparse
 
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.steps.step import Step
+from mailha.steps.switchover import switchover_steps
 from mailha.tasks import arguments, roles, task
 
 DESCRIPTION = """\
@@ -18,16 +23,14 @@ leaves no constraint behind."""
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    parser.add_argument("node", nargs="?", metavar="NODE",
-                        help="the node that becomes active (default: the standby)")
-    add_ignore_option(parser)
+    parser.add_argument(
+        "node",
+        nargs="?",
+        metavar="NODE",
+        help="the node that becomes active (default: the standby)",
+    )
+    arguments.add_ignore_option(parser)
     arguments.add_task_options(parser)
-
-
-def add_ignore_option(parser: argparse.ArgumentParser) -> None:
-    """Add the option that overrides a refusal."""
-    parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
-                        help="start despite the finding with this name; may be repeated")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -46,9 +49,13 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         if view.active == target:
             return f"{target} is already the active node."
         roles.require_ready(machine, view, target, options.ignore)
-        return f"{view.service.title} moves from {roles.require_active(view)} to {target}. " \
+        return (
+            f"{view.service.title} moves from {roles.require_active(view)} to {target}. "
             "Users are disconnected until it has started there."
+        )
 
-    task.perform(machine, terminal, options,
-                 ["switchover", target, *(f"--ignore={name}" for name in options.ignore)],
-                 lambda: roles.switchover(machine, view, target, options.ignore), introduce)
+    def steps() -> list[Step]:
+        return switchover_steps(machine, view, target, options.ignore)
+
+    command = ["switchover", target, *arguments.ignore_options(options.ignore)]
+    task.perform(machine, terminal, options, command, steps, introduce)

@@ -18,9 +18,8 @@ from mailha.steps.mail_flow import RequireMail
 from mailha.steps.step import Step
 from mailha.tasks import arguments, roles, task, unit
 from mailha.tasks.safeguard import Safeguard
-from mailha.tasks.switchover import command as switchover
-from mailha.tasks.update import update_recovery, upgrades
 from mailha.tasks.update import plan as update
+from mailha.tasks.update import update_recovery, upgrades
 from mailha.tasks.update.plan import UpdatePlan
 
 DESCRIPTION = """\
@@ -40,7 +39,7 @@ exit code:
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    switchover.add_ignore_option(parser)
+    arguments.add_ignore_option(parser)
     arguments.add_task_options(parser)
     parser.add_argument(unit.SUCCESSOR_OPTION, action="store_true", help=argparse.SUPPRESS)
 
@@ -57,8 +56,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             _run_in_unit(machine, terminal, options)
         elif options.succeed:
             unit.start(machine, update.arguments(options.ignore))
-        elif not task.follow_if_running(machine, terminal, options) \
-                and _confirm_plan(machine, terminal, options):
+        elif not task.follow_if_running(machine, terminal, options) and _confirm_plan(
+            machine, terminal, options
+        ):
             task.launch(machine, terminal, update.arguments(options.ignore))
     except unit.HandedOver as handover:
         terminal.say(str(handover))
@@ -81,15 +81,22 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
         return update_recovery.recover(machine, planned, guard, terminal.line, error)
 
     with contextlib.ExitStack() as stack:
+
         def steps() -> Iterator[Step]:
             nonlocal planned
             view = roles.read_view(machine)
             other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
             unit.wait_for_predecessor(other)
             planned = update.plan(machine, view, other)
-            return guard.around(update.steps(
-                machine, planned, options.ignore,
-                lambda member: member.node.exists(upgrades.REBOOT_FLAG), guard.check))
+            return guard.around(
+                update.steps(
+                    machine,
+                    planned,
+                    options.ignore,
+                    lambda member: member.node.exists(upgrades.REBOOT_FLAG),
+                    guard.check,
+                )
+            )
 
         unit.run_steps(machine, steps, terminal.line, recover)
 
@@ -111,13 +118,16 @@ def _confirm_plan(machine: Machine, terminal: Terminal, options: argparse.Namesp
     if planned.is_empty:
         terminal.say("There is nothing to update, and no node needs a reboot.")
         if planned.differing:
-            terminal.warn("the nodes have different versions of "
-                          f"{errors.join_names(planned.differing)}, and apt offers no update; "
-                          "compare 'apt-cache policy NAME' on both nodes")
+            terminal.warn(
+                "the nodes have different versions of "
+                f"{errors.join_names(planned.differing)}, and apt offers no update; "
+                "compare 'apt-cache policy NAME' on both nodes"
+            )
         return False
     _introduce(terminal, planned)
-    for step in update.steps(machine, planned, options.ignore, lambda member: False,
-                             RequireMail(machine)):
+    for step in update.steps(
+        machine, planned, options.ignore, lambda member: False, RequireMail(machine)
+    ):
         terminal.line(f"[open] {step.node.name}: {step.title}")
     return task.confirm(terminal, options)
 
@@ -139,17 +149,23 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
 
     show(f"{standby.name}, the standby, gets:", standby.offer.pending)
     show(f"{active.name} gets, while it is active (their services restart):", planned.in_place)
-    show(f"{active.name} gets {'after the switchover' if planned.needs_move else 'last'}:",
-         planned.rest)
+    show(
+        f"{active.name} gets {'after the switchover' if planned.needs_move else 'last'}:",
+        planned.rest,
+    )
     if planned.new_release:
         terminal.say(f"{planned.new_release} is approved, and will first start on {standby.name}.")
     reboots = [member.name for member in (standby, active) if update.needs_reboot(member.offer)]
     terminal.say(f"Reboot: {errors.join_names(reboots) or 'none, unless a package asks for one'}.")
-    terminal.say(f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
-                 if planned.needs_move else
-                 f"Switchover: none, unless {active.name} needs a reboot, or the script of a "
-                 f"package needs a running service on {standby.name}.")
+    terminal.say(
+        f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
+        if planned.needs_move
+        else f"Switchover: none, unless {active.name} needs a reboot, or the script of a "
+        f"package needs a running service on {standby.name}."
+    )
     here = planned.view.situation.here
-    terminal.say(f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
-                 f"update continues on {roles.other_node(planned.view, here)}; run 'mailha update' "
-                 "there to follow it.")
+    terminal.say(
+        f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
+        f"update continues on {roles.other_node(planned.view, here)}; run 'mailha update' "
+        "there to follow it."
+    )

@@ -32,18 +32,12 @@ from mailha.site.packages import DPKG, MACHINE, SITE, kind_of, matcher
 from mailha.status.gather import View
 from mailha.steps import transitions
 from mailha.steps.placement import pending_switchover
-from mailha.steps.roles import (
-    CONFIG_SYNC,
-    ClusterStep,
-    FinishSync,
-    SetService,
-    SwitchOverTo,
-    WaitForSync,
-)
+from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
+from mailha.steps.switchover import CONFIG_SYNC, FinishSync, SwitchOverTo, WaitForSync
 from mailha.tasks import roles, unit
-from mailha.tasks.update import upgrades
 from mailha.tasks.update import steps as updating
+from mailha.tasks.update import upgrades
 from mailha.tasks.update.steps import PauseSync, Reboot, TakeOut
 from mailha.tasks.update.upgrades import (
     UNCONFIGURED,

@@ -9,8 +9,9 @@ from mailha.cluster.update_labels import is_taken_out
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.steps import runner
-from mailha.steps.roles import SetService, WaitForSync
+from mailha.steps.roles import SetService
 from mailha.steps.runner import Reporter
+from mailha.steps.switchover import WaitForSync
 from mailha.tasks import roles
 from mailha.tasks.safeguard import Safeguard
 from mailha.tasks.update import upgrades
