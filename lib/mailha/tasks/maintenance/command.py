@@ -9,12 +9,12 @@ from mailha.cluster import witness
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.site.replacement import unfinished_replacement
 from mailha.status.gather import View
 from mailha.steps.roles import SetService
 from mailha.steps.step import Step
 from mailha.steps.switchover import switchover_steps
 from mailha.tasks import arguments, roles, task
-from mailha.tasks.replace import plan as replace
 
 DESCRIPTION = """\
 'on' takes a node out of service, so that you can update, repair or reboot it. If it is the active
@@ -101,7 +101,7 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
     nodes = [roles.node_named(view, options.node)] if options.node else status.standby
 
     def introduce() -> str:
-        if unfinished := replace.read(machine):
+        if unfinished := unfinished_replacement(machine):
             raise errors.Failed(
                 f"the new {unfinished.node} is not completely set up",
                 remedy=f"mailha replace {unfinished.node}",

@@ -14,13 +14,13 @@ from mailha.pair import access
 from mailha.pair.keys import authorize_peer
 from mailha.pair.node import Node, local
 from mailha.site import model
+from mailha.site.replacement import RECORD, Replacement, unfinished_replacement
 from mailha.status.gather import View
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import arguments, joining, preflight, roles, task, unit
 from mailha.tasks.replace import plan as replace
 from mailha.tasks.replace import steps as replacement
-from mailha.tasks.replace.plan import Replacement
 from mailha.tasks.setup import running_pair
 
 DESCRIPTION = """\
@@ -86,9 +86,9 @@ def _read_view(machine: Machine) -> View:
 
 def _steps(machine: Machine) -> list[Step]:
     """Return the steps of the replacement that _ask_and_start() has saved."""
-    planned, here = replace.read(machine), local(machine)
+    planned, here = unfinished_replacement(machine), local(machine)
     if planned is None:
-        raise errors.Failed(f"{replace.RECORD} is missing", remedy="run 'mailha replace' again")
+        raise errors.Failed(f"{RECORD} is missing", remedy="run 'mailha replace' again")
     return replace.steps(
         machine, replace.pair_with(model.read(here), here, _new_machine(machine, planned)), planned
     )
@@ -149,7 +149,7 @@ def _ask_and_start(
     if not is_off:
         here.run(f"stonith_admin --confirm {node}")
     authorize_peer(here, new)
-    documents.write(machine, replace.RECORD, planned)
+    documents.write(machine, RECORD, planned)
     task.launch(machine, terminal, ["replace", node])
     terminal.say(
         f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
@@ -180,7 +180,7 @@ def _resume_or_begin_replacement(
             f"{node}, and start its sshd",
         )
     access.trust(machine, address, keys)
-    unfinished = replace.read(machine)
+    unfinished = unfinished_replacement(machine)
     if unfinished and unfinished.host_keys == keys:
         return unfinished, True
     return Replacement(node, address, keys, replacement.digests(local(machine))), False

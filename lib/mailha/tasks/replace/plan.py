@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import os
 import shlex
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Callable, NamedTuple, Sequence
 
 from mailha.check.cluster import is_on
 from mailha.cluster import pacemaker, quorum
 from mailha.cluster.cib import all_resources
 from mailha.common import errors
-from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
@@ -30,9 +29,19 @@ from mailha.site import model, survey
 from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
+from mailha.site.replacement import RECORD, Replacement, unfinished_replacement
 from mailha.status.gather import View
-from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
-                          postfix, watch_timer)
+from mailha.steps import (
+    cluster,
+    configuration,
+    corosync,
+    disk,
+    drbd,
+    fencing,
+    fencing_changes,
+    postfix,
+    watch_timer,
+)
 from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.step import Step
 from mailha.steps.switchover import WaitForSync
@@ -41,8 +50,6 @@ from mailha.tasks import preflight
 from mailha.tasks.replace import steps as replacement
 from mailha.tasks.setup import extend, watchdog
 from mailha.tasks.setup import plan as setup
-
-RECORD = f"{DIRECTORY}/replace.json"
 
 MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
 
@@ -57,32 +64,6 @@ Confirm = Callable[[str, str], None]
 word."""
 
 
-@dataclass
-class Replacement:
-    """The replacement that the administrator has confirmed.
-
-    node: the node's name in the cluster.
-    address: the address of the new machine's SSH server.
-    host_keys: the host keys of that server.
-    secrets: the hashes of the old Corosync key and DRBD secret, to tell whether they were changed.
-    bmc, plug, disks: the values of the command-line options.
-    fencing: the new parameters of the node's fencing device.
-    conflicts: the new machine's own units that listen on one of the site's ports.
-    softdog: True if the new machine uses softdog.
-    """
-
-    node: str
-    address: str
-    host_keys: list[str]
-    secrets: list[str] = field(default_factory=list)
-    bmc: str = ""
-    plug: str = ""
-    disks: list[str] = field(default_factory=list)
-    fencing: dict[str, str] = field(default_factory=dict)
-    conflicts: list[str] = field(default_factory=list)
-    softdog: bool = False
-
-
 class NewPair(NamedTuple):
     """The surviving node and the new machine.
 
@@ -94,17 +75,12 @@ class NewPair(NamedTuple):
     is_whole: bool
 
 
-def read(machine: Machine) -> Replacement | None:
-    """Return the unfinished replacement that is recorded on this node, if there is one."""
-    return documents.read(machine, RECORD, Replacement)
-
-
 def require_possible(machine: Machine, view: View, node: str) -> Site:
     """Return the site. Raises errors.Failed if this node cannot add a new machine."""
     situation, here = view.situation, view.situation.here
     if node == here:
         raise errors.Failed(f"{node} is this node", remedy="run the command on the remaining node")
-    if node in situation.status.online and not read(machine):
+    if node in situation.status.online and not unfinished_replacement(machine):
         raise errors.Failed(
             f"{node} is online",
             remedy=f"run 'mailha maintenance on {node}', shut it down, and install "
