@@ -6,6 +6,7 @@
 #     sudo make uninstall               removes the files of "install"
 #     sudo make install-cockpit         the page in Cockpit; uninstall-cockpit removes it
 #     make check                        types, style and unit tests
+#     make format                       format the new and rewritten Python files
 #     make metadata                     records the public names, and updates their lists in docs/
 #
 # No target enables, starts or stops a service.
@@ -47,7 +48,7 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/consol
     mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/protocol.py mailha/sync/ssh.py \
     -name '*.py' | sort)
 
-.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check metadata
+.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check format metadata
 
 all:
 	@echo "There is nothing to build: sudo make install"
@@ -122,6 +123,9 @@ uninstall:
 
 check:
 	tests/run lint unit
+
+format:
+	/usr/bin/python3 tests/lint/formatting.py
 
 metadata:
 	sed -i 's/^\(Version: *\).*/\1$(version)/' rpm/mailha.spec

@@ -249,7 +249,7 @@ def size(file: str) -> int:
 def computing(part: str, directory: str) -> List[Job]:
     """Return the jobs of unit or lint. directory: for their temporary files."""
     if part == "lint":
-        return [Job(["tests/lint", "-k", checker]) for checker in ("flake8", "mypy")]
+        return [Job(["tests/lint", "-k", checker]) for checker in ("not mypy", "mypy")]
     # argparse looks for a translation on the disk whenever a parser is made.
     environment = {"TMPDIR": directory, "LANGUAGE": "C"}
     # The files are distributed by size, so that the jobs take about the same time.

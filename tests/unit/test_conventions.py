@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The library keeps its layout, and the vocabulary of Postfix's and Pacemaker's manuals."""
 
+import ast
 import re
 from collections import Counter
 from pathlib import Path
@@ -33,6 +34,32 @@ def test_packages_import_only_packages_listed_before_them():
     assert [(str(path), imported) for path, source in SOURCES.items() if len(path.parts) > 1
             for imported in re.findall(r"^\s*from mailha\.(\w+)", source, re.MULTILINE)
             if PACKAGES.index(imported) > PACKAGES.index(path.parts[0])] == []
+
+
+def test_no_task_is_imported_by_another_task_or_by_the_frame():
+    for path, source in SOURCES.items():
+        if path.parts[0] == "tasks":
+            folders = re.findall(r"from mailha\.tasks\.(\w+)", source)
+            others = {name for name in folders if (LIBRARY / "tasks" / name).is_dir()}
+            assert others <= {path.parts[1]}, f"{path}: move the shared code to mailha.steps"
+
+
+def test_no_value_becomes_shell_text():
+    """mypy accepts a string as a list of arguments, and a formatted string as a script."""
+    places = []
+    for path, source in SOURCES.items():
+        if path.parts[0] in ("steps", "tasks") or "mailha.pair" in source:
+            places += [f"{path}:{line}" for line in lines_with_shell_text(source)]
+    assert places == [], 'pass a list of arguments, or a constant script that uses "$1"'
+
+
+def lines_with_shell_text(source):
+    for call in ast.walk(ast.parse(source)):
+        if isinstance(call, ast.Call) and call.args:
+            name, text = ast.unparse(call.func).split(".")[-1], call.args[0]
+            if name in ("run", "attempt", "succeeds", "script", "shell", "run_editor") \
+                    and isinstance(text, (ast.Constant, ast.JoinedStr)):
+                yield call.lineno
 
 
 def test_class_names_are_unique():

@@ -40,6 +40,11 @@ cat >"$1.new"; chmod "$2" "$1.new"; sync "$1.new"
 mv "$1.new" "$1"; sync "${1%/*}/"
 """
 
+EDIT = 'edit "$@"'
+
+DEFINE_EDIT = 'eval "$(cat)"\n'
+"""Reads the shell function `edit` from stdin."""
+
 HAS_PROGRAM = 'command -v "$1"'
 
 LOG = logging.getLogger("mailha")
@@ -183,12 +188,12 @@ class Node:
 
     def edit(self, path: str, verb: str, *words: str) -> None:
         """Change lines in a file of the administrator; see mailha.node.editor.main()."""
-        self.run_editor('edit "$@"', path, verb, *words)
+        self.run_editor(EDIT, path, verb, *words)
 
     def run_editor(self, text: str, *arguments: str, timeout: float = TIMEOUT) -> str:
         """Run a constant script that may call `edit`, with the arguments of edit()."""
         return self.script(
-            f'eval "$(cat)"\n{text}', *arguments, stdin=editing.shell_function(), timeout=timeout
+            DEFINE_EDIT + text, *arguments, stdin=editing.shell_function(), timeout=timeout
         )
 
     def rewrite(self, path: str, text: str) -> None:
