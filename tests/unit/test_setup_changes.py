@@ -15,7 +15,7 @@ from mailha.cluster import cib
 from mailha.common import errors
 from mailha.node.files import Files
 from mailha.services.contents import Contents
-from mailha.site import addresses, render
+from mailha.site import address_files, render
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
 from mailha.steps import fencing_changes, runner
@@ -46,20 +46,20 @@ def machine(tmp_path):
 
 def correct(machine, *arguments):
     """Apply the corrections, and return the files that have changed."""
-    texts = addresses.corrected_texts(machine, *arguments)
+    texts = address_files.corrected_texts(machine, *arguments)
     for path, text in texts.items():
         machine.files.write_atomic(path, text.encode())
-    assert not addresses.corrected_texts(machine, *arguments)
+    assert not address_files.corrected_texts(machine, *arguments)
     return texts
 
 
 def test_old_address_is_replaced_and_a_node_address_is_kept(machine):
-    assert not addresses.find_outdated_addresses(machine, [OLD], is_active=True)
-    left = addresses.find_outdated_addresses(machine, [NEW], is_active=True)
+    assert not address_files.find_outdated_addresses(machine, [OLD], is_active=True)
+    left = address_files.find_outdated_addresses(machine, [NEW], is_active=True)
     assert left == dict.fromkeys([*FILES][1:], OLD)
     texts = correct(machine, NEW, "", [OLD])
     assert texts.keys() == left.keys() and texts[MASTER] == FILES[MASTER].replace(OLD, NEW, 1)
-    assert not addresses.find_outdated_addresses(machine, [NEW], is_active=True)
+    assert not address_files.find_outdated_addresses(machine, [NEW], is_active=True)
 
 
 def test_an_ipv6_address_is_added_changed_and_removed(machine):
@@ -68,7 +68,7 @@ def test_an_ipv6_address_is_added_changed_and_removed(machine):
     assert texts[MASTER].count(f"\n    -o smtp_bind_address6={NEW6}\n") == 1
     assert correct(machine, OLD, "2001:db8::8", [NEW6]) == {
         path: text.replace(NEW6, "2001:db8::8") for path, text in texts.items()}
-    assert addresses.find_outdated_addresses(machine, [OLD],
+    assert address_files.find_outdated_addresses(machine, [OLD],
                                              is_active=True)[MACROS] == "2001:db8::8"
     assert correct(machine, OLD, "", ["2001:db8::8"]) == {path: FILES[path] for path in texts}
 

@@ -30,7 +30,7 @@ from mailha.products.postfix import block_lists
 from mailha.products.product import ManagedResource, Product
 from mailha.services import contents, guards, records
 from mailha.services.contents import SERVICES
-from mailha.site import addresses, service
+from mailha.site import address_files, service
 from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
 
@@ -235,7 +235,7 @@ def _add_old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the files that still contain a previous floating address."""
     mail = service.find(cib)
     if mail and mail.address and len(cib.members()) == 2:
-        facts.old_addresses = addresses.find_outdated_addresses(
+        facts.old_addresses = address_files.find_outdated_addresses(
             machine, [canonical(address) for address in floating_addresses(cib)],
             is_active=canonical(mail.address) in facts.addresses)
 

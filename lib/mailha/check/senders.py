@@ -12,7 +12,7 @@ from mailha.common import errors
 from mailha.findings import catalog
 from mailha.findings.finding import NOTE, Finding
 from mailha.node.machine import Machine
-from mailha.site import addresses, dns_records, senders
+from mailha.site import address_files, dns_records, senders
 
 WHY = "Other mail servers may reject the site's mail, now or after a failover."
 
@@ -30,7 +30,7 @@ def find_problems(machine: Machine, situation: Situation | None) -> list[Finding
 def notes(machine: Machine, own: list[str]) -> list[Finding]:
     """Return the notes. own: the fixed source addresses of the nodes."""
     try:
-        sources = senders.effective_sources(addresses.bound_sources(machine), own)
+        sources = senders.effective_sources(address_files.bound_sources(machine), own)
     except errors.MailhaError:
         return []       # the search for old addresses reports the unreadable file
     result = senders.compare(machine, sources, own)

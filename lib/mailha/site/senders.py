@@ -17,7 +17,7 @@ from mailha.node import routes
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.products.postfix import settings as postfix
-from mailha.site import addresses, dns_records
+from mailha.site import address_files, dns_records
 from mailha.site.dns_records import AddressRecords
 
 MAX_DOMAINS = 12
@@ -145,7 +145,7 @@ def own_sources(machine: Machine, floating: Sequence[str]) -> list[str]:
 def remarks_before_binding(machine: Machine, sources: Sequence[str]) -> list[str]:
     """Return setup's warnings and notes about future source addresses."""
     try:
-        today = effective_sources(addresses.bound_sources(machine),
+        today = effective_sources(address_files.bound_sources(machine),
                                   routes.own_sources(machine, sources))
         result = compare(machine, sources, today)
     except errors.MailhaError as error:

@@ -22,7 +22,7 @@ from mailha.pair.paths import DIRECTORY
 from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.product import Primitive
-from mailha.site import addresses, closed_ports, model, render, survey
+from mailha.site import address_files, closed_ports, model, render, survey
 from mailha.site.model import Pair
 from mailha.site.render import Patch
 from mailha.steps import cluster, transitions, units
@@ -181,18 +181,18 @@ def ipv4_only_ports(node: Node) -> list[int]:
 @remote("addresses.leftovers")
 def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[str, str]:
     """Return this node's files that contain an outdated floating address, with that address."""
-    return addresses.find_outdated_addresses(machine, floating, is_active=is_active)
+    return address_files.find_outdated_addresses(machine, floating, is_active=is_active)
 
 
 @remote("addresses.files_to_correct")
 def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     """Return the files on this node that WriteAddresses would change."""
-    return list(addresses.corrected_texts(machine, ip, ip6, old))
+    return list(address_files.corrected_texts(machine, ip, ip6, old))
 
 
 @remote("addresses.correct")
 def _correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
-    texts = addresses.corrected_texts(machine, ip, ip6, old)
+    texts = address_files.corrected_texts(machine, ip, ip6, old)
     for path, text in texts.items():
         editing.rewrite(machine, path, text)
     if machine.files.exists(closed_ports.LOADED):
