@@ -14,7 +14,7 @@ from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
-from mailha.site import render, survey
+from mailha.site import addresses, render, survey
 from mailha.site.devices import BMC_PASSWORD, FencingDevice
 from mailha.site.model import Site
 
@@ -53,7 +53,7 @@ def site(group="dovecot", mirror="", **changes):
         if server else render.part(contents, MTA)
     return replace(Site(
         server.name if server else "the mail server", ["bob", "alice"], "bob",
-        render.address(group, contents.address, 24, "eth0"), volumes,
+        (addresses.new_ipv4(group, contents.address, 24, "eth0"),), volumes,
         server.resources(INSTALLED, volumes, []) if server else [render.part(contents, MAILSERVER)],
         database=MARIADB.primitive(), needs_database=group == "kopano", mta=mta,
         sync=f"{group}_config", mirror=mirror, fencing=FENCING, gateway="203.0.113.1",

@@ -21,7 +21,7 @@ from clusterplan import LIMIT
 from mailha.cluster import cib as cib_model
 from mailha.cluster.constraints import started_after
 from mailha.services.contents import Contents
-from mailha.site import backup, model, render, service
+from mailha.site import addresses, backup, model, render, service
 from mailha.steps import drbd
 from mailha.steps.cluster import MODIFY
 from mailha.steps.corosync import CommonNetwork, NetworkCard
@@ -292,8 +292,8 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
     patch = render.Patch(old=OF_OLD)
     render.set_parameters(patch, before, site.address.name, {"ip": "203.0.113.7"})
     cib = patched(machine, cib, patch)
-    assert read_back(cib, site.contents).address.parameters == {**site.address.parameters,
-                                                                "ip": "203.0.113.7"}
+    assert read_back(cib, site.contents).address.resource.parameters == {
+        **site.address.resource.parameters, "ip": "203.0.113.7"}
     touched = {change.split()[0] for change in clusterplan.plan(machine, cib).changed()}
     assert {site.address.name} <= touched <= started_after(before, site.address.name)
 
@@ -303,7 +303,7 @@ def test_new_address_restarts_only_dependent_resources(machine, server, mirror):
 def test_ipv6_address_follows_and_never_restarts_the_mail_server(machine, server, mirror):
     site, cib = serving(machine, server, mirror)
     patch = render.Patch(old=OF_OLD)
-    patch.companion(render.address6("six", "2001:db8::7", 64, ""))
+    patch.companion(addresses.new_ipv6("six", "2001:db8::7", 64, "").resource)
     render.tie_address6(patch, site, "six")
     cib = patched(machine, cib, patch)
     after = read_back(cib, site.contents)

@@ -132,7 +132,7 @@ def test_no_client_of_today_is_locked_out(machines, pair):
 
 def test_mail_does_not_leave_from_an_unchecked_address(machines, pair):
     alice, old, new = machines.alice, "192.0.2.11", "192.0.2.100"
-    pair.site.address.parameters["ip"] = new
+    pair.site.address.resource.parameters["ip"] = new
     alice.sh(f"ip address add {old}/24 dev {INTERFACE}; ip route add default via 192.0.2.1")
     alice.write("/etc/resolv.conf", "nameserver 127.0.0.1\n")
     alice.write("/etc/hosts", f"127.0.0.1 localhost\n{new} mx.shop.example\n")

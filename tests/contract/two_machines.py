@@ -25,7 +25,7 @@ from mailha.pair.node import Node
 from mailha.pair.paths import DIRECTORY, KEY
 from mailha.products.product import Volume
 from mailha.services import contents
-from mailha.site import render, survey
+from mailha.site import addresses, render, survey
 from mailha.site.model import Pair, Site
 from mailha.tasks.setup.disk_questions import MOUNT_POINT
 from twonode import image, linux, pair
@@ -162,7 +162,7 @@ class TwoMachines:
             listed = listed._replace(mounts={path: MOUNT_POINT + path for path in directories},
                                      machine=list(answers.get("stays", ())))
         site = Site(title="the mail server", nodes=["alice", "bob"], active="alice",
-                    address=render.address("mail", ADDRESS, 24, pair.INTERFACE),
+                    addresses=(addresses.new_ipv4("mail", ADDRESS, 24, pair.INTERFACE),),
                     volumes=[Volume(device, MOUNT_POINT, directories, "mail_disk")],
                     server=[render.part(listed, contents.MAILSERVER)], contents=listed)
         return Pair(site, *self.nodes)

@@ -69,7 +69,7 @@ def test_an_ipv6_address_is_added_changed_and_removed(machine):
     assert correct(machine, OLD, "2001:db8::8", [NEW6]) == {
         path: text.replace(NEW6, "2001:db8::8") for path, text in texts.items()}
     assert address_files.find_outdated_addresses(machine, [OLD],
-                                             is_active=True)[MACROS] == "2001:db8::8"
+                                                 is_active=True)[MACROS] == "2001:db8::8"
     assert correct(machine, OLD, "", ["2001:db8::8"]) == {path: FILES[path] for path in texts}
 
 

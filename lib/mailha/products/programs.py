@@ -322,34 +322,8 @@ IS_RELAY_ENABLED = ("systemctl is-enabled --quiet mailha-postfix || "
 READ_RELAY_ORIGIN = f"postconf -c {STANDBY_POSTFIX} -nh myorigin"
 CHANGE_RELAY_ORIGIN = f"{SET_ORIGIN}systemctl try-restart mailha-postfix"
 
-RESTART_RELAY = """\
-systemctl is-active --quiet mailha-postfix || exit 0
-systemctl restart mailha-postfix
-postqueue -c /etc/mailha/postfix -f || :
-"""
-
 REMOVE_RELAY = ("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
                 f"rm -rf {STANDBY_POSTFIX} {STANDBY_EXIM}")
-
-
-def reload_mta(marker: str) -> str:
-    """Return a script that reloads the MTA.
-
-    marker: a file that was written when the MTA's settings changed. A Postfix instance that was
-        started after that is not reloaded.
-    """
-    return f"""\
-if command -v postconf >/dev/null; then
-    for directory in $(postconf -h config_directory multi_instance_directories | tr , ' '); do
-        pid=$(postconf -c $directory -h queue_directory)/pid/master.pid
-        # A reload cuts deliveries short, so an instance that has just started is left alone.
-        [ $pid -nt {marker} ] || ! postfix -c $directory status 2>/dev/null ||
-            postfix -c $directory reload
-    done
-fi
-! command -v update-exim4.conf >/dev/null || update-exim4.conf
-for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
-"""
 
 
 class Dump(NamedTuple):

@@ -22,6 +22,7 @@ disks               the layers below a mail disk, and their sizes
 model               the pair, as setup's questions describe it and as it is read from the cluster
 service             the mail service of any cluster: its address, disks and active node
 render              the cluster's configuration for a site, as XML
+addresses           the floating addresses, and their agents
 address_files       the files that contain the floating address
 handshake           the banner and the certificate of one port
 observation         the listeners, banners and certificates of a running site

@@ -23,6 +23,8 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
+from mailha.site import addresses
+from mailha.site.addresses import Address
 from mailha.site.devices import FencingDevice
 
 ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pacemaker:ping"
@@ -50,9 +52,8 @@ class Site:
     title: the name of the mail server.
     nodes: the names of the nodes.
     active: the active node, or "" while the site is stopped.
-    address: the floating address resource.
-    address_last: True if the address starts after the mail server.
-    address6: the resource for an additional IPv6 address.
+    addresses: the floating addresses, the main one first.
+    address_last: True if the main address starts after the mail server.
     volumes: the mail disks.
 
     server: the mail server's resources in start order, the server itself last.
@@ -78,7 +79,7 @@ class Site:
     title: str
     nodes: list[str]
     active: str
-    address: Primitive
+    addresses: tuple[Address, ...]
     volumes: list[Volume]
     server: list[Primitive]
     database: Primitive | None = None
@@ -92,19 +93,28 @@ class Site:
     recipient: str = ""
     contents: Contents = Contents()
     address_last: bool = False
-    address6: Primitive | None = None
     watchdog: str = ""
     sbd_disk: str = ""
 
     @property
+    def address(self) -> Address:
+        """The main floating address. The MTA follows it, and sends from it."""
+        return self.addresses[0]
+
+    @property
+    def address6(self) -> Address | None:
+        """The additional IPv6 address."""
+        return next((address for address in self.addresses[1:] if ":" in address.ip), None)
+
+    @property
     def ip(self) -> str:
-        """The floating address."""
-        return self.address.parameters["ip"]
+        """The main floating address, as text."""
+        return self.address.ip
 
     @property
     def ip6(self) -> str:
-        """The floating IPv6 address, "" for none."""
-        return canonical(self.address6.parameters["ip"]) if self.address6 else ""
+        """The additional IPv6 address in canonical form, "" for none."""
+        return canonical(self.address6.ip) if self.address6 else ""
 
     @property
     def standby(self) -> str:
@@ -113,25 +123,30 @@ class Site:
 
     def to_json(self) -> str:
         """Return the site as JSON, for from_json()."""
-        return json.dumps({**asdict(self), "contents": self.contents.to_json()})
+        members = asdict(self)
+        # The plan of a move stores this text, so its keys never change.
+        del members["addresses"]
+        members["address"] = asdict(self.address.resource)
+        members["address6"] = asdict(self.address6.resource) if self.address6 else None
+        members["contents"] = self.contents.to_json()
+        return json.dumps(members)
 
     @classmethod
     def from_json(cls, text: str) -> Site:
         """Rebuild a site from the result of to_json()."""
         members: dict[str, Any] = json.loads(text)
-        members.update(
-            {
-                name: members.get(name) and Primitive(**members[name])
-                for name in ("address", "address6", "database", "mta")
-            },
-            volumes=[Volume(**volume) for volume in members["volumes"]],
-            server=[Primitive(**primitive) for primitive in members["server"]],
-            fencing={
-                node: [FencingDevice(**device) for device in devices]
-                for node, devices in members["fencing"].items()
-            },
-            contents=contents.parse(members["contents"]),
-        )
+        floating = [Address(Primitive(**members.pop("address")), is_required=True)]
+        if address6 := members.pop("address6", None):
+            floating.append(Address(Primitive(**address6), is_required=False))
+        members["addresses"] = tuple(floating)
+        for name in ("database", "mta"):
+            if members.get(name):
+                members[name] = Primitive(**members[name])
+        for node, devices in members["fencing"].items():
+            members["fencing"][node] = [FencingDevice(**device) for device in devices]
+        members["volumes"] = [Volume(**volume) for volume in members["volumes"]]
+        members["server"] = [Primitive(**primitive) for primitive in members["server"]]
+        members["contents"] = contents.parse(members["contents"])
         return cls(**members)
 
 
@@ -150,18 +165,18 @@ class Pair(NamedTuple):
 
 def locate(node: Node, resource: str) -> str:
     """Return the node that is running a resource, or "" unless exactly one node is."""
-    places = node.query(f"crm_resource --quiet --locate --resource {resource} 2>/dev/null").split()
-    return places[0] if len(places) == 1 else ""
+    return Cluster(node).locate(resource)
 
 
 def read(node: Node) -> Site:
     """Return the site that a node's cluster runs. Raises errors.Failed."""
     running = Cluster(node).configuration()
-    listed = node.query(f"cat {contents.FILE}")
+    listed = node.read(contents.FILE)
     site = site_from_configuration(running, contents.parse(listed) if listed else Contents())
-    site.active = locate(node, site.server[-1].name)
+    site.active = Cluster(node).locate(site.server[-1].name)
     if site.mirror:
-        site.backing = backing_disks(node.query(f"cat /etc/drbd.d/{site.mirror}.res"), site.nodes)
+        resource_file = node.read(f"/etc/drbd.d/{site.mirror}.res") or ""
+        site.backing = backing_disks(resource_file, site.nodes)
     return site
 
 
@@ -180,14 +195,11 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
         (resource for resource in all_resources(running) if resource.identifier in colocated),
         key=lambda resource: resource.containers != server.containers,
     )
-    addresses = sorted(
-        (resource for resource in members if resource.agent == ADDRESS),
-        key=lambda resource: ":" in resource.value("ip"),
-    )
+    floating = addresses.of_site(members)
     mounts = [resource for resource in filesystems(running) if resource.identifier in colocated]
     if (
         len(nodes) != 2
-        or not addresses
+        or not floating
         or not mounts
         or not {resource.identifier for resource in servers} <= colocated
     ):
@@ -195,55 +207,60 @@ def site_from_configuration(running: Cib, listed: Contents) -> Site:
             "this cluster is not a pair of nodes with one mail server, its disk and its address",
             remedy="change it with crm or pcs",
         )
-    product, names = of_resource(server), [resource.identifier for resource in members]
+    product = of_resource(server)
+    storage = [resource for resource in members if resource.agent == STORAGE]
     database = next(filter(MARIADB.runs, members), None)
     mta = next(filter(is_mta, all_resources(running)), None)
+    sync = _first_resource(running, SYNC)
     watchdog, sbd_disk = watchdog_of(running)
     return Site(
-        product.name if product else "the mail server",
-        nodes,
-        "",
-        _to_primitive(addresses[0]),
-        _volumes(mounts, listed),
-        [
-            *(_to_primitive(resource) for resource in members if resource.agent == STORAGE),
-            _to_primitive(server),
-        ],
+        title=product.name if product else "the mail server",
+        nodes=nodes,
+        active="",
+        addresses=tuple(
+            Address(_to_primitive(resource), is_required=resource is floating[0])
+            for resource in floating
+        ),
+        volumes=_volumes(mounts, listed),
+        server=[_to_primitive(resource) for resource in (*storage, server)],
         database=_to_primitive(database) if database else None,
         needs_database=database is not None and database.containers == server.containers,
         mta=_to_primitive(mta) if mta else None,
-        sync=next(
-            (resource.identifier for resource in all_resources(running) if resource.agent == SYNC),
-            "",
-        ),
+        sync=sync.identifier if sync else "",
         mirror=_parameter(running, mirrors.AGENT, "drbd_resource"),
         fencing=_fencing(running),
         gateway=_parameter(running, PING, "host_list"),
-        recipient=next(
-            (
-                element.get("value", "")
-                for alert in running.section("alerts")
-                if alert.get("id") == ALERT
-                for element in alert.iter("recipient")
-            ),
-            "",
-        ),
+        recipient=_alert_recipient(running),
         contents=listed,
-        address_last=addresses[0].containers == server.containers
-        and names.index(addresses[0].identifier) > names.index(server.identifier),
-        address6=next(
-            (_to_primitive(resource) for resource in addresses[1:] if ":" in resource.value("ip")),
-            None,
-        ),
+        address_last=_is_later_in_group(floating[0], server, members),
         watchdog=watchdog,
         sbd_disk=sbd_disk,
     )
 
 
+def _is_later_in_group(resource: Resource, other: Resource, members: list[Resource]) -> bool:
+    if resource.containers != other.containers:
+        return False
+    names = [member.identifier for member in members]
+    return names.index(resource.identifier) > names.index(other.identifier)
+
+
+def _alert_recipient(running: Cib) -> str:
+    for alert in running.section("alerts"):
+        recipient = alert.find("recipient")
+        if alert.get("id") == ALERT and recipient is not None:
+            return recipient.get("value", "")
+    return ""
+
+
 def watchdog_of(running: Cib) -> tuple[str, str]:
     """Return Site.watchdog and Site.sbd_disk."""
     device = _parameter(running, f"stonith:{SBD}", "devices")
-    return DISK if device else WITNESS if uses_watchdog(running) else "", device
+    if device:
+        return DISK, device
+    if uses_watchdog(running):
+        return WITNESS, ""
+    return "", ""
 
 
 def is_mta(resource: Resource) -> bool:
@@ -276,39 +293,28 @@ def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:
         for mount in mounts
         if "bind" in mount.value("options").split(",")
     }
-    return [
-        Volume(
-            mount.value("device"),
-            place,
-            [
-                directory
-                for directory, source in {**bound, **listed.mounts}.items()
-                if source.startswith(f"{place}/")
-            ],
-            mount.identifier,
-        )
-        for mount in mounts
-        if mount.value("directory") not in bound
-        for place in [mount.value("directory").rstrip("/")]
-    ]
+    sources = {**bound, **listed.mounts}
+    volumes = []
+    for mount in mounts:
+        if mount.value("directory") in bound:
+            continue
+        place = mount.value("directory").rstrip("/")
+        directories = [path for path, source in sources.items() if source.startswith(f"{place}/")]
+        volumes.append(Volume(mount.value("device"), place, directories, mount.identifier))
+    return volumes
 
 
 def _to_primitive(resource: Resource) -> Primitive:
-    operations = [
-        " ".join(
-            [
-                operation.get("name", ""),
-                *(
-                    f"{name}={value}"
-                    for name in ("interval", "timeout")
-                    for value in [operation.get(name, "0s")]
-                    if not cib.is_zero(value)
-                ),
-                *(f"{pair.get('name')}={pair.get('value')}" for pair in operation.iter("nvpair")),
-            ]
-        )
-        for operation in resource.operations()
-    ]
+    operations = []
+    for operation in resource.operations():
+        words = [operation.get("name", "")]
+        for name in ("interval", "timeout"):
+            value = operation.get(name, "0s")
+            if not cib.is_zero(value):
+                words.append(f"{name}={value}")
+        for pair in operation.iter("nvpair"):
+            words.append(f"{pair.get('name')}={pair.get('value')}")
+        operations.append(" ".join(words))
     priority = cib.only_value(resource.meta("priority"))
     return Primitive(
         resource.identifier,
@@ -319,10 +325,13 @@ def _to_primitive(resource: Resource) -> Primitive:
     )
 
 
+def _first_resource(running: Cib, agent: str) -> Resource | None:
+    return next((resource for resource in all_resources(running) if resource.agent == agent), None)
+
+
 def _parameter(running: Cib, agent: str, name: str) -> str:
-    return next(
-        (resource.value(name) for resource in all_resources(running) if resource.agent == agent), ""
-    )
+    resource = _first_resource(running, agent)
+    return resource.value(name) if resource else ""
 
 
 def fence_target(resource: Resource) -> str:
@@ -334,25 +343,16 @@ def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
     """Return the fencing devices that have exactly one target, by node."""
     devices: dict[str, list[FencingDevice]] = {}
     for resource in all_resources(running):
-        parameters = resource.parameters()
+        if resource.standard != "stonith" or resource.type == SBD:
+            continue
         target = fence_target(resource)
-        if (
-            resource.standard == "stonith"
-            and resource.type != SBD
-            and target
-            and not re.search(r"[ ,;]", target)
-        ):
-            node, _, plug = target.partition(":")
-            devices.setdefault(node, []).append(
-                FencingDevice(
-                    resource.type,
-                    node,
-                    {
-                        name: value
-                        for name, value in parameters.items()
-                        if name not in _FENCER_PARAMETERS
-                    },
-                    plug,
-                )
-            )
+        if not target or re.search(r"[ ,;]", target):
+            continue
+        node, _, plug = target.partition(":")
+        parameters = {
+            name: value
+            for name, value in resource.parameters().items()
+            if name not in _FENCER_PARAMETERS
+        }
+        devices.setdefault(node, []).append(FencingDevice(resource.type, node, parameters, plug))
     return devices

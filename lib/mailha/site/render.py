@@ -20,7 +20,7 @@ from mailha.products.product import Primitive, Volume, operations
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, services_agent
 from mailha.site.devices import FencingDevice
-from mailha.site.model import ADDRESS, ALERT, ALERT_PROGRAM, DISK, PING, SBD, SYNC, WITNESS, Site
+from mailha.site.model import ALERT, ALERT_PROGRAM, DISK, PING, SBD, SYNC, WITNESS, Site
 
 try:
     from lxml import etree
@@ -144,26 +144,6 @@ class Patch:
 
 # The resources that every site has
 
-def address(group: str, ip: str, prefix: int, card: str) -> Primitive:
-    """Return the floating address resource.
-
-    card: the interface, or "" if its name differs between the nodes.
-    """
-    return Primitive(f"{group}_ip", ADDRESS,
-                     ["start timeout=20s", "stop timeout=20s", "monitor interval=10s timeout=20s"],
-                     {"cidr_netmask": str(prefix), "ip": ip, **({"nic": card} if card else {})})
-
-
-def address6(name: str, ip: str, prefix: int, card: str) -> Primitive:
-    """Return the floating IPv6 address resource.
-
-    The address is marked as deprecated. Otherwise the kernel would use it as the source address
-    for all of the node's connections, and a switchover would cut them.
-    """
-    plain = address("", ip, prefix, card)
-    return Primitive(name, ADDRESS, plain.operations, {**plain.parameters, "preferred_lft": "0"})
-
-
 def disk(volume: Volume) -> Primitive:
     """Return the resource that mounts a mail disk."""
     return Primitive(volume.resource, "ocf:heartbeat:Filesystem",
@@ -189,9 +169,14 @@ def part(listed: Contents, name: str) -> Primitive:
 
 def start_order(site: Site) -> list[Primitive]:
     """Return the resources that the site needs to serve clients, in start order."""
-    return [*map(disk, site.volumes), mounts(site.contents), site.address,
-            *filter(None, [site.database]), part(site.contents, SERVICES), *site.server,
-            *filter(None, [site.mta])]
+    resources = [*map(disk, site.volumes), mounts(site.contents)]
+    resources += [address.resource for address in site.addresses if address.is_required]
+    if site.database:
+        resources.append(site.database)
+    resources += [part(site.contents, SERVICES), *site.server]
+    if site.mta:
+        resources.append(site.mta)
+    return resources
 
 
 # Whole configurations

@@ -11,9 +11,8 @@ from mailha.cluster.disks import filesystems
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
-from mailha.site.model import ADDRESS, is_mta
-
-_ADDRESS_PARAMETERS = {ADDRESS: "ip", "ocf:heartbeat:IPv6addr": "ipv6addr"}
+from mailha.site.addresses import ip_of, is_address, is_probed
+from mailha.site.model import is_mta
 
 
 class MailService(NamedTuple):
@@ -37,11 +36,16 @@ class MailService(NamedTuple):
     @property
     def addresses(self) -> list[str]:
         """All floating addresses, `address` first."""
-        addresses = [self.address]
+        probed = [ip_of(member) for member in self.members if is_probed(member)]
+        return list(dict.fromkeys(filter(None, [self.address, *probed])))
+
+    @property
+    def group(self) -> str:
+        """The name of the mail server's group, or of its resource if that is in no group."""
         for member in self.members:
-            if member.agent in _ADDRESS_PARAMETERS:
-                addresses.append(member.value(_ADDRESS_PARAMETERS[member.agent]))
-        return list(dict.fromkeys(filter(None, addresses)))
+            if member.identifier == self.server and member.containers:
+                return member.containers[0]
+        return self.server
 
     def node(self, status: Status) -> str | None:
         """Return the active node, or None if no online node is running the mail server."""
@@ -54,14 +58,23 @@ class MailService(NamedTuple):
     def failures(self, status: Status) -> list[Failure]:
         """Return the failed actions of its resources. A degraded resource has not failed."""
         names = {member.identifier for member in self.members}
-        return [failure for failure in status.failures
-                if failure.resource in names and failure.code not in DEGRADED]
+        return [
+            failure
+            for failure in status.failures
+            if failure.resource in names and failure.code not in DEGRADED
+        ]
 
     def since(self, status: Status) -> float | None:
         """Return when the service started on the active node. A cleanup erases that time."""
         node = self.node(status) or ""
-        return min((status.started[member.identifier, node] for member in self.members
-                    if (member.identifier, node) in status.started), default=None)
+        return min(
+            (
+                status.started[member.identifier, node]
+                for member in self.members
+                if (member.identifier, node) in status.started
+            ),
+            default=None,
+        )
 
 
 def find(cib: Cib, name: str = "") -> MailService | None:
@@ -71,12 +84,20 @@ def find(cib: Cib, name: str = "") -> MailService | None:
         return None
     server, colocated = servers[-1], on_same_node(cib, servers[-1].identifier)
     product = of_resource(server)
+    members = [
+        resource
+        for resource in all_resources(cib)
+        if resource.identifier in colocated and not resource.is_cloned
+    ]
     # A database may have its own address, so put the mail server's group first.
-    members = sorted((resource for resource in all_resources(cib)
-                      if resource.identifier in colocated and not resource.is_cloned),
-                     key=lambda resource: resource.containers != server.containers)
+    members.sort(key=lambda resource: resource.containers != server.containers)
+    disks = [disk for disk in filesystems(cib) if disk.identifier in colocated]
+    has_own_postfix = product is not None and POSTFIX.name in product.contains
     return MailService(
-        server.identifier, product.name if product else "the mail server", members,
-        next((member.value("ip") for member in members if member.agent == ADDRESS), ""),
-        [disk.value("directory") for disk in filesystems(cib) if disk.identifier in colocated],
-        any(map(is_mta, members)) or product is not None and POSTFIX.name in product.contains)
+        server=server.identifier,
+        title=product.name if product else "the mail server",
+        members=members,
+        address=next((ip_of(member) for member in members if is_address(member)), ""),
+        directories=[disk.value("directory") for disk in disks],
+        has_mta=has_own_postfix or any(map(is_mta, members)),
+    )

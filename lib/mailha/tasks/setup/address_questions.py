@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
-import shlex
 from typing import Sequence
 
 from mailha.common import errors
@@ -15,8 +14,7 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.node import TIMEOUT, Node
-from mailha.products.product import Primitive
-from mailha.site import render
+from mailha.site.addresses import Address, new_ipv4
 from mailha.site.model import Pair
 from mailha.site.survey import SiteSurvey
 from mailha.steps.corosync import CommonNetwork
@@ -35,8 +33,8 @@ def ask(
     link: CommonNetwork,
     group: str,
     site_survey: SiteSurvey,
-) -> Primitive:
-    """Return the resource for the IPv4 address. address6() then returns the IPv6 address."""
+) -> Address:
+    """Return the IPv4 address. address6() then returns the IPv6 address."""
     ip, parts = site_survey.address, []
     if not ip:
         parts.append(
@@ -85,7 +83,7 @@ def ask(
             f"failover; {remedy}"
         )
     names = {card.name for card in link.cards}
-    return render.address(
+    return new_ipv4(
         group, ip or answers[0], link.network.prefixlen, names.pop() if len(names) == 1 else ""
     )
 
@@ -150,11 +148,9 @@ def _ipv6_networks(node: Node) -> set[str]:
 
 
 def _validate_unused(node: Node, address: str) -> str:
-    return (
-        "that address is in use: it responds to ping"
-        if node.test(f"ping -c 1 -W 1 {shlex.quote(address)}")
-        else ""
-    )
+    if addresses.answers_ping(node, address):
+        return "that address is in use: it responds to ping"
+    return ""
 
 
 def _validate(link: CommonNetwork, text: str) -> str:

@@ -16,6 +16,7 @@ from mailha.products.product import Primitive, Volume
 from mailha.services import guards
 from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.site import render, survey
+from mailha.site.addresses import Address
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.places import is_within
@@ -128,7 +129,7 @@ class SiteQuestions:
         )
         contents = survey.contents(
             site_survey,
-            contents._replace(address=address.parameters["ip"]),
+            contents._replace(address=address.ip),
             {
                 directory: volume.place + directory
                 for volume in volumes
@@ -334,7 +335,7 @@ class SiteQuestions:
         active: Node,
         site_survey: SiteSurvey,
         contents: Contents,
-        address: Primitive,
+        address: Address,
         volumes: list[Volume],
     ) -> Site:
         """Return the site, without fencing and alerts."""
@@ -351,7 +352,7 @@ class SiteQuestions:
             site_survey.title,
             list(contents.nodes),
             active.name,
-            address,
+            (address,),
             volumes,
             resources_of(contents.server) or [render.part(contents, MAILSERVER)],
             database=next(iter(resources_of(MARIADB.agent.name)), None),

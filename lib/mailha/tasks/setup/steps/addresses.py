@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import json
-import shlex
 from typing import Collection, NamedTuple, Sequence
 
 from mailha.cluster.cib import all_resources
@@ -18,11 +17,12 @@ from mailha.node.sockets import canonical
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
-from mailha.pair.paths import DIRECTORY
+from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY
 from mailha.products import programs
 from mailha.products.catalog import of_resource
-from mailha.products.product import Primitive
-from mailha.site import address_files, closed_ports, model, render, survey
+from mailha.products.postfix.settings import MAIN_CF
+from mailha.site import address_files, closed_ports, render, survey
+from mailha.site.addresses import Address, ip_of, is_address, new_ipv6
 from mailha.site.model import Pair
 from mailha.site.render import Patch
 from mailha.steps import cluster, transitions, units
@@ -32,6 +32,8 @@ CHANGED = f"{DIRECTORY}/addresses-changed"
 """Marker file: the files on this node have changed, and the MTA has not reloaded them yet."""
 
 MAIL_PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)
+
+_RELAY_UNIT = "mailha-postfix"
 
 
 class AddressNetwork(NamedTuple):
@@ -49,7 +51,8 @@ def global_addresses(
 ) -> list[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
     """Return a node's addresses of global scope, each after the name of its interface."""
     interfaces = []
-    for card in json.loads(node.run(f"ip -json -{version} address show scope global") or "[]"):
+    listing = node.run(["ip", "-json", f"-{version}", "address", "show", "scope", "global"])
+    for card in json.loads(listing or "[]"):
         for info in card.get("addr_info", []):
             if info.get("local"):
                 interfaces.append(
@@ -61,35 +64,36 @@ def global_addresses(
 def find_network(nodes: Sequence[Node], address_text: str) -> AddressNetwork:
     """Return the nodes' common network that contains an address, or raise errors.Failed."""
     address = ipaddress.ip_address(address_text)
-    by_node = [global_addresses(node, address.version) for node in nodes]
-    matching = [
-        [
-            (name, interface.network)
-            for name, interface in cards
-            if address in interface.network and interface.ip != address
-        ]
-        for cards in by_node
-    ]
-    for node, cards in zip(nodes, matching):
-        if not cards:
-            networks = sorted(
-                {str(interface.network) for _, interface in by_node[nodes.index(node)]}
-            )
-            raise errors.Failed(
-                f"{address_text} is not in any network of {node.name}, which has "
-                + (" and ".join(networks) or f"no IPv{address.version} address"),
-                remedy="choose an address in a network in which both nodes have a fixed address",
-            )
-    network, names = matching[0][0][1], {cards[0][0] for cards in matching}
-    if (
-        address == network.network_address
-        or address.version == 4
-        and address == network.broadcast_address
-    ):
+    cards = [_card_for(node, address_text) for node in nodes]
+    network, names = cards[0][1], {name for name, _ in cards}
+    is_broadcast = address.version == 4 and address == network.broadcast_address
+    if address == network.network_address or is_broadcast:
         raise errors.Failed(
             f"{address_text} is not a host address in {network}", remedy="choose another address"
         )
     return AddressNetwork(network.prefixlen, names.pop() if len(names) == 1 else "")
+
+
+def _card_for(
+    node: Node, address_text: str
+) -> tuple[str, ipaddress.IPv4Network | ipaddress.IPv6Network]:
+    """Return the interface and the network in which a node can have an additional address."""
+    address = ipaddress.ip_address(address_text)
+    cards = global_addresses(node, address.version)
+    for name, interface in cards:
+        if address in interface.network and interface.ip != address:
+            return name, interface.network
+    networks = sorted({str(interface.network) for _, interface in cards})
+    present = " and ".join(networks) or f"no IPv{address.version} address"
+    raise errors.Failed(
+        f"{address_text} is not in any network of {node.name}, which has {present}",
+        remedy="choose an address in a network in which both nodes have a fixed address",
+    )
+
+
+def answers_ping(node: Node, address: str) -> bool:
+    """Return True if an address answers a node's ping. False also if ping is not installed."""
+    return node.succeeds(["ping", "-c", "1", "-W", "1", address])
 
 
 def require_free(nodes: Sequence[Node], address: str) -> None:
@@ -98,9 +102,10 @@ def require_free(nodes: Sequence[Node], address: str) -> None:
     A firewall may drop pings but not ARP, so the ARP table is checked as well.
     """
     for node in nodes:
-        if node.test(
-            f"ping -c 1 -W 1 {address} || ip neighbour show to {address} nud reachable "
-            f"| grep -q . || ip -oneline address show to {address} | grep -q ."
+        if (
+            answers_ping(node, address)
+            or node.run(["ip", "neighbour", "show", "to", address, "nud", "reachable"])
+            or node.run(["ip", "-oneline", "address", "show", "to", address])
         ):
             raise errors.Failed(f"{address} is already in use", remedy="choose a free address")
 
@@ -120,12 +125,12 @@ def require_unbound(pair: Pair, old_address: str) -> None:
             remedy="setup cannot change them; keep the address",
         )
     for resource in all_resources(configuration):
-        if resource.agent != model.ADDRESS and old_address in resource.parameters().values():
+        if not is_address(resource) and old_address in resource.parameters().values():
             raise errors.Failed(
                 f"the resource '{resource.identifier}' uses {old_address} in a parameter",
                 remedy="change both resources together, with crm or pcs",
             )
-    for row in map(str.split, pair.active.run("ss -Hltnp").splitlines()):
+    for row in map(str.split, pair.active.run(["ss", "-Hltnp"]).splitlines()):
         if canonical(row[3].rpartition(":")[0]) == old_address:
             program = "".join(row[5:]).partition('"')[2].partition('"')[0] or "a service"
             files = files_with_address(pair, [old_address])
@@ -147,35 +152,28 @@ def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
     if not old:
         return []
     pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
-    paths = shlex.join(["/etc", "/usr/local", *pair.site.contents.files])
-    return sorted(
-        {
-            path
-            for node in pair.nodes
-            for path in node.run(
-                f"grep -rIlsEZ --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
-                timeout=units.RELOAD_TIMEOUT,
-            ).split("\0")[:-1]
-        }
-    )
+    places = ["/etc", "/usr/local", *pair.site.contents.files]
+    search = ["grep", "-rIlsEZ", f"--exclude=*{BACKUP_SUFFIX}", pattern, *places]
+    paths: set[str] = set()
+    for node in pair.nodes:
+        # 1: no file matches. 2: a place is missing, as those on the mail disk are on the standby.
+        listing = node.run(search, timeout=units.RELOAD_TIMEOUT, accept=(0, 1, 2))
+        paths.update(listing.split("\0")[:-1])
+    return sorted(paths)
 
 
 def ipv4_only_ports(node: Node) -> list[int]:
     """Return the mail ports on which a node accepts remote clients over IPv4 but not IPv6."""
-    sockets = [row.split()[3].rpartition(":") for row in node.run("ss -Hltn").splitlines()]
-    by_ipv4 = {
-        int(port)
-        for host, _, port in sockets
-        if not host.startswith(("127.", "[")) and int(port) in MAIL_PORTS
-    }
-    return sorted(
-        by_ipv4
-        - {
-            int(port)
-            for host, _, port in sockets
-            if host == "*" or host.startswith("[") and host != "[::1]"
-        }
-    )
+    by_ipv4, by_ipv6 = set(), set()
+    for row in node.run(["ss", "-Hltn"]).splitlines():
+        host, _, port = row.split()[3].rpartition(":")
+        if host.startswith("127.") or host == "[::1]":
+            continue
+        if host == "*" or host.startswith("["):
+            by_ipv6.add(int(port))
+        else:
+            by_ipv4.add(int(port))
+    return sorted(by_ipv4.intersection(MAIL_PORTS) - by_ipv6)
 
 
 @remote("addresses.leftovers")
@@ -243,28 +241,52 @@ class ReloadMta(Step):
 
     def apply(self) -> None:
         """Reload the MTA, and remove the marker."""
-        self.node.run(
-            programs.reload_mta(CHANGED) if self._is_active else programs.RESTART_RELAY,
-            timeout=units.RELOAD_TIMEOUT,
-        )
-        self.node.run(f"rm -f {CHANGED}")
+        if self._is_active:
+            self._reload_postfix()
+            self._reload_exim()
+        elif self._is_running(_RELAY_UNIT):
+            self._run("systemctl", "restart", _RELAY_UNIT)
+            # If the flush fails, Postfix retries the queued messages later.
+            flush = ["postqueue", "-c", programs.STANDBY_POSTFIX, "-f"]
+            self.node.attempt(flush, timeout=units.RELOAD_TIMEOUT)
+        self.node.remove(CHANGED)
+
+    def _reload_postfix(self) -> None:
+        if not self.node.has_program("postconf") or not self.node.exists(MAIN_CF):
+            return
+        directories = self._run("postconf", "-h", "config_directory", "multi_instance_directories")
+        for directory in directories.replace(",", " ").split():
+            queue = self._run("postconf", "-c", directory, "-h", "queue_directory")
+            # A reload cuts deliveries short, so skip an instance that started after the change.
+            if self.node.succeeds(["test", f"{queue}/pid/master.pid", "-nt", CHANGED]):
+                continue
+            if self.node.succeeds(["postfix", "-c", directory, "status"]):
+                self._run("postfix", "-c", directory, "reload")
+
+    def _reload_exim(self) -> None:
+        if self.node.has_program("update-exim4.conf"):
+            self._run("update-exim4.conf")
+        for unit in ("exim4", "exim"):
+            if self._is_running(unit):
+                self._run("systemctl", "reload", unit)
+
+    def _is_running(self, unit: str) -> bool:
+        return self.node.succeeds(["systemctl", "is-active", "--quiet", unit])
+
+    def _run(self, *argv: str) -> str:
+        return self.node.run(argv, timeout=units.RELOAD_TIMEOUT)
 
 
 class SetAddress(cluster.ChangeResources):
     """Change the address of a resource. Pacemaker restarts the resources that depend on it."""
 
-    def __init__(self, pair: Pair, resource: Primitive, ip: str) -> None:
-        network = find_network(pair.nodes, ip)
-        values = {"ip": ip, "cidr_netmask": str(network.prefix)}
-        if network.card or "nic" in resource.parameters:
-            values["nic"] = network.card
-        super().__init__(
-            pair.active,
-            f"change the floating address to {ip}"
-            + ("" if ":" in ip else "; the mail services restart"),
-            {resource.name: values},
-        )
-        self._name, self._ip = resource.name, ip
+    def __init__(self, pair: Pair, address: Address, ip: str) -> None:
+        title = f"change the floating address to {ip}"
+        if address.is_required:
+            title += "; the mail services restart"
+        values = address.parameters_for(ip, *find_network(pair.nodes, ip))
+        super().__init__(pair.active, title, {address.name: values})
+        self._name, self._ip = address.name, ip
 
     def apply(self) -> None:
         """Change the address, and wait. Raises errors.Failed if the resource does not start."""
@@ -294,30 +316,25 @@ class AddAddress6(Step):
         """Simulate the patch, apply it, and wait for the address."""
         patch = Patch(old=cluster.is_old_pacemaker(self.node))
         if not cluster.has_element(self.node, self._name):
-            patch.companion(
-                render.address6(self._name, self._ip, *find_network(self._pair.nodes, self._ip))
-            )
+            network = find_network(self._pair.nodes, self._ip)
+            patch.companion(new_ipv6(self._name, self._ip, *network).resource)
         render.tie_address6(patch, self._pair.site, self._name)
         cluster.require_harmless(self.node, patch, [self._name])
-        self.node.run(cluster.MODIFY, stdin=str(patch), timeout=transitions.SIMULATION_TIMEOUT)
+        Cluster(self.node).modify(str(patch))
         transitions.wait_for(self.node, [self._name])
         _require_started(self.node, self._name, self._ip)
 
 
 def find_resource(node: Node, ip: str) -> str:
     """Return the resource that manages an address, or "" if there is none."""
-    return next(
-        (
-            resource.identifier
-            for resource in all_resources(Cluster(node).configuration())
-            if resource.agent == model.ADDRESS and canonical(resource.value("ip")) == ip
-        ),
-        "",
-    )
+    for resource in all_resources(Cluster(node).configuration()):
+        if is_address(resource) and canonical(ip_of(resource)) == ip:
+            return resource.identifier
+    return ""
 
 
 def _require_started(node: Node, resource: str, ip: str) -> None:
-    if not model.locate(node, resource):
+    if not Cluster(node).locate(resource):
         raise errors.Failed(
             f"the address {ip} did not start",
             remedy="'mailha status' shows why; 'mailha setup --change' sets a different address",
