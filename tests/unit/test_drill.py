@@ -21,6 +21,7 @@ from kopano.standin.link import Item, ServerRefused
 
 from mailha.cluster import cib
 from mailha.common import errors
+from mailha.site.service import MailService
 from mailha.tasks.drill import failover, final_check, mail, probe_messages, report
 from mailha.tasks.drill import command as drill
 from mailha.tasks.drill.failover import TimelineEvent
@@ -77,8 +78,8 @@ def test_timeline_has_detection_time_and_fencing_time():
     machine.children.answer(["/usr/sbin/stonith_admin"], stdout=b"""<pacemaker-result>
 <fence_event target="bob" status="success" completed="1970-01-01 00:16:48Z"/></pacemaker-result>""")
     machine.children.answer(["/usr/sbin/cibadmin"], stdout=b"<xpath-query/>")
-    group = failover.MovingGroup("mail", [], "bob", "")
-    assert failover.events(machine, group, 1000.0) == [
+    service = MailService("mail", "Dovecot", [], "", [], False)
+    assert failover.events(machine, service, "bob", 1000.0) == [
         TimelineEvent("bob found dead", 1000.0, 1006.5),
         TimelineEvent("bob fenced", 1006.5, 1008.0)]
 

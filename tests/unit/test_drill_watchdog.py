@@ -50,14 +50,17 @@ def test_failed_reset_is_reported_and_the_bmc_level_is_restored(monkeypatch):
     machine = FakeMachine()
     monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(
         Node(machine, "bob")))
-    machine.children.answer(["sh"])
+    for program in ("systemd-run", "systemctl", "/usr/sbin/stonith_admin"):
+        machine.children.answer([program])
     machine.children.answer(pacemaker.MONITOR,
                             stdout=b'<r><nodes><node name="bob" online="true"/></nodes></r>')
     with pytest.raises(errors.Failed, match="the watchdog has not reset bob"), \
             watchdog.resetting(machine, BEHIND_BMCS, "bob"):
         pytest.fail("the drill continued")
-    local, remote, last = [ran.argv[-1] for ran in machine.children.ran if ran.argv[0] == "sh"]
-    assert "ExecStopPost=-/usr/sbin/stonith_admin --register-level bob --index 1" in local
-    assert remote.index("SIGCONT") < remote.index("SIGSTOP") \
-        and machine.clock.slept < watchdog.RESET_TIMEOUT
+    restore, remove, _, resume, suspend, *_, last = [
+        " ".join(ran.argv) for ran in machine.children.ran]
+    assert "ExecStopPost=-/usr/sbin/stonith_admin --register-level bob --index 1" in restore
+    assert remove == "/usr/sbin/stonith_admin --deregister-level bob --index 1"
+    assert "SIGCONT" in resume and "SIGSTOP" in suspend
+    assert machine.clock.slept < watchdog.RESET_TIMEOUT
     assert last == f"systemctl stop {watchdog.UNIT}"

@@ -69,7 +69,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     terminal.say(f"Plan: {drill.description}. Users get no mail until {drill.target} has taken "
                  f"over. That takes {'a' if drill.by_watchdog else 'half a'} minute, and longer "
                  "with large databases.")
-    account = _ask_account(options, drill.group.address)
+    account = _ask_account(options, drill.service.address)
     addresses = _ask_addresses(machine, terminal, options, account)
     if not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was done", remedy="run it again at a suitable time")
@@ -81,7 +81,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if result.lost:
         raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
     if refusals:
-        node = drill.group.node
+        node = drill.old_node
         raise NegativeAnswer(
             f"{node} is back, but the mail service refuses it. {'; '.join(refusals)}",
             remedy=f"check the firewall on {drill.target}, and whether its Postfix accepts mail "

@@ -8,19 +8,25 @@ from datetime import datetime
 from typing import NamedTuple
 
 from mailha.cluster import pacemaker, power, probes
-from mailha.cluster.cib import Cib, Resource, all_resources
-from mailha.cluster.constraints import on_same_node
+from mailha.cluster.cib import Cib, Resource
 from mailha.cluster.devices import configured_devices, ways_to_fence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.node import local
 from mailha.products.catalog import mail_servers, of_resource
+from mailha.site import addresses, service
+from mailha.site.service import MailService
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.placement import MailPlacement
 
-ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
-OMITTED_AGENTS = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
-                  "ocf:mailha:site-mounts", "ocf:linbit:drbd")
+DISK = "ocf:heartbeat:Filesystem"
+OMITTED_AGENTS = (
+    "ocf:mailha:fencing-guard",
+    "ocf:mailha:cyrus-storage",
+    "ocf:mailha:config-sync",
+    "ocf:mailha:site-mounts",
+    "ocf:linbit:drbd",
+)
 """Agents that the timeline omits: they take almost no time, or no user waits for them."""
 QUERY_TIMEOUT = 5.0
 QUERY_OPERATION_HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
@@ -37,46 +43,20 @@ class TimelineEvent(NamedTuple):
     end: float
 
 
-class MovingGroup(NamedTuple):
-    """The resources that move together.
-
-    name: the name of the group, or of the resource if it is not in a group.
-    address: the address that clients connect to.
-    server: the mail server's resource.
-    """
-
-    name: str
-    members: list[Resource]
-    node: str
-    address: str
-    server: str = ""
-
-
-def find(machine: Machine, cib: Cib) -> MovingGroup:
-    """Return the mail server's group.
+def find(machine: Machine, cib: Cib) -> tuple[MailService, str]:
+    """Return the running mail service, and its active node.
 
     If there are several mail servers, use the last one, because it starts after the others.
     Raises errors.Failed if no mail server is running.
     """
     places = probes.status_after_probes(machine, QUERY_TIMEOUT).places
-    group = None
-    for name in (server.identifier for server in mail_servers(cib)):
-        nodes = places.get(name)
-        if nodes:
-            colocated = on_same_node(cib, name)
-            # Omit clones: DRBD runs on both nodes, and starts again on the old node by itself.
-            members = [resource
-                       for resource in all_resources(cib) if resource.identifier in colocated
-                       and not resource.is_cloned]
-            address = next((member.value("ip") for member in members if member.agent == ADDRESS),
-                           "")
-            containers = next(member.containers for member in members if member.identifier == name)
-            group = MovingGroup(containers[0] if containers else name, members, sorted(nodes)[0],
-                                address, name)
-    if group is None:
-        raise errors.Failed("no mail server is running in this cluster",
-                            remedy="'mailha check' shows why")
-    return group
+    for server in reversed(mail_servers(cib)):
+        mail, nodes = service.find(cib, server.identifier), places.get(server.identifier)
+        if mail and nodes:
+            return mail, min(nodes)
+    raise errors.Failed(
+        "no mail server is running in this cluster", remedy="'mailha check' shows why"
+    )
 
 
 def cut_power(machine: Machine, cib: Cib, node: str) -> None:
@@ -91,72 +71,87 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
         if usable and all(map(power.can_be_called, usable)):
             break
     else:
-        raise errors.Failed(f"none of the fencing devices for {node} can be used in a drill",
-                            remedy="use --switchover; 'mailha check' shows more about fencing")
+        raise errors.Failed(
+            f"none of the fencing devices for {node} can be used in a drill",
+            remedy="use --switchover; 'mailha check' shows more about fencing",
+        )
     for device in usable:
         power.power_off(machine, cib, device, node)
 
 
-def move(machine: Machine, group: MovingGroup, target: str) -> None:
+def move(machine: Machine, mail: MailService, target: str) -> None:
     """Switch over, and move back if the group does not start. Raises errors.Failed."""
     with Uninterrupted():
-        MailPlacement(local(machine), group.server).move(target)
+        MailPlacement(local(machine), mail.server).move(target)
 
 
-def has_moved(machine: Machine, group: MovingGroup) -> bool:
+def has_moved(machine: Machine, mail: MailService, old_node: str) -> bool:
     """Return True if all members have moved to another node, except disabled or failed ones."""
     try:
         status = pacemaker.status(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         return False
-    for member in group.members:
+    for member in mail.members:
         places = status.places.get(member.identifier, set())
         stays_down = member.is_stopped or member.identifier in status.failed
-        if group.node in places or not places and not stays_down:
+        if old_node in places or not places and not stays_down:
             return False
     return True
 
 
-def events(machine: Machine, group: MovingGroup, since: float) -> list[TimelineEvent]:
+def events(machine: Machine, mail: MailService, old_node: str, since: float) -> list[TimelineEvent]:
     """Return Pacemaker's steps since a given time. Pacemaker records times in whole seconds.
 
     The steps are the detection of the dead node, fencing, and each start. Raises errors.Failed.
     """
-    lost_at = _time_of_loss(machine, group.node, since)
-    steps = [TimelineEvent(f"{group.node} found dead", since, lost_at)] if lost_at else []
+    steps = _fencing_events(machine, old_node, since) + _start_events(machine, mail, since)
+    return sorted(steps, key=lambda step: step.end)
+
+
+def _fencing_events(machine: Machine, old_node: str, since: float) -> list[TimelineEvent]:
+    lost_at = _time_of_loss(machine, old_node, since)
+    steps = [TimelineEvent(f"{old_node} found dead", since, lost_at)] if lost_at else []
     # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
-    history = pacemaker.query_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
-                                            "--output-as=xml", "--verbose"), QUERY_TIMEOUT)
+    history = pacemaker.query_xml(
+        machine,
+        ("/usr/sbin/stonith_admin", "--history", old_node, "--output-as=xml", "--verbose"),
+        QUERY_TIMEOUT,
+    )
     for fencing in history.iter("fence_event"):
         completed = _parse_time(fencing.get("completed", ""))
         if completed >= since and fencing.get("status") == "success":
-            steps.append(TimelineEvent(f"{group.node} fenced", lost_at or since, completed))
-    systemd_resources = {member.identifier
-                         for member in group.members if member.agent.startswith("systemd:")}
-    labels = {member.identifier: label for member in group.members
-              for label in [_label(member)] if label}
-    for operation in pacemaker.query_xml(machine, QUERY_OPERATION_HISTORY,
-                                         QUERY_TIMEOUT).iter("lrm_rsc_op"):
-        resource, _, rest = operation.get("operation_key", "").rpartition("_start_")
+            steps.append(TimelineEvent(f"{old_node} fenced", lost_at or since, completed))
+    return steps
+
+
+def _start_events(machine: Machine, mail: MailService, since: float) -> list[TimelineEvent]:
+    shown = {member.identifier: member for member in mail.members if _label(member)}
+    history = pacemaker.query_xml(machine, QUERY_OPERATION_HISTORY, QUERY_TIMEOUT)
+    steps = []
+    for operation in history.iter("lrm_rsc_op"):
+        name, _, rest = operation.get("operation_key", "").rpartition("_start_")
         begin = float(operation.get("last-rc-change", "0"))
-        if resource in labels and rest and begin >= int(since) and operation.get("rc-code") == "0":
+        if name in shown and rest and begin >= int(since) and operation.get("rc-code") == "0":
             seconds = int(operation.get("exec-time", "0")) / 1000
             # last-rc-change is when the start began, but for a systemd unit it is when it ended.
-            end = begin if resource in systemd_resources else begin + seconds
-            steps.append(TimelineEvent(labels[resource], end - seconds, end))
-    return sorted(steps, key=lambda step: step.end)
+            end = begin if shown[name].standard == "systemd" else begin + seconds
+            steps.append(TimelineEvent(_label(shown[name]), end - seconds, end))
+    return steps
 
 
 def _time_of_loss(machine: Machine, node: str, since: float) -> float:
     """Return when this node detected the loss of another node, 0 if the journal has no entry."""
+    options = ["--quiet", "--no-pager", "--output=short-unix", f"--since=@{int(since)}"]
     try:
-        output = machine.children.run(
-            ["journalctl", "--quiet", "--no-pager", "--output=short-unix", f"--since=@{int(since)}",
-             "--unit=pacemaker"], timeout=QUERY_TIMEOUT).stdout.decode("utf-8", "replace")
+        journal = machine.children.run(
+            ["journalctl", *options, "--unit=pacemaker"], timeout=QUERY_TIMEOUT
+        )
     except errors.MailhaError:
         return 0.0
-    return next((float(line.split()[0]) for line in output.splitlines()
-                 if f"Node {node} state is now lost" in line), 0.0)
+    for line in journal.stdout.decode("utf-8", "replace").splitlines():
+        if f"Node {node} state is now lost" in line:
+            return float(line.split()[0])
+    return 0.0
 
 
 def _label(resource: Resource) -> str:
@@ -166,8 +161,8 @@ def _label(resource: Resource) -> str:
     if resource.agent == DISK:
         is_bind_mount = "bind" in resource.value("options").split(",")
         return "" if is_bind_mount else f"disk {resource.value('device')}"
-    if resource.agent == ADDRESS:
-        return f"address {resource.value('ip')}"
+    if addresses.is_address(resource):
+        return f"address {addresses.ip_of(resource)}"
     product = of_resource(resource)
     return product.name if product else resource.identifier
 

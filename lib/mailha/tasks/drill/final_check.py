@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
 from mailha.sync import ssh
-from mailha.tasks.drill.mail import DrillAccount, DrillSender, Imap, Smtp, is_deferred
+from mailha.tasks.drill.mail import DeliveryPath, DrillAccount, DrillSender, Imap, Smtp, is_deferred
 
 REMOTE_TEST_TIMEOUT = 60.0
 """Timeout for the whole test on the other node, in seconds. An unanswered attempt takes a few
@@ -61,7 +61,8 @@ def wait(machine: Machine, node: str, account: DrillAccount, timeout: float
     try:
         while machine.clock.monotonic() < deadline:
             results = request_test(machine, node, account)
-            accepted += [word for result in results for word in result.taken]
+            for result in results:
+                accepted += result.taken
             failed = [f"{result.place}: {result.refusal}" for result in results if result.failed]
             if results and not failed:
                 return accepted, []
@@ -92,8 +93,9 @@ def answer(document: str) -> str:
         raise errors.Failed("--visit is an internal option for a drill on another node",
                             remedy="run 'mailha drill' without --visit") from None
     name = uuid.uuid4().hex[:8]
-    paths = [Imap(account, f"{name}-imap"),
-             *([Smtp(account, f"{name}-smtp")] if account.letters_to else [])]
+    paths: list[DeliveryPath] = [Imap(account, f"{name}-imap")]
+    if account.letters_to:
+        paths.append(Smtp(account, f"{name}-smtp"))
     results = []
     for sender in map(DrillSender, paths):
         with contextlib.suppress(*REFUSED):

@@ -36,11 +36,19 @@ class Drill:
     """One drill. The constructor checks the cluster and changes nothing.
 
     inform, warn: functions that print a paragraph for the administrator.
+    old_node, target: the active node before and after the drill.
     Raises errors.Failed.
     """
 
-    def __init__(self, machine: Machine, inform: Callable[[str], None], warn: Callable[[str], None],
-                 *, switchover: bool, by_watchdog: bool) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        inform: Callable[[str], None],
+        warn: Callable[[str], None],
+        *,
+        switchover: bool,
+        by_watchdog: bool,
+    ) -> None:
         self._machine, self._inform, self._warn = machine, inform, warn
         self._switchover = switchover
         self._reasons = RefusalPrinter(machine.clock, inform)
@@ -49,17 +57,21 @@ class Drill:
         except cib.CibUnreadable as error:
             raise errors.Failed(
                 f"cannot connect to the cluster on this machine: {error.reason}",
-                remedy="start Pacemaker, or create a cluster with 'mailha setup'") from None
-        self.group = failover.find(machine, self._cib)
-        active = self.group.node
+                remedy="start Pacemaker, or create a cluster with 'mailha setup'",
+            ) from None
+        self.service, active = failover.find(machine, self._cib)
+        self.old_node = active
         self._here = pacemaker.own_name(machine, failover.QUERY_TIMEOUT)
         others = [node.name for node in self._cib.members() if node.name != active]
-        self.by_watchdog = by_watchdog \
-            or not switchover and watchdog.is_only_fencing(self._cib, active)
+        self.by_watchdog = (
+            by_watchdog or not switchover and watchdog.is_only_fencing(self._cib, active)
+        )
         if active == self._here and not switchover:
             effect = "reset it" if self.by_watchdog else "cut its power"
-            raise errors.Failed(f"{active} is the active node, and this command would {effect}",
-                                remedy=f"run it on {others[0]}, or use --switchover")
+            raise errors.Failed(
+                f"{active} is the active node, and this command would {effect}",
+                remedy=f"run it on {others[0]}, or use --switchover",
+            )
         if self.by_watchdog:
             watchdog.earlier_levels(self._cib, active)
         self._require_spare_vote()
@@ -69,15 +81,16 @@ class Drill:
     @property
     def description(self) -> str:
         """The fault that the drill causes."""
-        name, node = self.group.name, self.group.node
+        name, node = self.service.group, self.old_node
         if self._switchover:
             return f"'{name}' moves from {node} to {self.target}"
         if self.by_watchdog:
             return f"the watchdog resets {node}, which is running '{name}'"
         return f"the drill cuts the power to {node}, which is running '{name}'"
 
-    def run(self, account: DrillAccount, addresses: Sequence[str], *, require_smtp: bool
-            ) -> tuple[DrillReport, list[str]]:
+    def run(
+        self, account: DrillAccount, addresses: Sequence[str], *, require_smtp: bool
+    ) -> tuple[DrillReport, list[str]]:
         """Run the drill. Return the report, and any refusals that the previously active node got.
 
         addresses: the possible email addresses of the account; empty for a drill without SMTP.
@@ -89,20 +102,23 @@ class Drill:
         mailbox = DrillMailbox(account)
         if addresses:
             senders += self._smtp_senders(mailbox, addresses, require_smtp)
-        self._require_spare_vote()      # recheck: the prompts and greylisting may take minutes
+        self._require_spare_vote()  # recheck: the prompts and greylisting may take minutes
         begin = self._fail_over(senders)
-        final_messages, refused = self._final_check(senders[-1].path.account)
-        accepted = [*(tag for sender in senders for tag, _ in sender.accepted), *final_messages]
+        accepted, refused = self._final_check(senders[-1].path.account)
+        for sender in senders:
+            accepted += [word for word, _ in sender.accepted]
         lost = probe_messages.count_lost(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
-        events = failover.events(self._machine, self.group, begin)
+        events = failover.events(self._machine, self.service, self.old_node, begin)
         for sender, protocol in zip(senders, ("IMAP", "SMTP")):
             resumed = sender.outage(begin)[1]
-            events.append(TimelineEvent(f"first {protocol} message accepted again", resumed,
-                                        resumed))
+            events.append(
+                TimelineEvent(f"first {protocol} message accepted again", resumed, resumed)
+            )
         events.sort(key=lambda event: event.end)
         stopped, resumed = senders[0].outage(begin)
-        return DrillReport(self.description, begin, events, resumed - stopped, len(accepted),
-                           lost), refused
+        return DrillReport(
+            self.description, begin, events, resumed - stopped, len(accepted), lost
+        ), refused
 
     def _require_spare_vote(self) -> None:
         if not self._switchover:
@@ -118,25 +134,34 @@ class Drill:
         for finding in readiness(result.findings, self.target).drill:
             is_certain = finding.level == CRITICAL or rules_out_takeover(finding)
             if is_certain or finding.check not in ignored:
-                raise errors.Failed(f"the mail service might not recover: {finding.found}",
-                                    remedy=finding.remedy)
+                raise errors.Failed(
+                    f"the mail service might not recover: {finding.found}", remedy=finding.remedy
+                )
         for finding in result.findings:
             if finding.level == WARNING:
                 self._warn(f"{finding.found}; {finding.remedy}")
         if self.target not in pacemaker.status(self._machine, failover.QUERY_TIMEOUT).online:
-            raise errors.Failed(f"{self.target} is not online, so it cannot take over",
-                                remedy="'mailha check' shows more")
+            raise errors.Failed(
+                f"{self.target} is not online, so it cannot take over",
+                remedy="'mailha check' shows more",
+            )
         return bool(result.compared)
 
-    def _smtp_senders(self, mailbox: DrillMailbox, addresses: Sequence[str], is_required: bool
-                      ) -> list[DrillSender]:
+    def _smtp_senders(
+        self, mailbox: DrillMailbox, addresses: Sequence[str], is_required: bool
+    ) -> list[DrillSender]:
         """Return a list with the sender for the first address that works; [] if none works."""
         try:
-            return [probe_messages.choose_sender(self._machine, mailbox, addresses,
-                                                 self._reasons.report_senders, TIMEOUT)]
+            return [
+                probe_messages.choose_sender(
+                    self._machine, mailbox, addresses, self._reasons.report_senders, TIMEOUT
+                )
+            ]
         except errors.Failed as error:
-            remedy = f"'postqueue -p' on {self.group.node} shows the queued messages; specify " \
+            remedy = (
+                f"'postqueue -p' on {self.old_node} shows the queued messages; specify "
                 "a different address for the account with --mail-to"
+            )
             if is_required:
                 raise errors.Failed(error.reason, remedy=remedy) from None
             self._warn(f"this drill does not test SMTP: {error.reason}; {remedy}")
@@ -144,26 +169,27 @@ class Drill:
 
     def _fail_over(self, senders: Sequence[DrillSender]) -> float:
         """Cause the fault while the senders run, and wait for recovery. Return the start time."""
-        machine, group = self._machine, self.group
+        machine = self._machine
         for sender in senders:
             sender.start()
         begin, deadline = machine.clock.wall(), machine.clock.monotonic() + TIMEOUT
         fault = contextlib.ExitStack()
         try:
             if self.by_watchdog:
-                fault.enter_context(watchdog.resetting(machine, self._cib, group.node))
+                fault.enter_context(watchdog.resetting(machine, self._cib, self.old_node))
             elif not self._switchover:
-                failover.cut_power(machine, self._cib, group.node)
+                failover.cut_power(machine, self._cib, self.old_node)
             self._inform("The drill has started. Waiting until messages are accepted again.")
             if self._switchover:
-                failover.move(machine, group, self.target)
+                failover.move(machine, self.service, self.target)
             self._wait_for_mail(senders, deadline)
             machine.clock.sleep(EXTRA_DELIVERY_TIME)
         except KeyboardInterrupt:
             raise KeyboardInterrupt(
                 f"The drill has already started and is not being undone: {self.description}, if "
                 "that has not happened yet. 'mailha status' shows the result. The test messages "
-                f"remain in the inbox of {senders[0].path.account.name}.") from None
+                f"remain in the inbox of {senders[0].path.account.name}."
+            ) from None
         finally:
             fault.close()
             for sender in senders:
@@ -175,31 +201,40 @@ class Drill:
         clock, moved_at = self._machine.clock, 0.0
         while not moved_at or any(sender.accepted[-1][1] < moved_at for sender in senders):
             if clock.monotonic() > deadline:
-                reasons = "; ".join(f"{sender.path.endpoint()}: {sender.refusal}"
-                                    for sender in senders if sender.refusal)
+                reasons = "; ".join(
+                    f"{sender.path.endpoint()}: {sender.refusal}"
+                    for sender in senders
+                    if sender.refusal
+                )
                 raise errors.Failed(
                     f"the mail service has not recovered after {TIMEOUT:.0f} s. {reasons}",
-                    remedy="'mailha check' and 'crm_mon -1rf' show why")
+                    remedy="'mailha check' and 'crm_mon -1rf' show why",
+                )
             clock.sleep(1.0)
             self._reasons.report_senders(senders)
-            if not moved_at and failover.has_moved(self._machine, self.group):
+            if not moved_at and failover.has_moved(self._machine, self.service, self.old_node):
                 moved_at = clock.wall()
 
     def _final_check(self, account: DrillAccount) -> tuple[list[str], list[str]]:
         """Test login and delivery from the previously active node; see final_check.wait()."""
-        node = self.group.node
+        node = self.old_node
         if self._here != self.target:
             return [], []
         if not self._has_ssh:
-            self._warn(f"{node} cannot be reached over SSH, so login and delivery were not tested "
-                       "from there")
+            self._warn(
+                f"{node} cannot be reached over SSH, so login and delivery were not tested "
+                "from there"
+            )
             return [], []
-        self._inform(f"The mail service is up again. Waiting for {node}, in order to test login "
-                     "and delivery from there. Press Ctrl-C to stop waiting.")
+        self._inform(
+            f"The mail service is up again. Waiting for {node}, in order to test login "
+            "and delivery from there. Press Ctrl-C to stop waiting."
+        )
         accepted, refused = final_check.wait(self._machine, node, account, TIMEOUT)
         if not accepted and not refused:
-            self._warn(f"{node} has not come back, so login and delivery were not tested from "
-                       "there")
+            self._warn(
+                f"{node} has not come back, so login and delivery were not tested from there"
+            )
         return accepted, refused
 
 
@@ -208,11 +243,16 @@ def require_login(sender: DrillSender) -> None:
     try:
         sender.deliver()
     except REFUSED as error:
-        remedy = "specify an account that can log in over IMAP" \
-            if isinstance(error, imaplib.IMAP4.error) else "'mailha check' shows whether the " \
+        remedy = (
+            "specify an account that can log in over IMAP"
+            if isinstance(error, imaplib.IMAP4.error)
+            else "'mailha check' shows whether the "
             "mail server is running; specify its IMAP port with --port"
-        raise errors.Failed("cannot store a message in the mailbox. "
-                            f"{sender.path.endpoint()}: {sender.refusal}", remedy=remedy) from None
+        )
+        raise errors.Failed(
+            f"cannot store a message in the mailbox. {sender.path.endpoint()}: {sender.refusal}",
+            remedy=remedy,
+        ) from None
 
 
 def write_page(machine: Machine, result: DrillReport) -> str:

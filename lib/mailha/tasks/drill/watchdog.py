@@ -23,7 +23,7 @@ from mailha.cluster.devices import FENCER, configured_devices, levels
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair import access
-from mailha.pair.node import local
+from mailha.pair.node import CommandFailed, Node, local
 
 UNIT = "mailha-drill.service"
 
@@ -78,55 +78,45 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
     Raises errors.Failed if a step fails or the node is not reset.
     """
     here, skipped_levels = local(machine), earlier_levels(cib, node)
-    target = shlex.quote(node)
-    remove = [f"{FENCER} --deregister-level {target} --index {index}" for index in skipped_levels]
-    # Deregister first: registering a level that still exists would add its devices twice.
-    restore = [
-        *remove,
-        *(
-            shlex.join(
-                [
-                    FENCER,
-                    "--register-level",
-                    node,
-                    "--index",
-                    str(index),
-                    *(f"--device={name}" for name in names),
-                ]
-            )
-            for index, names in skipped_levels.items()
-        ),
-    ]
     try:
         with access.other_node(machine, node) as peer:
             if skipped_levels:
-                here.run("\n".join([_run_at_end(RESET_TIMEOUT + 60, restore), *remove]))
-            peer.run(
-                f"systemctl is-active --quiet {sbd.UNIT} || "
-                "{ echo sbd is not running >&2; exit 1; }\n"
-                + _run_at_end(RESET_TIMEOUT, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
-                + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}"
-            )
+                _deregister_levels(here, node, skipped_levels)
+            _suspend_sbd(peer)
         _wait_for_loss(machine, node)
         yield
     finally:
         if skipped_levels:
-            here.query(f"systemctl stop {UNIT}")
+            here.attempt(["systemctl", "stop", UNIT])  # fails if the unit has already ended
 
 
-def _run_at_end(seconds: int, commands: list[str]) -> str:
-    """Return the command for a unit that runs the given commands when it ends or is stopped."""
-    return shlex.join(
-        [
-            "systemd-run",
-            "--quiet",
-            "--collect",
-            f"--unit={UNIT}",
-            *(f"--property=ExecStopPost=-{command}" for command in commands),
-            "sleep",
-            str(seconds),
-        ]
-    )
+def _deregister_levels(here: Node, target: str, skipped_levels: dict[int, list[str]]) -> None:
+    """Remove fencing levels from this node's fencer until UNIT ends."""
+    deregister, register = [], []
+    for index, names in skipped_levels.items():
+        devices = [f"--device={name}" for name in names]
+        deregister.append([FENCER, "--deregister-level", target, "--index", str(index)])
+        register.append([FENCER, "--register-level", target, "--index", str(index), *devices])
+    # Deregister first: registering a level that still exists would add its devices twice.
+    _run_later(here, RESET_TIMEOUT + 60, deregister + register)
+    for command in deregister:
+        here.run(command)
+
+
+def _suspend_sbd(node: Node) -> None:
+    """Keep sbd from feeding the watchdog until UNIT ends."""
+    if not node.succeeds(["systemctl", "is-active", "--quiet", sbd.UNIT]):
+        raise CommandFailed(f"on {node.name}: sbd is not running")
+    _run_later(node, RESET_TIMEOUT, [["systemctl", "kill", "--signal=SIGCONT", sbd.UNIT]])
+    node.run(["systemctl", "kill", "--signal=SIGSTOP", sbd.UNIT])
+
+
+def _run_later(node: Node, seconds: int, commands: list[list[str]]) -> None:
+    """Start UNIT, which runs the commands after some seconds, or when it is stopped."""
+    options = ["--quiet", "--collect", f"--unit={UNIT}"]
+    for command in commands:
+        options.append(f"--property=ExecStopPost=-{shlex.join(command)}")
+    node.run(["systemd-run", *options, "sleep", str(seconds)])
 
 
 def _wait_for_loss(machine: Machine, node: str) -> None:
