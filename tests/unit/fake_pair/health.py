@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha status` and `mailha check` learn about a machine. Their rules are the real ones.
+
+A test can set these attributes of a machine:
+mail_fault: why mail is refused while this machine is active, or "".
+facts: values for the fields of mailha.check.node.Facts.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+
+from fake_pair.registry import on, program, replaces
+
+from mailha.check import collecting, watch_settings
+from mailha.cluster import boot
+from mailha.flow.result import CRITICAL, MESSAGE, OK, SMTP, Outcome
+from mailha.node.space import Space
+
+
+@on("new")
+def make_healthy(machine):
+    machine.mail_fault, machine.facts = "", {}
+
+
+@replaces("mailha.flow.probe._Probe")
+class Probe:
+    def __init__(self, machine, service, settings, current, by_hand):
+        self._result = current
+        endpoint = f"{service.address}:25"
+        if machine.mail_fault:
+            current.tests.append(Outcome(SMTP, endpoint, CRITICAL, machine.mail_fault))
+            return
+        current.tests.append(Outcome(SMTP, endpoint, OK, "accepts mail"))
+        if mailbox := settings.test_mailbox:
+            current.tests.append(Outcome(MESSAGE, mailbox, OK, "a test message arrives"))
+
+    def run(self):
+        return json.dumps(dataclasses.asdict(self._result)).encode()
+
+
+@replaces("mailha.check.safety.collect")
+def collect(machine, cib, name, release):
+    if cib is None:
+        facts = collecting.Facts(name, machine.clock.wall())
+    else:
+        facts = collecting.collect_quickly(machine, cib, name)
+    facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
+    facts.addresses = sorted(machine.sockets.addresses)
+    facts.watch = watch_settings.collect(machine)
+    return dataclasses.replace(facts, **machine.facts)
+
+
+@replaces("mailha.node.space._from_statvfs")
+def usage(directory, real_usage):
+    return Space(directory, 20 << 30, 80 << 30, 0, 0, 20)
+
+
+@replaces("mailha.check.config_sync.collect")
+@replaces("mailha.check.addresses.find_foreign_owners")
+def no_problems(machine, cluster):
+    return {}
+
+
+@replaces("mailha.check.power.read")
+def no_power_readings(machine, *arguments):
+    return []
+
+
+@program("mailha", "sync", "push")
+def push(machine, command):
+    return machine.other.is_up
