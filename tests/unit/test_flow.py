@@ -13,6 +13,7 @@ from fake_machine import FakeMachine
 from mailha.flow import mailbox, outgoing, queue, smtp
 from mailha.flow.attempts import Attempts, Pauses
 from mailha.flow.dependencies import tests as dependency_tests
+from mailha.flow.imap_client import ImapClient
 from mailha.flow.result import Outcome, ProbeResult
 from mailha.node.commands import ChildResult
 from mailha.products.postfix import dependencies as postfix
@@ -236,14 +237,17 @@ def test_dns_is_probed_only_if_its_failure_defers_all_mail(main, restriction):
 
 
 @pytest.mark.parametrize("flags, is_expunged", [(b"", True), (b"\\Deleted", False)])
-def test_test_messages_are_found_without_the_search_that_kopano_logs(flags, is_expunged):
+def test_test_messages_are_found_without_the_search_that_kopano_logs(
+        monkeypatch, flags, is_expunged):
     client = Mock(spec=["select", "fetch", "store", "expunge"])
     client.select.return_value = "OK", [b"2"]
     client.fetch.side_effect = [
         ("OK", [(b"1 (BODY[] {9}", b"Subject: m\xe4ine\r\n\r\n"), b")",
                 (b"2 (BODY[] {9}", b"Subject: =?UTF-8?Q?SPAM_mailha=2Dprobe-1?=\r\n\r\n"), b")"]),
         ("OK", [b"1 (FLAGS (%s))" % flags, b"2 (FLAGS ())"])]
-    assert mailbox.delete_test_messages(client)
+    client.capabilities = ()
+    monkeypatch.setattr("imaplib.IMAP4", Mock(return_value=client))
+    assert mailbox.delete_test_messages(ImapClient("127.0.0.1", 143, 1))
     client.store.assert_called_once_with("2", "+FLAGS", "\\Deleted")
     assert client.expunge.called == is_expunged
 

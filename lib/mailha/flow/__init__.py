@@ -11,9 +11,13 @@ dependencies    the filters, policy services, LMTP servers and lookup tables of 
 queue           local mail that is stuck
 outgoing        outgoing mail that has stopped leaving
 mailbox         logs in to the test mailbox and delivers a message to it
-clients         IMAP and SMTP helpers
 attempts        the tests that depend on their earlier results
 result          the result of a probe
 
-A probe restarts nothing, and touches only the test mailbox.
+A probe restarts nothing, and touches only the test mailbox. The drill and setup's rehearsal use the
+same clients:
+
+smtp_client     the SMTP client
+imap_client     the IMAP client
+clients         their ports and errors
 """

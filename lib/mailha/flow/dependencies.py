@@ -51,8 +51,10 @@ def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
         problem = f"answers '{banner}'" if banner else "closes the connection"
     except OSError as error:
         problem = f"does not answer ({reply_of(error)})"
+    if dependency.is_optional:
+        problem += ", so mail bypasses it"
     return Outcome(kind, address, WARNING if dependency.is_optional else CRITICAL,
-                   f"{name} {problem}" + ", so mail bypasses it" * dependency.is_optional,
+                   f"{name} {problem}",
                    "start the service; 'systemctl --failed' and 'journalctl -e' show which unit is "
                    "down, and why")
 

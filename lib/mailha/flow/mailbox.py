@@ -5,15 +5,15 @@ from __future__ import annotations
 
 import contextlib
 import email.policy
-import imaplib
 import re
 import secrets
 from email.utils import formatdate
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.flow import clients, queue, smtp
-from mailha.flow.clients import IMAP_PORT, IMAPS_PORT, REFUSED, reply_of
+from mailha.flow import queue, smtp
+from mailha.flow.clients import IMAP_PORT, IMAPS_PORT, reply_of
+from mailha.flow.imap_client import ImapAborted, ImapClient, ImapRefused
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome, duration
 from mailha.node.machine import Machine
@@ -36,8 +36,9 @@ TIMEOUT = 15.0
 ARRIVAL_TIMEOUT = 8.0
 """How long to wait for the message, in seconds. If it takes longer, the next probe finds it."""
 
-SERVER_ERROR = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
-                          re.IGNORECASE)
+SERVER_ERROR = re.compile(
+    r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b", re.IGNORECASE
+)
 """Matches the reply to a login that has failed because of the server."""
 
 
@@ -45,58 +46,50 @@ class PasswordRefused(errors.Failed):
     """The server has refused a login in the same way as it refuses a wrong password."""
 
 
-def log_in(address: str, user: str, password: str) -> imaplib.IMAP4:
+def log_in(address: str, user: str, password: str) -> ImapClient:
     """Return a logged-in session on port 143, or on port 993 if 143 is closed.
 
     Raises PasswordRefused or one of REFUSED.
     """
     try:
-        client = clients.connect(address, IMAP_PORT, TIMEOUT)
+        client = ImapClient(address, IMAP_PORT, TIMEOUT)
     except ConnectionRefusedError:
-        client = clients.connect(address, IMAPS_PORT, TIMEOUT)
+        client = ImapClient(address, IMAPS_PORT, TIMEOUT)
     try:
-        clients.log_in(client, user, password)
-    except imaplib.IMAP4.error as error:
-        close(client)
-        if isinstance(error, imaplib.IMAP4.abort) or SERVER_ERROR.search(reply_of(error)):
+        client.log_in(user, password)
+    except ImapRefused as error:
+        client.close()
+        if isinstance(error, ImapAborted) or SERVER_ERROR.search(reply_of(error)):
             raise
         raise PasswordRefused(reply_of(error)) from None
     return client
 
 
-def close(client: imaplib.IMAP4) -> None:
-    """Log out."""
-    with contextlib.suppress(*REFUSED):
-        client.logout()
-
-
 def test_message(address: str, prefix: str = SUBJECT) -> str:
     """Return a new message for the test mailbox."""
     mark = f"{prefix}-{secrets.token_hex(8)}"
-    return (f"From: <{address}>\r\nTo: <{address}>\r\nSubject: {mark}\r\n"
-            f"Date: {formatdate()}\r\nAuto-Submitted: auto-generated\r\n"
-            f"Message-ID: <{mark}@{address.rpartition('@')[2]}>\r\n\r\n"
-            "This message tests whether mail is delivered. It is deleted on arrival.\r\n")
+    return (
+        f"From: <{address}>\r\nTo: <{address}>\r\nSubject: {mark}\r\n"
+        f"Date: {formatdate()}\r\nAuto-Submitted: auto-generated\r\n"
+        f"Message-ID: <{mark}@{address.rpartition('@')[2]}>\r\n\r\n"
+        "This message tests whether mail is delivered. It is deleted on arrival.\r\n"
+    )
 
 
-def delete_test_messages(client: imaplib.IMAP4, folder: str = "INBOX") -> bool:
+def delete_test_messages(client: ImapClient, folder: str = "INBOX") -> bool:
     """Delete the test messages in a folder. Return True if a new one has come through port 25.
 
     SEARCH is not used: Kopano logs an error for it unless kopano-search is running.
     Raises one of REFUSED.
     """
-    status, reply = client.select(folder)
-    if status != "OK" and folder == "INBOX":
-        raise imaplib.IMAP4.error(reply[-1])
-    count = int(reply[-1] or 0) if status == "OK" else 0
+    count = client.select(folder, is_required=folder == "INBOX")
     ours = _test_subjects(client, count) if count else {}
     if not ours:
         return False
-    deleted = {int(item.split()[0]) for item in client.fetch("1:*", "(FLAGS)")[1]
-               if isinstance(item, bytes) and b"\\deleted" in item.lower()}
+    deleted = client.marked_as_deleted()
     new = sorted(set(ours) - deleted)
     for number in new:
-        client.store(str(number), "+FLAGS", "\\Deleted")
+        client.mark_as_deleted(number)
     # EXPUNGE would also remove messages that a user has marked as deleted and may want back, so
     # send it only if there are none.
     if deleted <= set(ours):
@@ -104,16 +97,14 @@ def delete_test_messages(client: imaplib.IMAP4, folder: str = "INBOX") -> bool:
     return any(SUBMITTED not in ours[number] for number in new)
 
 
-def _test_subjects(client: imaplib.IMAP4, count: int) -> dict[int, str]:
+def _test_subjects(client: ImapClient, count: int) -> dict[int, str]:
     """Return the subjects of the test messages in the selected folder, by message number."""
     subjects = {}
-    for item in client.fetch(f"{max(1, count - NEWEST + 1)}:{count}",
-                             "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")[1]:
-        if isinstance(item, tuple):
-            # A spam filter may have tagged and encoded the subject.
-            subject = str(email.message_from_bytes(item[1], policy=email.policy.default)["Subject"])
-            if SUBJECT in subject:
-                subjects[int(item[0].split()[0])] = subject
+    for number, header in client.subject_headers(f"{max(1, count - NEWEST + 1)}:{count}").items():
+        # A spam filter may have tagged and encoded the subject.
+        subject = str(email.message_from_bytes(header, policy=email.policy.default)["Subject"])
+        if SUBJECT in subject:
+            subjects[number] = subject
     return subjects
 
 
@@ -124,8 +115,13 @@ class RoundTrip:
     is_overdue: True after run() if the message of an earlier probe is still in the queue.
     """
 
-    def __init__(self, machine: Machine, instances: Sequence[PostfixInstance],
-                 client: imaplib.IMAP4, recipient: str) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        instances: Sequence[PostfixInstance],
+        client: ImapClient,
+        recipient: str,
+    ) -> None:
         self._machine = machine
         self._instances = instances
         self._client = client
@@ -141,13 +137,12 @@ class RoundTrip:
                 reply = session.send(test_message(self._recipient))
             except OSError as error:
                 return self._outcome(CRITICAL, f"gets no reply ({reply_of(error)})")
+            if smtp.is_outage(reply):
+                return self._outcome(CRITICAL, f"gets '{reply}'")
             if not reply.startswith("2"):
-                return self._outcome(CRITICAL if smtp.is_outage(reply) else UNKNOWN
-                                     if reply.startswith("4") else WARNING, f"gets '{reply}'")
-        # A filter may have sorted it into another folder.
-        if self._wait_for_arrival() or has_late_message or any([
-                delete_test_messages(self._client, name.decode("ascii", "replace"))
-                for name in clients.folders(self._client)]):
+                state = UNKNOWN if reply.startswith("4") else WARNING
+                return self._outcome(state, f"gets '{reply}'")
+        if self._wait_for_arrival() or has_late_message or self._delete_in_all_folders():
             return self._outcome(OK, "arrives")
         self.is_overdue = bool(earlier)
         return self._explain_missing_message()
@@ -162,15 +157,23 @@ class RoundTrip:
             pause = min(2 * pause, 2.0)
         return True
 
+    def _delete_in_all_folders(self) -> bool:
+        """Return True if a filter has sorted a new test message into another folder."""
+        found = [delete_test_messages(self._client, name) for name in self._client.folders()]
+        return any(found)
+
     def _queued_messages(self) -> list[tuple[PostfixInstance, QueuedMail]]:
         """Return the queued test messages, by local part: an alias may have changed the domain."""
         user = self._recipient.lower().partition("@")[0]
         waiting = []
         for instance in self._instances:
             with contextlib.suppress(errors.Failed):
-                waiting += [(instance, mail) for mail in postqueue.read(self._machine, instance)
-                            if mail.sender == postqueue.NULL_SENDER
-                            and mail.recipient.partition("@")[0] == user]
+                waiting += [
+                    (instance, mail)
+                    for mail in postqueue.read(self._machine, instance)
+                    if mail.sender == postqueue.NULL_SENDER
+                    and mail.recipient.partition("@")[0] == user
+                ]
         return waiting
 
     def _retry_queued_message(self, waiting: Sequence[tuple[PostfixInstance, QueuedMail]]) -> bool:
@@ -193,12 +196,21 @@ class RoundTrip:
         if mail.queue == "hold":
             return self._outcome(UNKNOWN, "is on hold")
         if mail.reason:
-            return self._outcome(UNKNOWN if NO_OUTAGE.search(mail.reason) else CRITICAL,
-                                 f"is deferred ({mail.reason})")
+            return self._outcome(
+                UNKNOWN if NO_OUTAGE.search(mail.reason) else CRITICAL,
+                f"is deferred ({mail.reason})",
+            )
         age = self._machine.clock.wall() - mail.arrived
-        return self._outcome(CRITICAL if age > queue.FIRST_ATTEMPT_LIMIT else UNKNOWN,
-                             f"has been waiting in the queue for {duration(age)}")
+        return self._outcome(
+            CRITICAL if age > queue.FIRST_ATTEMPT_LIMIT else UNKNOWN,
+            f"has been waiting in the queue for {duration(age)}",
+        )
 
     def _outcome(self, state: str, text: str) -> Outcome:
-        return Outcome(MESSAGE, self._recipient, state, f"a test message {text}",
-                       smtp.SEE_LOG_REMEDY if state in (CRITICAL, WARNING) else "")
+        return Outcome(
+            MESSAGE,
+            self._recipient,
+            state,
+            f"a test message {text}",
+            smtp.SEE_LOG_REMEDY if state in (CRITICAL, WARNING) else "",
+        )

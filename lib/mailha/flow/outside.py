@@ -6,15 +6,14 @@ Only a reply that shows a broken server is a fault. A site may reject or greylis
 
 from __future__ import annotations
 
-import contextlib
 import re
-import smtplib
 from typing import Mapping, NamedTuple
 
 from mailha.flow import smtp
 from mailha.flow.clients import reply_of
 from mailha.flow.ports import OpenPort
 from mailha.flow.result import CRITICAL, OK, OUTSIDE, RELAY, RESOLVER, UNKNOWN, WARNING, Outcome
+from mailha.flow.smtp_client import SmtpClient, address_literal
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.products.postfix.smtpd import RESTRICTION_LISTS, SmtpdService
@@ -119,7 +118,7 @@ def test_user(machine: Machine, port: OpenPort, service: SmtpdService,
 def _postmaster(port: OpenPort, service: SmtpdService) -> str:
     """Return a local address. Postfix skips all restrictions for "postmaster" without a domain."""
     domains = service.instance.local_domains
-    return f"postmaster@{domains[0] if domains else smtp.address_literal(port.address)}"
+    return f"postmaster@{domains[0] if domains else address_literal(port.address)}"
 
 
 def _offer(machine: Machine, service: SmtpdService, sender: str, recipient: str,
@@ -131,22 +130,22 @@ def _offer(machine: Machine, service: SmtpdService, sender: str, recipient: str,
     except ChildFailed as error:
         return _Answer(error.reason)
     banner, is_late, begin = "", False, machine.clock.monotonic()
+    client = SmtpClient(_HELO_NAME, TIMEOUT)
     try:
-        with contextlib.closing(smtplib.SMTP(local_hostname=_HELO_NAME)) as client:
-            client.sock = child.connection
-            client.sock.settimeout(TIMEOUT)
-            reply = banner = smtp.line(*client.getreply())
-            if reply.startswith("2"):
-                reply = smtp.line(*client.ehlo())
-            if reply.startswith("2") and account:
-                reply = smtp.log_in(client, account) or "AUTH is not offered"
-            if reply.startswith("2"):
-                reply = smtp.send_envelope(client, sender, recipient)
-            if reply.startswith("2"):
-                reply = smtp.line(*client.docmd("DATA"))
+        reply = banner = client.attach(child.connection)
+        if reply.startswith("2"):
+            reply = client.ehlo()
+        if reply.startswith("2") and account:
+            user = account.test_user or account.test_mailbox
+            reply = client.log_in(user, account.test_password) or "AUTH is not offered"
+        if reply.startswith("2"):
+            reply = client.send_envelope(sender, recipient)
+        if reply.startswith("2"):
+            reply = client.command("DATA")
     except OSError as error:
         reply, is_late = reply_of(error), machine.clock.monotonic() - begin >= TIMEOUT
     finally:
+        client.disconnect()
         log = child.finish()
     level, cause = [("", ""), *re.findall(r": (warning|error|fatal|panic): (.*)", log)][-1]
     return _Answer(reply, cause, is_late, bool(banner) and level in ("fatal", "panic"))

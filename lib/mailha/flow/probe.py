@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import imaplib
 import json
 import signal
 from concurrent.futures import Future, ThreadPoolExecutor, wait
@@ -17,6 +16,7 @@ from mailha.flow import (certificates, dependencies, mailbox, outgoing, outside,
                          result, smtp, submission)
 from mailha.flow.attempts import Attempts, digest
 from mailha.flow.clients import REFUSED, SMTP_PORT, SUBMISSION_PORTS, reply_of
+from mailha.flow.imap_client import ImapClient
 from mailha.flow.ports import OpenPort
 from mailha.flow.result import (ADDRESS, CRITICAL, FILTER, KINDS, LOGIN, MESSAGE, OK, OUTGOING,
                                 OUTSIDE, POLICY, QUEUE, RELAY, RESOLVER, SENDING, SMTP, SUBMISSION,
@@ -244,7 +244,7 @@ class _Probe:
             login, client = self._log_in()
             self._start_submission_test(may_log_in=client is not None)
             if client:
-                stack.callback(mailbox.close, client)
+                stack.callback(client.close)
             session = stack.enter_context(contextlib.closing(smtp.SmtpSession(address)))
             smtp_outcome = self._offer(session, instances)
             message = Outcome(MESSAGE, recipient, UNKNOWN, "no test message was sent" if recipient
@@ -266,7 +266,7 @@ class _Probe:
                                 f"read ({reply_of(error)})", smtp.SEE_LOG_REMEDY)
         return [smtp_outcome, login, message]
 
-    def _log_in(self) -> tuple[Outcome, imaplib.IMAP4 | None]:
+    def _log_in(self) -> tuple[Outcome, ImapClient | None]:
         settings = self._settings
         user = settings.test_user or settings.test_mailbox
         if not settings.test_mailbox or not settings.test_password:
@@ -296,9 +296,11 @@ class _Probe:
         domains = instances[0].local_domains if instances else []
         # Prefer a full address. Every server must accept a bare "postmaster", but Postfix skips
         # all lookups for it, so it tests the least.
-        recipient = next((candidate for candidate in (
-            self._settings.test_mailbox, *(f"postmaster@{domain}" for domain in domains[:1]))
-            if candidate and not self._is_refused(candidate)), "postmaster")
+        candidates = [self._settings.test_mailbox]
+        if domains:
+            candidates.append(f"postmaster@{domains[0]}")
+        usable = (address for address in candidates if address and not self._is_refused(address))
+        recipient = next(usable, "postmaster")
         if self._is_refused(_OWN_IDENTITY):
             recipient = "postmaster"
         try:
@@ -353,8 +355,7 @@ def _improve_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
     for cause in causes:
         kind, _, _ = cause.target.removeprefix("proxy:").partition(":")
         port = _DATABASE_PORTS.get(kind) or cause.target.rpartition(":")[2]
-        unit = next((unit.name for unit in units for socket in unit.listens
-                     if socket.endswith(f":{port}" if port.isdigit() else cause.target)), "")
+        unit = _listening_unit(units, f":{port}" if port.isdigit() else cause.target)
         if unit and kind in _DATABASE_PORTS:
             cause.remedy = f"check that its database is running: systemctl status {unit}"
         elif unit:
@@ -364,3 +365,11 @@ def _improve_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
         if remedy and test.state == CRITICAL and test.kind in (SMTP, MESSAGE, OUTSIDE, SENDING,
                                                                RELAY):
             test.remedy = remedy
+
+
+def _listening_unit(units: Sequence[contents.SiteUnit], suffix: str) -> str:
+    """Return the first unit that has a socket whose name ends with a suffix, or ""."""
+    for unit in units:
+        if any(socket.endswith(suffix) for socket in unit.listens):
+            return unit.name
+    return ""

@@ -3,18 +3,13 @@
 
 from __future__ import annotations
 
-import base64
-import contextlib
 import re
-import smtplib
-import socket
 import ssl
 
-from mailha.flow.clients import SMTP_PORT, reply_of, text_of
+from mailha.flow.clients import SMTP_PORT, reply_of
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
-from mailha.site.handshake import tls_context
-from mailha.site.watch_settings import WatchSettings
+from mailha.flow.smtp_client import SmtpClient, SmtpRefused, own_name
 
 TIMEOUT = 20.0
 """Timeout for each reply, in seconds. The server may have to wait for a DNS resolver first."""
@@ -28,8 +23,10 @@ milter, but with the text "Service unavailable".
 
 _RATE_LIMIT = re.compile(r"(\b|rate)limit(s|ed)?\b|too many|too much|throttl", re.IGNORECASE)
 
-_PROBE_REJECTED = re.compile(r"(450|5\d\d) .*(Helo command rejected|Sender address rejected|"
-                             r"Client host rejected: cannot find)")
+_PROBE_REJECTED = re.compile(
+    r"(450|5\d\d) .*(Helo command rejected|Sender address rejected|"
+    r"Client host rejected: cannot find)"
+)
 """Matches a rejection of the probe's host name, or of its null sender."""
 
 
@@ -45,8 +42,11 @@ def is_limit(reply: str) -> bool:
 
 def is_outage(reply: str) -> bool:
     """Return True if a reply means that the server accepts no mail from any client."""
-    return re.match(r"421|451|452 (4\.3\.1|\D)", reply) is not None \
-        and reply != _GREYLISTED and not NO_OUTAGE.search(reply)
+    return (
+        re.match(r"421|451|452 (4\.3\.1|\D)", reply) is not None
+        and reply != _GREYLISTED
+        and not NO_OUTAGE.search(reply)
+    )
 
 
 class SmtpSession:
@@ -54,7 +54,7 @@ class SmtpSession:
 
     def __init__(self, address: str) -> None:
         self._address = address
-        self._client = smtplib.SMTP(local_hostname=own_name(address))
+        self._client = SmtpClient(own_name(address), TIMEOUT)
         self._tls_refusal = ""
         self.recipient = ""
         self.takes_message = False
@@ -70,125 +70,76 @@ class SmtpSession:
         endpoint = f"{self._address}:{SMTP_PORT}"
         self.recipient = recipient
         try:
-            command, reply = ("", "") if self._client.sock else self._begin()
+            command, reply = ("", "") if self._client.is_connected else self._begin()
             if not command:
-                command, reply = "RCPT", line(*self._client.rcpt(recipient))
+                command, reply = "RCPT", self._client.rcpt(recipient)
         except ConnectionRefusedError:
             raise
         except ssl.SSLError as error:
-            return Outcome(SMTP, endpoint, WARNING,
-                           f"STARTTLS fails at {endpoint} ({error.reason})", SEE_LOG_REMEDY)
+            return Outcome(
+                SMTP,
+                endpoint,
+                WARNING,
+                f"STARTTLS fails at {endpoint} ({error.reason})",
+                SEE_LOG_REMEDY,
+            )
         except OSError as error:
-            return Outcome(SMTP, endpoint, CRITICAL,
-                           f"{endpoint} does not answer ({reply_of(error)})", SEE_LOG_REMEDY)
+            return Outcome(
+                SMTP,
+                endpoint,
+                CRITICAL,
+                f"{endpoint} does not answer ({reply_of(error)})",
+                SEE_LOG_REMEDY,
+            )
         self.takes_message = command == "RCPT" and reply.startswith("2")
-        self.is_recipient_unknown = command == "RCPT" and reply.startswith("5") \
-            and not NO_OUTAGE.search(reply)
+        self.is_recipient_unknown = (
+            command == "RCPT" and reply.startswith("5") and not NO_OUTAGE.search(reply)
+        )
         self.is_greylisted = command == "RCPT" and is_greylisting(reply)
-        self.is_probe_rejected = command == "RCPT" and not self.is_greylisted \
+        self.is_probe_rejected = (
+            command == "RCPT"
+            and not self.is_greylisted
             and _PROBE_REJECTED.match(reply) is not None
+        )
         if is_outage(reply):
-            return Outcome(SMTP, endpoint, CRITICAL, f"{endpoint} answers "
-                                                     f"'{reply}'", SEE_LOG_REMEDY)
+            return Outcome(
+                SMTP, endpoint, CRITICAL, f"{endpoint} answers '{reply}'", SEE_LOG_REMEDY
+            )
         if self._tls_refusal:
-            return Outcome(SMTP, endpoint, WARNING,
-                           f"{endpoint} answers STARTTLS with "
-                           f"'{self._tls_refusal}'", SEE_LOG_REMEDY)
+            return Outcome(
+                SMTP,
+                endpoint,
+                WARNING,
+                f"{endpoint} answers STARTTLS with '{self._tls_refusal}'",
+                SEE_LOG_REMEDY,
+            )
         if self.takes_message:
             return Outcome(SMTP, endpoint, OK, f"{endpoint} accepts mail for {recipient}")
-        return Outcome(SMTP, endpoint, UNKNOWN, f"{endpoint} answers the probe's {command} with "
-                       f"'{reply}'")
+        return Outcome(
+            SMTP, endpoint, UNKNOWN, f"{endpoint} answers the probe's {command} with '{reply}'"
+        )
 
     def send(self, message: str) -> str:
         """Send the message after an accepted RCPT, and return the reply. Raises OSError."""
-        return send_text(self._client, message)
+        return self._client.send_text(message)
 
     def close(self) -> None:
         """End the session."""
-        close(self._client)
+        self._client.close()
 
     def _begin(self) -> tuple[str, str]:
         """Send the commands up to MAIL. Return a refused command and its reply, or ("", "")."""
         client = self._client
-        reply = connect(client, self._address, SMTP_PORT)
+        reply = client.connect(self._address, SMTP_PORT)
         if not reply.startswith("2"):
             return "connection", reply
-        reply = line(*client.ehlo())
-        if reply.startswith("2") and client.has_extn("starttls"):
+        reply = client.ehlo()
+        if reply.startswith("2") and client.offers_tls:
             try:
-                client.starttls(context=tls_context())
-                reply = line(*client.ehlo())
-            except smtplib.SMTPResponseException as error:
+                reply = client.start_tls()
+            except SmtpRefused as error:
                 self._tls_refusal = reply_of(error)
         if not reply.startswith("2"):
             return "EHLO", reply
-        reply = line(*client.mail(""))
+        reply = client.mail("")
         return ("", "") if reply.startswith("2") else ("MAIL", reply)
-
-
-def connect(client: smtplib.SMTP, address: str, port: int) -> str:
-    """Connect, and return the banner. Raises OSError."""
-    client.timeout = TIMEOUT
-    client._host = address      # type: ignore[attr-defined]  # TLS needs it
-    return line(*client.connect(address, port))
-
-
-def log_in(client: smtplib.SMTP, account: WatchSettings) -> str:
-    """Log in as the test account. Return the reply; "" if no login is offered. Raises OSError.
-
-    smtplib's login() allows only ASCII, and repeats a refused password with each mechanism.
-    """
-    user = account.test_user or account.test_mailbox
-    mechanisms = client.esmtp_features.get("auth", "").upper().split()
-    if "PLAIN" in mechanisms:
-        mechanism, responses = "PLAIN", [f"\0{user}\0{account.test_password}"]
-    elif "LOGIN" in mechanisms:
-        mechanism, responses = "LOGIN", [user, account.test_password]
-    else:
-        return ""
-    reply = line(*client.docmd("AUTH", mechanism))
-    for response in responses:
-        if reply.startswith("334"):
-            encoded = base64.b64encode(response.encode("utf-8", "surrogateescape"))
-            reply = line(*client.docmd(encoded.decode()))
-    return reply
-
-
-def send_envelope(client: smtplib.SMTP, sender: str, recipient: str) -> str:
-    """Send MAIL and RCPT, and return the last reply. Raises OSError."""
-    reply = line(*client.docmd("MAIL", f"FROM:<{sender}>"))
-    return line(*client.docmd("RCPT", f"TO:<{recipient}>")) if reply.startswith("2") else reply
-
-
-def send_text(client: smtplib.SMTP, message: str) -> str:
-    """Send DATA and the message, and return the last reply. Raises OSError."""
-    try:
-        return line(*client.data(message))
-    except smtplib.SMTPDataError as error:
-        return reply_of(error)
-
-
-def close(client: smtplib.SMTP) -> None:
-    """End with QUIT, so that the server does not log a lost connection."""
-    with contextlib.suppress(OSError):
-        client.quit()
-    client.close()
-
-
-def line(code: int, text: bytes) -> str:
-    """Return a reply of smtplib as one line."""
-    return f"{code} {text_of(text)}"
-
-
-def own_name(address: str) -> str:
-    """Return the EHLO name: the host name if it is qualified, else the address in brackets.
-
-    Servers refuse unqualified names. DNS is not asked for the full name, because it may be down.
-    """
-    name = socket.gethostname()
-    return name if "." in name else address_literal(address)
-
-
-def address_literal(address: str) -> str:
-    """Return an IP address in the form that SMTP allows in place of a domain."""
-    return f"[IPv6:{address}]" if ":" in address else f"[{address}]"

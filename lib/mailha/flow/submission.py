@@ -8,7 +8,6 @@ so a refusal is reported only if the same test has passed before.
 from __future__ import annotations
 
 import contextlib
-import smtplib
 from functools import partial
 from typing import Iterator, Sequence
 
@@ -17,19 +16,19 @@ from mailha.flow import mailbox, outside, smtp
 from mailha.flow.attempts import BAN_WINDOW, HOUR, Attempts, Pauses
 from mailha.flow.clients import reply_of
 from mailha.flow.ports import OpenPort
-from mailha.flow.result import (CRITICAL, OK, RELAY, SENDING, SUBMISSION, UNKNOWN, WARNING,
-                                Outcome)
+from mailha.flow.result import CRITICAL, OK, RELAY, SENDING, SUBMISSION, UNKNOWN, WARNING, Outcome
 from mailha.flow.smtp import SEE_LOG_REMEDY
+from mailha.flow.smtp_client import SmtpClient, own_name
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
 from mailha.products.postfix.instances import PostfixInstance
 from mailha.products.postfix.postqueue import QueuedMail
-from mailha.site.handshake import tls_context
 from mailha.site.watch_settings import WatchSettings
 
 # fail2ban counts each failed login and each rejected message.
-_LOGIN_PAUSES = Pauses(unknown=24 * HOUR, unknown_by_hand=BAN_WINDOW, warning=BAN_WINDOW,
-                       critical=BAN_WINDOW)
+_LOGIN_PAUSES = Pauses(
+    unknown=24 * HOUR, unknown_by_hand=BAN_WINDOW, warning=BAN_WINDOW, critical=BAN_WINDOW
+)
 _MESSAGE_PAUSES = Pauses(ok=HOUR, unknown=HOUR, unknown_by_hand=BAN_WINDOW, warning=BAN_WINDOW)
 _RELAY_PAUSES = Pauses(ok=HOUR, unknown=HOUR)
 
@@ -40,8 +39,9 @@ class SubmissionTest:
     may_log_in: True if IMAP has just accepted the test account.
     """
 
-    def __init__(self, machine: Machine, attempts: Attempts, account: WatchSettings,
-                 may_log_in: bool) -> None:
+    def __init__(
+        self, machine: Machine, attempts: Attempts, account: WatchSettings, may_log_in: bool
+    ) -> None:
         self._machine = machine
         self._attempts = attempts
         self._account = account
@@ -53,15 +53,13 @@ class SubmissionTest:
             if port.is_restricted:
                 yield _outcome(SUBMISSION, port, UNKNOWN, "needs a proxy or a client certificate")
                 continue
-            name = smtp.own_name(port.address)
-            client = smtplib.SMTP_SSL(local_hostname=name, context=tls_context()) \
-                if port.is_tls_first else smtplib.SMTP(local_hostname=name)
-            try:
+            client = SmtpClient(
+                own_name(port.address), smtp.TIMEOUT, is_tls_first=port.is_tls_first
+            )
+            with contextlib.closing(client):
                 yield from self._test_port(port, client)
-            finally:
-                smtp.close(client)
 
-    def _test_port(self, port: OpenPort, client: smtplib.SMTP) -> Iterator[Outcome]:
+    def _test_port(self, port: OpenPort, client: SmtpClient) -> Iterator[Outcome]:
         run, account, service = self._attempts.run, self._account, port.smtpd
         connection = run(f"connect {port}", lambda: _connect(port, client))
         if connection.state != OK:
@@ -78,68 +76,93 @@ class SubmissionTest:
             return
         yield run(f"{SENDING} {name}", lambda: self._send(port, client), _MESSAGE_PAUSES)
         if service:
-            yield run(f"{RELAY} {name}",
-                      partial(outside.test_user, self._machine, port, service, account),
-                      _RELAY_PAUSES)
+            yield run(
+                f"{RELAY} {name}",
+                partial(outside.test_user, self._machine, port, service, account),
+                _RELAY_PAUSES,
+            )
 
-    def _log_in(self, port: OpenPort, client: smtplib.SMTP) -> Outcome:
+    def _log_in(self, port: OpenPort, client: SmtpClient) -> Outcome:
+        user = self._account.test_user or self._account.test_mailbox
         try:
-            reply = smtp.log_in(client, self._account)
+            reply = client.log_in(user, self._account.test_password)
         except OSError as error:
-            return _outcome(SUBMISSION, port, CRITICAL,
-                            f"does not answer a login ({reply_of(error)})")
+            return _outcome(
+                SUBMISSION, port, CRITICAL, f"does not answer a login ({reply_of(error)})"
+            )
         if not reply:
             return _outcome(SUBMISSION, port, WARNING, "offers no login with PLAIN or LOGIN")
         if reply.startswith("2"):
             return _outcome(SUBMISSION, port, OK, "accepts the login of the test account")
         is_down = reply.startswith("454") or mailbox.SERVER_ERROR.search(reply)
-        return _outcome(SUBMISSION, port, CRITICAL if is_down else _state_of_refusal(reply),
-                        f"answers the login of the test account with '{reply}'")
+        return _outcome(
+            SUBMISSION,
+            port,
+            CRITICAL if is_down else _state_of_refusal(reply),
+            f"answers the login of the test account with '{reply}'",
+        )
 
-    def _send(self, port: OpenPort, client: smtplib.SMTP) -> Outcome:
+    def _send(self, port: OpenPort, client: SmtpClient) -> Outcome:
         address = self._account.test_mailbox
         try:
-            reply = smtp.send_envelope(client, address, address)
+            reply = client.send_envelope(address, address)
             if reply.startswith("2"):
-                reply = smtp.send_text(client, mailbox.test_message(address, mailbox.SUBMITTED))
+                reply = client.send_text(mailbox.test_message(address, mailbox.SUBMITTED))
         except OSError as error:
-            return _outcome(SENDING, port, CRITICAL,
-                            f"does not answer a user's message ({reply_of(error)})")
+            return _outcome(
+                SENDING, port, CRITICAL, f"does not answer a user's message ({reply_of(error)})"
+            )
         if reply.startswith("2"):
             return _outcome(SENDING, port, OK, "accepts a user's message")
-        return _outcome(SENDING, port, _state_of_refusal(reply),
-                        f"answers a user's message with '{reply}'")
+        return _outcome(
+            SENDING, port, _state_of_refusal(reply), f"answers a user's message with '{reply}'"
+        )
 
 
-def find_deferred(machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedMail],
-                  test_mailbox: str) -> Iterator[Outcome]:
+def find_deferred(
+    machine: Machine, instance: PostfixInstance, waiting: Sequence[QueuedMail], test_mailbox: str
+) -> Iterator[Outcome]:
     """Report a submitted test message that is deferred, as by a filter for outgoing mail."""
-    deferred = [mail for mail in waiting
-                if mail.reason and mail.sender.lower() == mail.recipient == test_mailbox.lower()]
+    deferred = [
+        mail
+        for mail in waiting
+        if mail.reason and mail.sender.lower() == mail.recipient == test_mailbox.lower()
+    ]
     for mail in deferred:
         with contextlib.suppress(errors.Failed):
             postqueue.retry(machine, instance, mail)
     if deferred:
-        yield Outcome(SENDING, test_mailbox, WARNING,
-                      f"a message from the test account is deferred ({deferred[-1].reason})",
-                      SEE_LOG_REMEDY)
+        yield Outcome(
+            SENDING,
+            test_mailbox,
+            WARNING,
+            f"a message from the test account is deferred ({deferred[-1].reason})",
+            SEE_LOG_REMEDY,
+        )
 
 
-def _connect(port: OpenPort, client: smtplib.SMTP) -> Outcome:
+def _connect(port: OpenPort, client: SmtpClient) -> Outcome:
     """Start a session with TLS. Postfix drops it if the SASL server is unavailable."""
     try:
-        reply = smtp.connect(client, port.address, port.number)
+        reply = client.connect(port.address, port.number)
         if reply.startswith("2"):
-            reply = smtp.line(*client.ehlo())
-        if reply.startswith("2") and client.has_extn("starttls"):
-            client.starttls(context=tls_context())
-            reply = smtp.line(*client.ehlo())
+            reply = client.ehlo()
+        if reply.startswith("2") and client.offers_tls:
+            reply = client.start_tls()
     except OSError as error:
         # A server other than Postfix may be waiting for a proxy.
-        return _outcome(SUBMISSION, port, CRITICAL if port.smtpd else WARNING,
-                        f"fails before the login ({reply_of(error)})")
-    return _outcome(SUBMISSION, port, OK if reply.startswith("2") else _state_of_refusal(reply),
-                    f"answers '{reply}'")
+        return _outcome(
+            SUBMISSION,
+            port,
+            CRITICAL if port.smtpd else WARNING,
+            f"fails before the login ({reply_of(error)})",
+        )
+    return _outcome(
+        SUBMISSION,
+        port,
+        OK if reply.startswith("2") else _state_of_refusal(reply),
+        f"answers '{reply}'",
+    )
 
 
 def _state_of_refusal(reply: str) -> str:
@@ -149,5 +172,10 @@ def _state_of_refusal(reply: str) -> str:
 
 
 def _outcome(kind: str, port: OpenPort, state: str, text: str) -> Outcome:
-    return Outcome(kind, str(port), state, f"{port} {text}",
-                   SEE_LOG_REMEDY if state in (CRITICAL, WARNING) else "")
+    return Outcome(
+        kind,
+        str(port),
+        state,
+        f"{port} {text}",
+        SEE_LOG_REMEDY if state in (CRITICAL, WARNING) else "",
+    )

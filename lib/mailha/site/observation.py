@@ -70,8 +70,11 @@ def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequenc
     probed = [port for port in ports if port in PROTOCOLS]
     with ThreadPoolExecutor(len(PROTOCOLS)) as pool:
         answers = list(pool.map(lambda port: _probe(address, port, nodes), probed))
-    return {f"the {item} on port {port}": text for port, answer in zip(probed, answers)
-            for item, text in zip(("banner", "certificate"), answer)}
+    observed = {}
+    for port, (banner, certificate) in zip(probed, answers):
+        observed[f"the banner on port {port}"] = banner
+        observed[f"the certificate on port {port}"] = certificate
+    return observed
 
 
 def _probe(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:

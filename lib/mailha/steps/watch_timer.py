@@ -119,7 +119,7 @@ def try_login(machine: Machine, address: str, user: str, password: str) -> str:
     """
     server = address if address in machine.sockets.local_addresses() else "127.0.0.1"
     try:
-        mailbox.close(mailbox.log_in(server, user, password))
+        mailbox.log_in(server, user, password).close()
     except (mailbox.PasswordRefused, *REFUSED) as error:
         return f"the IMAP login of {user} at {server} failed: {reply_of(error)}"
     return ""

@@ -9,17 +9,15 @@ with Cyrus, Kopano and BlueMind. The second is SMTP, in the way that other serve
 from __future__ import annotations
 
 import contextlib
-import imaplib
 import re
-import smtplib
 import threading
 import time
 from email.utils import formatdate
 from typing import NamedTuple
 
-from mailha.flow import clients
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
-from mailha.site.handshake import tls_context
+from mailha.flow.imap_client import ImapClient
+from mailha.flow.smtp_client import SmtpClient
 
 TIMEOUT = 5.0
 """Timeout for each reply, in seconds. A dead node never replies, but the next attempt may reach the
@@ -70,15 +68,12 @@ class Imap(DeliveryPath):
 
     def __init__(self, account: DrillAccount, name: str = "imap") -> None:
         super().__init__(account, name)
-        self._client: imaplib.IMAP4 | None = None
+        self._client: ImapClient | None = None
 
     def deliver(self, subject: str) -> None:
         """Store a message in the mailbox."""
         client, self._client = self._client or log_in(self.account), None
-        text = f"Subject: {subject}\r\n\r\nA test of the failover.\r\n"
-        reply = client.append("INBOX", "", "", text.encode())
-        if reply[0] != "OK":
-            raise imaplib.IMAP4.error(reply[1][-1])
+        client.append(f"Subject: {subject}\r\n\r\nA test of the failover.\r\n")
         self._client = client
 
     def endpoint(self) -> str:
@@ -90,21 +85,19 @@ class Smtp(DeliveryPath):
     """Send each message over a new SMTP connection."""
 
     def deliver(self, subject: str) -> None:
-        """Send a message to the account.
-
-        Like a bounce, the message uses the null sender, which no server refuses and which gets no
-        automatic replies.
-        """
+        """Send a message to the account."""
         recipient = self.account.letters_to
-        message = (f"From: <{recipient}>\r\nTo: <{recipient}>\r\nSubject: {subject}\r\n"
-                   f"Date: {formatdate()}\r\n"
-                   f"Message-ID: <{subject.replace(' ', '.')}@drill.invalid>\r\n\r\n"
-                   "A test of the failover.\r\n")
-        with smtplib.SMTP(self.account.server, SMTP_PORT, timeout=TIMEOUT) as server:
-            server.ehlo()
-            if server.has_extn("starttls"):
-                server.starttls(context=tls_context())
-            server.sendmail("", [recipient], message.encode())
+        message = (
+            f"From: <{recipient}>\r\nTo: <{recipient}>\r\nSubject: {subject}\r\n"
+            f"Date: {formatdate()}\r\n"
+            f"Message-ID: <{subject.replace(' ', '.')}@drill.invalid>\r\n\r\n"
+            "A test of the failover.\r\n"
+        )
+        with contextlib.closing(SmtpClient(None, TIMEOUT)) as client:
+            client.begin(self.account.server, SMTP_PORT)
+            if client.offers_tls:
+                client.start_tls()
+            client.deliver(recipient, message)
 
     def endpoint(self) -> str:
         """Return where SMTP messages are sent."""
@@ -182,41 +175,40 @@ class DrillMailbox:
         Raises one of REFUSED.
         """
         client = log_in(self.account)
-        for folder in clients.folders(client) if everywhere else [b"INBOX"]:
-            if client.select(folder.decode("ascii", "replace"))[0] == "OK":
+        for folder in client.folders() if everywhere else ["INBOX"]:
+            if client.select(folder):
                 self._record_and_delete(client)
-        client.logout()
+        client.close()
 
-    def _record_and_delete(self, client: imaplib.IMAP4) -> None:
+    def _record_and_delete(self, client: ImapClient) -> None:
         """Record and delete the messages of this drill in the selected folder."""
-        numbers = client.search(None, "HEADER", "Subject", self.account.mark)[1][0].split()
+        numbers = client.search("HEADER", "Subject", self.account.mark)
         # EXPUNGE would also remove messages that the user has marked as deleted and may want back,
         # so it is sent only if there are none.
-        already_deleted = client.search(None, "DELETED")[1][0]
+        already_deleted = client.search("DELETED")
         for number in numbers:
-            _, parts = client.fetch(number.decode(), "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")
-            if isinstance(parts[0], tuple):
-                self.arrived.add(parts[0][1].split()[-1].decode("ascii", "replace"))
-            client.store(number.decode(), "+FLAGS", "\\Deleted")
+            for header in client.subject_headers(str(number)).values():
+                self.arrived.add(header.split()[-1].decode("ascii", "replace"))
+            client.mark_as_deleted(number)
         if numbers and not already_deleted:
             client.expunge()
 
 
-def log_in(account: DrillAccount) -> imaplib.IMAP4:
+def log_in(account: DrillAccount) -> ImapClient:
     """Return a logged-in connection. Raises one of REFUSED."""
-    client = clients.connect(account.server, account.port, TIMEOUT)
-    clients.log_in(client, account.name, account.password)
+    client = ImapClient(account.server, account.port, TIMEOUT)
+    client.log_in(account.name, account.password)
     return client
 
 
 def has_smtp(server: str) -> bool:
     """Return True if an SMTP server sends a banner, even one that refuses the client."""
+    client = SmtpClient(None, TIMEOUT)
     try:
-        smtplib.SMTP(server, SMTP_PORT, timeout=TIMEOUT).close()
-    except smtplib.SMTPConnectError:
-        return True
+        client.connect(server, SMTP_PORT)
     except OSError:
         return False
+    client.disconnect()
     return True
 
 

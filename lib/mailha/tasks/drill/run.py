@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import imaplib
 import os
 import time
 from typing import Callable, Sequence
@@ -15,6 +14,7 @@ from mailha.common import errors
 from mailha.findings.finding import CRITICAL, WARNING
 from mailha.findings.readiness import readiness, rules_out_takeover
 from mailha.flow.clients import REFUSED
+from mailha.flow.imap_client import ImapRefused
 from mailha.node.machine import Machine
 from mailha.site import history, watch_settings
 from mailha.tasks.drill import failover, final_check, probe_messages, report, watchdog
@@ -245,7 +245,7 @@ def require_login(sender: DrillSender) -> None:
     except REFUSED as error:
         remedy = (
             "specify an account that can log in over IMAP"
-            if isinstance(error, imaplib.IMAP4.error)
+            if isinstance(error, ImapRefused)
             else "'mailha check' shows whether the "
             "mail server is running; specify its IMAP port with --port"
         )
