@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
 from xml.etree import ElementTree
 
@@ -41,5 +42,5 @@ def test_watchdog_is_added_to_and_removed_from_a_running_pair(machine, mirror, k
     guards = {name: {**element, "timeout": "120s"} for name, element in elements(before).items()
               if name.endswith("guard-start-0s")}
     assert guards and elements(switched) == {**elements(new), **guards}
-    on_file(machine, watchdog.removal_command(configuration(switched)))
+    on_file(machine, shlex.join(watchdog.removal_command(configuration(switched))))
     assert elements(machine.path("/new.xml").read_text()) == {**elements(before), **guards}

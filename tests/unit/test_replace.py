@@ -11,7 +11,7 @@ import pytest
 from mailha.common import errors
 from mailha.site.model import Pair, backing_disks
 from mailha.steps import drbd
-from mailha.tasks.replace import steps as replacement
+from mailha.tasks.replace.steps import require_other_disk
 
 RESOURCE = """resource mail {
     disk { c-max-rate 50M; }
@@ -31,9 +31,11 @@ def test_new_disks_are_written_only_for_the_replaced_node(node):
 class Files(SimpleNamespace):
     """A node whose disks are files."""
 
-    def run(self, script):
-        script = script.replace("blockdev --getsize64", "stat -c %s").replace("iflag=direct", "")
-        return subprocess.run(["sh", "-euc", script], check=True, capture_output=True).stdout
+    def run(self, argv):
+        if argv[0] == "blockdev":
+            argv = ["stat", "-c", "%s", argv[-1]]
+        argv = [word for word in argv if word != "iflag=direct"]
+        return subprocess.run(argv, check=True, capture_output=True).stdout
 
 
 def test_the_disk_of_the_surviving_copy_is_refused_by_its_last_block(tmp_path):
@@ -41,6 +43,6 @@ def test_the_disk_of_the_surviving_copy_is_refused_by_its_last_block(tmp_path):
         (tmp_path / name).write_bytes(b"mail" * 2048 + last * 4096)
     pair = Pair(SimpleNamespace(active="alice", backing={"alice": [str(tmp_path / "own")]}),
                 Files(name="alice"), Files(name="bob"))
-    replacement.require_other_disk(pair, str(tmp_path / "old copy"))
+    require_other_disk(pair, str(tmp_path / "old copy"))
     with pytest.raises(errors.Failed, match="alice has the only copy"):
-        replacement.require_other_disk(pair, str(tmp_path / "same"))
+        require_other_disk(pair, str(tmp_path / "same"))

@@ -83,9 +83,9 @@ def belongs_to_bob(reported="", **in_band):
     reported: the node whose UUID the BMC reports. in_band: the BMC address that each node reads.
     """
     pair = Pair(sample_sites.site(), *(ScriptedNode(name, {
-        "product_uuid": UUIDS[name], "getent ahosts 192.0.2.7": "192.0.2.7",
+        "product_uuid": UUIDS[name], "getent ahosts -- 192.0.2.7": "192.0.2.7",
         "query_guid": reported and UUID(UUIDS[reported]).bytes_le.hex(),
-        "lan print": in_band.get(name, "")}) for name in UUIDS))
+        "lan print": "IP Address  : " + in_band.get(name, "0.0.0.0")}) for name in UUIDS))
     return fencing_changes.is_proven(pair, FencingDevice(
         "fence_ipmi", "bob", {"ip": "192.0.2.7", **sample_sites.LOGIN}), None)
 

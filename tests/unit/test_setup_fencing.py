@@ -20,7 +20,8 @@ from mailha.console.terminal import Terminal
 from mailha.fencing.failures import missing_library
 from mailha.fencing.ipmi import WRONG_PROOF, IpmiLogin
 from mailha.node.machine import Machine
-from mailha.pair.node import Node
+from mailha.pair.keys import create_key
+from mailha.pair.node import NO_SUCH_PROGRAM, Node, ProgramResult
 from mailha.site import devices, render
 from mailha.steps import bmc, fencing
 from mailha.tasks.setup.fencing_questions import FencingQuestions
@@ -69,14 +70,18 @@ class Host(Node):
         self._root = root
         self.virtual = "none"
 
-    def run(self, script, **more):
-        if "systemd-run" in script or script == "sync":
-            return ""
-        if "systemd-detect-virt" in script:
-            return self.virtual
-        for place in ("/usr/sbin", "/etc/mailha", "/run"):
-            script = script.replace(f"{place}/", f"{self._root}{place}/")
-        return super().run(script, **more)
+    def attempt(self, argv, **more):
+        if argv[0] in ("systemd-run", "systemctl", "sync"):
+            return ProgramResult(0, "", "")
+        if argv[0] in ("ipmitool", "mailha"):
+            return ProgramResult(NO_SUCH_PROGRAM, "", "")
+        if argv[0] == "systemd-detect-virt":
+            return ProgramResult(int(self.virtual == "none"), self.virtual, "")
+        if argv[0] == "getent":
+            is_address = argv[-1][0].isdecimal()
+            return ProgramResult(0, argv[-1], "") if is_address else ProgramResult(2, "", "")
+        places = re.compile("^(?=/usr/sbin|/etc/mailha|/run)")
+        return super().attempt([places.sub(str(self._root), word) for word in argv], **more)
 
 
 class Site:
@@ -248,6 +253,14 @@ def test_kvm_hosts_are_accessed_with_a_shared_key(site):
     assert device.parameters == {
         "ip": "192.0.2.2", "identity_file": KEY, "host_key_checking": "accept-new",
         "known_hosts_file": "/etc/mailha/fencing-known-hosts", "node": "bob"}
+
+
+@pytest.mark.parametrize("comment, is_kept", [("mailha-fencing", False),
+                                              ("my-mailha-fencing", True)])
+def test_only_the_key_from_setup_is_removed(site, comment, is_kept):
+    create_key(site.hosts[0], KEY, comment)
+    devices.remove_secrets(site.hosts[0])
+    assert site.hosts[0].exists(KEY) == is_kept
 
 
 def test_cloud_agent_needs_a_region_and_no_address(site):

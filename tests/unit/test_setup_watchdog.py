@@ -41,8 +41,7 @@ PASSED = "100.00\n109.90\n"
 def node(name, **outputs):
     """Return a machine with a hardware watchdog, and without sbd."""
     return ScriptedNode(name, {
-        **outputs, "Software Watchdog": outputs.get("Software Watchdog", NO), "is-active": NO,
-        LINK: NO,
+        **outputs, "/sys/module/softdog": NO, "-e /run/": NO, "is-active": NO, LINK: NO,
         MODULES: NO, "getent ahosts": "192.0.2.13", "ip -json": "[]", **outputs})
 
 
@@ -74,7 +73,7 @@ def test_watchdog_can_be_chosen_without_a_fence_device(monkeypatch, typed, given
 
 
 def test_softdog_needs_a_separate_confirmation(monkeypatch):
-    soft = {"Software Watchdog": ""}
+    soft = {"identity": "Software Watchdog"}
     assert questions_for(f"{WITH_WITNESS}softdog: yes", **soft).choose().softdog == ["alice", "bob"]
     monkeypatch.setattr("sys.stdin", io.StringIO("witness\nn\n"))
     for conversation in questions_for(WITH_WITNESS, **soft), questions_for(None, agreed=["load"],
@@ -93,7 +92,8 @@ def test_watchdog_alone_is_refused_for_vms_on_a_shared_disk(capsys):
 
 
 @pytest.mark.parametrize("answers, outputs, refusal", [
-    (WITH_WITNESS, {"-lname": "systemd"}, "systemd holds the watchdog of alice"),
+    (WITH_WITNESS, {"-lname": "/proc/7/fd/3", "/comm": "systemd"},
+     "systemd holds the watchdog of alice"),
     (WITH_WITNESS, {"nowayout": "1"}, "cannot be disarmed"),
     (WITH_WITNESS, {"is-active": ""}, "runs an sbd that setup has not configured"),
     (WITH_WITNESS, {"getent ahosts": "203.0.113.100"}, "must be a third machine"),
@@ -132,7 +132,7 @@ class Switchover(Step):
     pass
 
 
-ARMED = {f"cat {TRIAL}": PASSED, LINK: "", "is-active": "", "-lname": "sbd",
+ARMED = {f"cat {TRIAL}": PASSED, LINK: "", "is-active": "", "-lname": "/proc/7/fd/3", "/comm": "sbd",
          "/etc/default/sbd": SbdSettings(timeout=10).to_text()}
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import re
 import shlex
@@ -12,8 +13,8 @@ from xml.etree import ElementTree
 
 from mailha.cluster.fence_agents import KEY, PLUG, SetupOffer
 from mailha.common import errors
-from mailha.pair.keys import make_key
-from mailha.pair.node import Node
+from mailha.pair.keys import create_key
+from mailha.pair.node import CommandFailed, Node, ProgramResult, shell
 
 KEY_COMMENT = "mailha-fencing"
 
@@ -25,6 +26,22 @@ PASSWORD = "/etc/mailha/fencing-password"
 
 TIMEOUT = 90.0
 """Timeout for one fence agent action, in seconds."""
+
+RUN_AGENTS = """while [ $# -gt 0 ]; do
+    messages=$(printf %s "$2" | "$1" 2>&1 >/dev/null) || {
+        echo $?; printf %s "$messages" >&2; exit 1
+    }
+    shift 2
+done
+"""
+"""Runs fence agents in turn, each with its input. Prints the exit code of the first that fails.
+
+Until then it prints nothing, because the machine that reads the output may have been powered off.
+"""
+
+_STATUS_OFF = "2"
+
+_LOG_PREFIX = re.compile(r"^([0-9]*-[-0-9]* [0-9:,]* )?(ERROR: )?")
 
 _SECRET = re.compile(
     r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)", re.IGNORECASE
@@ -77,73 +94,87 @@ class FencingDevice:
     @property
     def place(self) -> str:
         """The address and plug, which distinguish this device from that of another machine."""
-        return " ".join(
-            filter(
-                None,
-                (self.parameters.get("ip", ""), self.parameters.get("systems_uri", ""), self.plug),
-            )
-        )
+        parts = (self.parameters.get("ip", ""), self.parameters.get("systems_uri", ""), self.plug)
+        return " ".join(part for part in parts if part)
 
-    def command(self, action: str) -> str:
-        """Return a shell command that runs an action of the agent, as Pacemaker does.
+    @property
+    def program(self) -> str:
+        """The path of the fence agent."""
+        return f"/usr/sbin/{self.agent}"
+
+    def request(self, action: str) -> str:
+        """Return the agent's input for an action, as Pacemaker writes it.
 
         No parameter is a secret: the agent gets the password from a script.
         """
-        parameters = {
-            **self.parameters,
-            **({PLUG[0]: self.plug} if self.plug else {}),
-            "nodename": self.node,
-            "action": action,
-        }
-        lines = shlex.join(f"{name}={value}" for name, value in parameters.items())
-        return f"printf '%s\\n' {lines} | /usr/sbin/{self.agent}"
+        parameters = dict(self.parameters)
+        if self.plug:
+            parameters[PLUG[0]] = self.plug
+        parameters.update(nodename=self.node, action=action)
+        return "".join(f"{name}={value}\n" for name, value in parameters.items())
 
 
-def _action_script(device: FencingDevice, action: str) -> str:
-    """Return a shell script that runs one action of the fence agent.
+def _run_agents(peer: Node, devices: Sequence[FencingDevice], *actions: str) -> ProgramResult:
+    """Run each action on all devices."""
+    arguments = []
+    for action in actions:
+        for device in devices:
+            arguments += [device.program, device.request(action)]
+    timeout = TIMEOUT * len(actions) * len(devices)
+    return peer.attempt(shell(RUN_AGENTS, *arguments), timeout=timeout)
 
-    For "status" the script prints "on" or "off". If the agent fails, it prints one line of error.
-    """
-    # The last line from the ClusterLabs agents is often "Please use '-h' for usage", so skip it.
-    return f"""said=$({device.command(action)} 2>&1 >/dev/null) && code=0 || code=$?
-case {action}$code in
-    status0) echo on ;;
-    status2) echo off ;;
-    *0) ;;
-    *) printf '%s\\n' "$said" | grep -v -e '^ *$' -e 'for usage' | tail -n 1 | \\
-        sed 's/^[0-9]*-[-0-9]* [0-9:,]* //; s/^ERROR: //' >&2; exit 1 ;;
-esac
-"""
+
+def _failure(peer: Node, result: ProgramResult) -> CommandFailed:
+    """Return the error of a fence agent, in one line."""
+    for line in reversed(result.stderr.splitlines()):
+        # The last line from the ClusterLabs agents is often "Please use '-h' for usage".
+        if line.strip() and "for usage" not in line:
+            return CommandFailed(f"on {peer.name}: {_LOG_PREFIX.sub('', line).strip()}")
+    return CommandFailed(f"on {peer.name}: the fence agent failed without a message")
 
 
 def power_off_and_on(peer: Node, devices: Sequence[FencingDevice]) -> None:
     """Make the peer power off a machine, and power it on when all its devices are off.
 
-    Both actions are in one script that prints nothing. The local machine may be the one that is
-    powered off, and can then neither send the "on" command nor read output. Raises errors.Failed.
+    Both actions are in one script. The local machine may be the one that is powered off, and then
+    cannot send the "on" command. Raises errors.Failed.
     """
-    peer.run(
-        "".join(_action_script(device, action) for action in ("off", "on") for device in devices),
-        timeout=2 * TIMEOUT * len(devices),
-    )
+    result = _run_agents(peer, devices, "off", "on")
+    if result.code != 0:
+        raise _failure(peer, result)
 
 
 def require_on(peer: Node, device: FencingDevice) -> None:
     """Raise ReportsOff unless a device reports its running machine as on. Raises errors.Failed."""
-    if peer.run(_action_script(device, "status"), timeout=TIMEOUT) != "on":
+    result = _run_agents(peer, [device], "status")
+    if result.stdout.strip() == _STATUS_OFF:
         raise ReportsOff(
             f"{device.place} reports {device.node} as off, but the node is running",
             remedy="the device belongs to another machine: correct the answers",
         )
+    if result.code != 0:
+        raise _failure(peer, result)
 
 
 def _is_own(host: Node, path: str) -> bool:
     """Return True if setup has written a password script or a key, as its comment shows."""
-    quoted = shlex.quote(path)
-    return host.test(
-        f"grep -qx '# The password .*for the fencing devices.' {quoted} || "
-        f"ssh-keygen -y -P '' -f {quoted} | grep -q ' {KEY_COMMENT}$'"
-    )
+    text = host.read(path) or ""
+    if re.search(r"(?m)^# The password .*for the fencing devices\.$", text):
+        return True
+    return _has_key_comment(text)
+
+
+def _has_key_comment(text: str) -> bool:
+    """Return True for a private OpenSSH key that has no passphrase, and setup's comment."""
+    # ssh-keygen exits with 255 for any other file, which looks like a failure of SSH itself.
+    match = re.match(r"-----BEGIN OPENSSH PRIVATE KEY-----([^-]+)", text)
+    if match is None:
+        return False
+    try:
+        fields = base64.b64decode(match[1])
+    except ValueError:
+        return False
+    return len(KEY_COMMENT).to_bytes(4, "big") + KEY_COMMENT.encode() in fields
 
 
 def back_up_foreign(host: Node, path: str) -> None:
@@ -156,7 +187,7 @@ def remove_secrets(host: Node) -> None:
     """Delete the fencing passwords and the key that setup has written."""
     for paths in ([BMC_PASSWORD], [PASSWORD], [KEY, f"{KEY}.pub"]):
         if _is_own(host, paths[0]):
-            host.run(f"rm -f {shlex.join(paths)}")
+            host.remove(*paths)
 
 
 def write_password(host: Node, program: str, password: str) -> None:
@@ -173,12 +204,13 @@ def write_password(host: Node, program: str, password: str) -> None:
 def share_key(hosts: Sequence[Node]) -> str:
     """Give the machines one SSH key for the fencing devices, and return the public key."""
     first = hosts[0]
-    first.run(f"umask 077; mkdir -p -m 755 {os.path.dirname(KEY)}\n" + make_key(KEY, KEY_COMMENT))
-    private = first.run(f"cat {KEY}")
+    first.make_directory(os.path.dirname(KEY))
+    public = create_key(first, KEY, KEY_COMMENT)
+    private = first.run(["cat", KEY])
     for host in hosts[1:]:
         back_up_foreign(host, KEY)
         host.write(KEY, f"{private}\n", 0o600)
-    return first.run(f"cat {KEY}.pub")
+    return public
 
 
 # The metadata of an agent
@@ -218,14 +250,14 @@ def read_parameters(hosts: Sequence[Node], offer: SetupOffer) -> AgentParameters
     """
     agent = offer.agent
     for host in hosts:
-        if not host.query(f"[ -x /usr/sbin/{agent} ] && echo yes"):
+        if not host.succeeds(["test", "-x", f"/usr/sbin/{agent}"]):
             package = agent.replace("fence_", "fence-agents-").replace("_", "-")
             raise errors.Failed(
                 f"{agent} is not installed on {host.name}",
                 remedy=f"install the {package} package there, or fence-agents "
                 "if one package contains all agents",
             )
-    return parse(hosts[0].run(f"/usr/sbin/{agent} -o metadata 2>/dev/null"), offer)
+    return parse(hosts[0].run([f"/usr/sbin/{agent}", "-o", "metadata"]), offer)
 
 
 def parse(metadata: str, offer: SetupOffer) -> AgentParameters:

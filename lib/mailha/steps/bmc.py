@@ -134,8 +134,12 @@ def query_guid(
 
 def local_bmc_address(node: Node) -> str:
     """Return the address of a node's BMC as read on that node, or "" if it cannot be read."""
-    address = node.query("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
-    return "" if address == "0.0.0.0" else address  # a BMC that has no address yet
+    # ipmitool is optional, and some BMCs make it fail after it has printed the address.
+    output = node.attempt(["ipmitool", "lan", "print"]).stdout
+    match = re.search(r"(?m)^IP Address +: (\S+)", output)
+    if match is None or match[1] == "0.0.0.0":  # a BMC that has no address yet
+        return ""
+    return match[1]
 
 
 def matches_uuid(guid: str, machine_uuid: str) -> bool:
@@ -147,6 +151,5 @@ def matches_uuid(guid: str, machine_uuid: str) -> bool:
         uuid = UUID(machine_uuid)
     except ValueError:
         return False
-    return bytes.fromhex(guid) in {
-        variant for raw in (uuid.bytes, uuid.bytes_le) for variant in (raw, raw[::-1])
-    }
+    orders = (uuid.bytes, uuid.bytes[::-1], uuid.bytes_le, uuid.bytes_le[::-1])
+    return bytes.fromhex(guid) in orders

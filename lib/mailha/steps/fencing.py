@@ -47,6 +47,16 @@ POWER_ON_INTERVAL = 15
 POWER_ON_DURATION = 300
 """Seconds after which the unit ends."""
 
+REPEAT_POWER_ON = """\
+delay=$1 interval=$2; shift 2
+power_on() {
+    while [ $# -gt 0 ]; do "$1" <"$2" >/dev/null 2>&1; shift 2; done
+}
+sleep "$delay"
+while :; do power_on "$@"; sleep "$interval"; done
+"""
+"""The script of that unit. For each device it gets a fence agent, and a file with its input."""
+
 
 class SwappedDevices(errors.Failed):
     """A fencing device belongs to a different machine."""
@@ -57,12 +67,17 @@ class SwappedDevices(errors.Failed):
         )
 
 
+def read_uuid(node: Node) -> str:
+    """Return the UUID that a machine's firmware reports, "" if the kernel does not show one."""
+    return node.run(["cat", UUID], accept=(0, 1))
+
+
 def compare_guids(hosts: Mapping[str, Node], bmcs: Mapping[str, FencingDevice]) -> None:
     """Raise SwappedDevices if a BMC reports the GUID of another machine.
 
     Many BMCs report an unrelated GUID, which proves nothing. Only IPMI devices are queried.
     """
-    uuids = {name: host.query(f"cat {UUID}") for name, host in hosts.items()}
+    uuids = {name: read_uuid(host) for name, host in hosts.items()}
     if len(set(uuids.values())) < len(uuids):
         return
     for node, device in bmcs.items():
@@ -85,13 +100,11 @@ def compare_guids(hosts: Mapping[str, Node], bmcs: Mapping[str, FencingDevice]) 
 
 def read_boot_ids(hosts: Mapping[str, Node]) -> dict[str, str]:
     """Return an id of the current boot for each node that responds."""
+    properties = ["-p", "UserspaceTimestampMonotonic", "-p", "UserspaceTimestamp"]
     boot_ids = {}
     for name, host in hosts.items():
-        with contextlib.suppress(NodeUnreachable):  # the test may have powered it off
-            boot_ids[name] = host.query(
-                "systemctl show --value -p UserspaceTimestampMonotonic -p UserspaceTimestamp",
-                timeout=15,
-            )
+        with contextlib.suppress(NodeUnreachable, CommandFailed):  # it may be off, or booting
+            boot_ids[name] = host.run(["systemctl", "show", "--value", *properties], timeout=15)
     return {name: boot for name, boot in boot_ids.items() if boot}
 
 
@@ -105,10 +118,9 @@ def is_tested(machine: Machine, node: str, where: str = "") -> bool:
 
     where: the result of place(). If it is given, only these devices count.
     """
-    return any(
-        entry == f"{node} {where}" if where else entry.startswith(f"{node} ")
-        for entry in _tested(machine)
-    )
+    if where:
+        return f"{node} {where}" in _tested(machine)
+    return any(entry.startswith(f"{node} ") for entry in _tested(machine))
 
 
 def _tested(machine: Machine) -> set[str]:
@@ -119,6 +131,24 @@ def _tested(machine: Machine) -> set[str]:
         return set()
 
 
+def _start_power_on(host: Node, node_devices: Sequence[FencingDevice]) -> None:
+    """Start the unit POWER_ON for these devices."""
+    _stop_power_on(host)
+    script = f"/run/{POWER_ON}"
+    host.write(script, REPEAT_POWER_ON, 0o600)
+    command = ["sh", script, str(POWER_ON_DELAY), str(POWER_ON_INTERVAL)]
+    for number, device in enumerate(node_devices):
+        request = f"{script}.{number}"
+        host.write(request, device.request("on"), 0o600)
+        command += [device.program, request]
+    unit = [f"--unit={POWER_ON}", "-p", f"RuntimeMaxSec={POWER_ON_DURATION}"]
+    host.run(["systemd-run", "--quiet", "--collect", *unit, *command])
+
+
+def _stop_power_on(host: Node) -> None:
+    host.attempt(["systemctl", "stop", POWER_ON])  # the unit exists only while it is running
+
+
 def power_cycle(
     machine: Machine, hosts: Mapping[str, Node], node: str, node_devices: Sequence[FencingDevice]
 ) -> None:
@@ -127,23 +157,10 @@ def power_cycle(
     Raises errors.Failed if it does not. If the local machine restarts, the next run of setup
     evaluates the test with finish().
     """
-    on_commands = "\n".join(
-        f"{device.command('on')} >/dev/null 2>&1 || :" for device in node_devices
-    )
     for host in hosts.values():
-        host.write(
-            f"/run/{POWER_ON}",
-            f"sleep {POWER_ON_DELAY}\nwhile :; do\n{on_commands}\n"
-            f"sleep {POWER_ON_INTERVAL}\ndone\n",
-            0o600,
-        )
-        host.run(
-            f"systemctl stop {POWER_ON} 2>/dev/null || :\n"
-            f"systemd-run --quiet --collect --unit={POWER_ON} "
-            f"-p RuntimeMaxSec={POWER_ON_DURATION} sh /run/{POWER_ON}"
-        )
+        _start_power_on(host, node_devices)
         # Either machine may lose its power now.
-        host.run("sync")
+        host.run(["sync"])
     record = {"node": node, "address": place(node_devices), "boots": read_boot_ids(hosts)}
     machine.files.write_atomic(PENDING_TEST, json.dumps(record).encode(), 0o600)
     peer = next(host for name, host in hosts.items() if name != node)
@@ -181,7 +198,7 @@ def finish(machine: Machine, hosts: Mapping[str, Node]) -> bool:
         return False
     machine.files.remove(PENDING_TEST)
     for host in hosts.values():
-        host.query(f"systemctl stop {POWER_ON}")
+        _stop_power_on(host)
     if len(restarted) == 1:
         # Record the machine that restarted, even if it is the wrong one. This avoids a second power
         # cycle after the administrator has corrected the swapped devices.

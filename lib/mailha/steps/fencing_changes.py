@@ -7,7 +7,6 @@ would cause the very damage that the test is meant to prevent.
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import replace
 from typing import Sequence
 
@@ -15,11 +14,12 @@ from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import CommandFailed, Node
+from mailha.pair.resolver import resolve
 from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
-from mailha.steps import bmc, cluster, transitions
-from mailha.steps.fencing import UUID
+from mailha.steps import bmc, cluster
+from mailha.steps.fencing import read_uuid
 from mailha.steps.step import Step
 
 NEW_PASSWORD_SUFFIX = ".next"
@@ -37,14 +37,10 @@ def nodes_of(pair: Pair, device: FencingDevice) -> tuple[Node, Node]:
 def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevice:
     """Return the device with the new password script, if its current script is in "programs"."""
     program = device.parameters.get("password_script", "")
-    return (
-        replace(
-            device,
-            parameters={**device.parameters, "password_script": program + NEW_PASSWORD_SUFFIX},
-        )
-        if program in programs
-        else device
-    )
+    if program not in programs:
+        return device
+    parameters = {**device.parameters, "password_script": program + NEW_PASSWORD_SUFFIX}
+    return replace(device, parameters=parameters)
 
 
 def read_power(peer: Node, device: FencingDevice, *, has_moved: bool) -> dict[str, str]:
@@ -67,35 +63,20 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
     Raises errors.Failed if the BMC belongs to the other node.
     """
     node, peer = nodes_of(pair, device)
-    address, node_uuid, peer_uuid = (
-        device.parameters["ip"],
-        node.query(f"cat {UUID}"),
-        peer.query(f"cat {UUID}"),
-    )
+    address = device.parameters["ip"]
     guid = _read_guid(peer, device)
-    can_compare_guid = bool(guid) and node_uuid != peer_uuid
-    bmc_addresses = _resolve(peer, address)
-    manages_one_machine = "systems_uri" not in device.parameters
-    if (
-        can_compare_guid
-        and bmc.matches_uuid(guid, peer_uuid)
-        or manages_one_machine
-        and (
-            bmc.local_bmc_address(peer) in bmc_addresses
-            or peer_device
-            and bmc_addresses & _resolve(peer, peer_device.parameters.get("ip", ""))
-        )
-    ):
+    owners = _owners_by_guid(pair, guid)
+    if "systems_uri" not in device.parameters:  # the BMC manages only one machine
+        addresses = set(resolve(peer, address))
+        owners += [host for host in pair.nodes if bmc.local_bmc_address(host) in addresses]
+        if peer_device and addresses & set(resolve(peer, peer_device.parameters.get("ip", ""))):
+            owners.append(peer)
+    if peer in owners:
         raise errors.Failed(
             f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
             remedy=f"correct the address; 'ipmitool lan print' on {node.name} shows it",
         )
-    if (
-        can_compare_guid
-        and bmc.matches_uuid(guid, node_uuid)
-        or manages_one_machine
-        and bmc.local_bmc_address(node) in bmc_addresses
-    ):
+    if node in owners:
         return True
     # Some vendors give all their BMCs the same GUID. So equal GUIDs do not prove that this is the
     # peer's BMC, but they are reason enough to refuse it.
@@ -108,8 +89,12 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
     return False
 
 
-def _resolve(node: Node, name: str) -> set[str]:
-    return set(node.query(f"getent ahosts {shlex.quote(name)} | cut -d ' ' -f 1").split())
+def _owners_by_guid(pair: Pair, guid: str) -> list[Node]:
+    """Return the nodes that have the GUID of a BMC. A UUID that both have proves nothing."""
+    uuids = [read_uuid(node) for node in pair.nodes]
+    if not guid or uuids[0] == uuids[1]:
+        return []
+    return [node for node, uuid in zip(pair.nodes, uuids) if bmc.matches_uuid(guid, uuid)]
 
 
 def _read_guid(peer: Node, device: FencingDevice) -> str:
@@ -148,14 +133,13 @@ class SetPassword(Step):
 
     def done(self) -> bool:
         """Return True if the two password scripts are identical."""
-        return self.node.test(f"cmp -s {self._program}{NEW_PASSWORD_SUFFIX} {self._program}")
+        return self.node.succeeds(["cmp", "-s", self._program + NEW_PASSWORD_SUFFIX, self._program])
 
     def apply(self) -> None:
         """Replace the password script."""
         devices.back_up_foreign(self.node, self._program)
-        self.node.write(
-            self._program, self.node.run(f"cat {self._program}{NEW_PASSWORD_SUFFIX}") + "\n", 0o700
-        )
+        script = self.node.run(["cat", self._program + NEW_PASSWORD_SUFFIX])
+        self.node.write(self._program, f"{script}\n", 0o700)
 
 
 class RetryDevices(Step):
@@ -171,8 +155,5 @@ class RetryDevices(Step):
         """Clean up their failures."""
         for resource in all_resources(Cluster(self.node).configuration()):
             if resource.standard == "stonith":
-                self.node.run(
-                    f"crm_resource --quiet --cleanup --resource {resource.identifier}",
-                    timeout=transitions.SIMULATION_TIMEOUT,
-                )
+                Cluster(self.node).resource(resource.identifier, "--cleanup")
         cluster.wait_for_devices(self.node)

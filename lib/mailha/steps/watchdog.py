@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 from typing import Callable, Sequence
 
 from mailha.cluster import devices, mirrors, watchdog
@@ -36,8 +35,10 @@ from mailha.steps import (
     witness,
 )
 from mailha.steps.step import Step
+from mailha.steps.witness import SYSTEMCTL
 
 DEVICE = SbdSettings().device
+SYSFS = "/sys/class/watchdog/watchdog0"
 
 MARKER = "# Made by 'mailha setup'"
 
@@ -50,7 +51,9 @@ TRIAL = "/var/lib/mailha/watchdog-test"
 ARMED = "/run/mailha-watchdog-test"
 """The test script. It is in /run, so its absence shows that the node has rebooted."""
 
-TRIAL_UNIT, RESTART_UNIT = "mailha-watchdog-test", "mailha-restart-pacemaker"
+TRIAL_UNIT = "mailha-watchdog-test"
+
+RESTART_UNIT = "mailha-restart-pacemaker"
 
 EARLIEST_RESET, LATEST_RESET = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
 """Guarantee: a watchdog passes if it resets the node within this range.
@@ -61,38 +64,53 @@ The values are seconds after the watchdog was last fed.
 READY_TIMEOUT = 900.0
 """Seconds to wait until a node that has joined can take over."""
 
-ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync"
-DISABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd 2>/dev/null || :; sync"
+_NOT_ACTIVE = (3, 4)
+"""The exit codes of `systemctl is-active` for a unit that has ended, and for an unknown one."""
 
 # The node records the time of its reset itself, so the result does not depend on an observer.
-_TRIAL_SCRIPT = f"""\
-survive() {{
-    [ ! -e {DEVICE} ] || printf V >{DEVICE}
-    echo survived >>{TRIAL}; sync {TRIAL}
+RUN_TRIAL = """\
+log=$1 device=$2 timeout=$3
+survive() {
+    [ ! -e "$device" ] || printf V >"$device"
+    echo survived >>"$log"; sync "$log"
     systemctl start --no-block corosync pacemaker
     exit
-}}
+}
 trap survive TERM
 systemctl stop pacemaker corosync || survive
 sync
-cut -d ' ' -f 1 /proc/uptime >>{TRIAL}
-sbd -w {DEVICE} -1 {watchdog.TIMEOUT} test-watchdog &
+cut -d ' ' -f 1 /proc/uptime >>"$log"
+sbd -w "$device" -1 "$timeout" test-watchdog &
 while kill -0 $! 2>/dev/null; do
-    read -r now rest </proc/uptime; echo $now >>{TRIAL}; sync {TRIAL}; sleep 0.2
+    read -r now rest </proc/uptime; echo "$now" >>"$log"; sync "$log"; sleep 0.2
 done
 survive
 """
 
-_START_SBD_SCRIPT = f"""systemctl stop pacemaker; {ENABLE}
+START_TRIAL = """unit=$1 script=$2 log=$3 device=$4 timeout=$5
+touch "$log"
+systemd-run --quiet --collect --unit="$unit" sh "$script" "$log" "$device" "$timeout"
+"""
+"""This is one script, because a log without a test would count as a failed test."""
+
+START_SBD = """\
+systemctl stop pacemaker
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync
 systemctl start pacemaker && exit
-{DISABLE}; systemctl start pacemaker; exit 1"""
+SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd; sync
+systemctl start pacemaker
+exit 1
+"""
 
 # systemd would stop sbd only together with Corosync, whose vote the other node may need. So send
 # SIGTERM to sbd directly, upon which it disarms the watchdog.
-_STOP_SBD_SCRIPT = f"""systemctl stop pacemaker || exit; {DISABLE}
+STOP_SBD = """\
+systemctl stop pacemaker || exit
+SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd; sync
 systemctl kill --kill-who=main --signal=TERM sbd
 for second in $(seq 60); do systemctl is-active --quiet sbd || break; sleep 1; done
-systemctl start pacemaker"""
+systemctl start pacemaker
+"""
 
 StopCheck = Callable[[Node], None]
 """A check that raises errors.Failed unless Pacemaker may be stopped on a node now."""
@@ -106,39 +124,48 @@ def file_of(node: Node) -> str:
 
 def settings(node: Node) -> SbdSettings | None:
     """Return the sbd settings if setup has written them."""
-    text = node.query(f"cat {shlex.join(watchdog.FILES)} 2>/dev/null || :")
+    text = "".join(node.read(path) or "" for path in watchdog.FILES)
     return watchdog.parse(text) if MARKER in text else None
 
 
 def is_running(node: Node) -> bool:
     """Return True if sbd is running on a node."""
-    return node.test("systemctl is-active --quiet sbd")
+    return node.succeeds(["systemctl", "is-active", "--quiet", "sbd"])
+
+
+def disable(node: Node) -> None:
+    """Keep sbd from starting with the cluster."""
+    node.attempt([*SYSTEMCTL, "disable", "--quiet", "sbd"])  # it may not be installed
+    node.run(["sync"])
 
 
 def holders(node: Node) -> list[str]:
     """Return the names of the programs that have a watchdog open."""
-    return sorted(
-        set(
-            node.query(
-                f"for link in $(find /proc/[0-9]*/fd -lname '{DEVICE}*' 2>/dev/null); do "
-                "cat ${link%/fd/*}/comm; done"
-            ).splitlines()
-        )
-    )
+    # find and cat exit with 1 if a process ends meanwhile.
+    descriptors = ["/proc", "-maxdepth", "3", "-path", "/proc/[0-9]*/fd/*"]
+    links = node.run(["find", *descriptors, "-lname", f"{DEVICE}*"], accept=(0, 1))
+    names: set[str] = set()
+    for link in links.splitlines():
+        process = link.partition("/fd/")[0]
+        names.update(node.run(["cat", f"{process}/comm"], accept=(0, 1)).splitlines())
+    return sorted(names)
 
 
 def needs_softdog(node: Node) -> bool:
     """Return True if a node has no hardware watchdog. No device is opened."""
-    sysfs = "/sys/class/watchdog/watchdog0"
-    return node.test(
-        f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {sysfs}/identity || "
-        f"{{ [ -d /sys/module/softdog ] && [ ! -e {sysfs}/device ]; }}"
-    )
+    if not node.exists(DEVICE) or _attribute(node, "identity") == "Software Watchdog":
+        return True
+    return node.exists("/sys/module/softdog") and not node.exists(f"{SYSFS}/device")
+
+
+def _attribute(node: Node, name: str) -> str:
+    """Return an attribute of the watchdog, or "" if the kernel does not show it."""
+    return (node.read(f"{SYSFS}/{name}") or "").strip()
 
 
 def require_usable(node: Node) -> None:
     """Raise errors.Failed if another program feeds the watchdog, or if sbd cannot disarm it."""
-    if node.query("cat /sys/class/watchdog/watchdog0/nowayout") == "1":
+    if _attribute(node, "nowayout") == "1":
         raise errors.Failed(
             f"the watchdog of {node.name} cannot be disarmed, so each stop of the "
             "cluster would reset the node",
@@ -161,11 +188,9 @@ def trial_error(record: str) -> str:
     if "survived" in lines or not times:
         return "did not reset the node"
     elapsed = max(times) - times[0]
-    return (
-        ""
-        if EARLIEST_RESET <= elapsed <= LATEST_RESET
-        else f"reset the node after {elapsed:.0f} s instead of {watchdog.TIMEOUT} s"
-    )
+    if EARLIEST_RESET <= elapsed <= LATEST_RESET:
+        return ""
+    return f"reset the node after {elapsed:.0f} s instead of {watchdog.TIMEOUT} s"
 
 
 class InstallSbd(Step):
@@ -181,7 +206,7 @@ class InstallSbd(Step):
         self._names = list(names)
 
     def _is_installed(self) -> bool:
-        return self.node.test("\n".join(f"command -v {name}" for name in self._names))
+        return all(self.node.has_program(name) for name in self._names)
 
     def done(self) -> bool:
         """Return True if the packages are installed, and sbd is disabled or configured by setup."""
@@ -197,8 +222,8 @@ class InstallSbd(Step):
             self.node.write(PRESET, "disable sbd.service\ndisable sbd_remote.service\n")
             self.node.call(packages.install_named, names=self._names, timeout=packages.TIMEOUT)
         if not is_running(self.node):
-            self.node.run(DISABLE)
-        self.node.run(f"rm -f {PRESET}")
+            disable(self.node)
+        self.node.remove(PRESET)
 
 
 class LoadSoftdog(Step):
@@ -213,7 +238,8 @@ class LoadSoftdog(Step):
     def apply(self) -> None:
         """Load the module as a boot does, respecting blacklists. Raises errors.Failed."""
         self.node.write(MODULES, f"{MARKER}.\nsoftdog\n")
-        self.node.query("systemctl restart systemd-modules-load")
+        # The unit also fails because of other modules, so only the device counts.
+        self.node.attempt(["systemctl", "restart", "systemd-modules-load"])
         if not wait_until(10, self.done):
             raise errors.Failed(
                 f"cannot load softdog on {self.node.name}",
@@ -233,21 +259,19 @@ class CreateSbdDisk(Step):
 
     def done(self) -> bool:
         """Return True if a node's sbd settings, which the next step writes, name the disk."""
-        return any((sbd := settings(node)) and sbd.disks == (self._device,) for node in self._nodes)
+        return any(sbd and sbd.disks == (self._device,) for sbd in map(settings, self._nodes))
 
     def apply(self) -> None:
         """Write the header. Raises errors.Failed unless both nodes see the same disk."""
         disk.require_free(self._nodes, self._device)
         disk.erase(self.node, self._device)
-        if not disk.is_same_disk(self._nodes, [self._device] * 2):
+        if not disk.is_same_disk(self._nodes, [self._device, self._device]):
             raise errors.Failed(
                 f"{self._device} is not the same disk on both nodes",
                 remedy="specify a disk that both nodes see, such as one in /dev/disk/by-id",
             )
-        self.node.run(
-            f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
-            f"-4 {watchdog.MESSAGE_WAIT} create >&2"
-        )
+        timeouts = ["-1", str(watchdog.TIMEOUT), "-4", str(watchdog.MESSAGE_WAIT)]
+        self.node.run(["sbd", "-d", self._device, *timeouts, "create"])
         disk.allow_erasing(self.node, self._device)  # an interrupted run repeats this step
 
 
@@ -295,18 +319,25 @@ class VerifyWatchdog(Step):
 
     def _read_trial(self) -> str:
         """Return the log of a test, or "" if the node has not rebooted since."""
-        return self.node.query(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
+        if self.node.exists(ARMED):
+            return ""
+        return self.node.read(TRIAL) or ""
 
     def done(self) -> bool:
         """Return True if the node has booted after a reset at the right time."""
         return not trial_error(self._read_trial())
 
+    def _start(self) -> None:
+        self.node.write(ARMED, RUN_TRIAL, 0o600)
+        self.node.make_directory(os.path.dirname(TRIAL))
+        self.node.script(START_TRIAL, TRIAL_UNIT, ARMED, TRIAL, DEVICE, str(watchdog.TIMEOUT))
+
     def _has_ended(self) -> bool:
-        with contextlib.suppress(NodeUnreachable):
-            return self.node.test(
-                f"[ ! -e {ARMED} ] || ! systemctl is-active --quiet {TRIAL_UNIT}", timeout=15
-            )
-        return False
+        try:
+            state = self.node.attempt(["systemctl", "is-active", "--quiet", TRIAL_UNIT], timeout=15)
+        except NodeUnreachable:
+            return False
+        return state.code in _NOT_ACTIVE
 
     def apply(self) -> str:
         """Start the test unless it has started, and evaluate it. Raises errors.Failed."""
@@ -317,11 +348,7 @@ class VerifyWatchdog(Step):
                 self._require_may_stop(node)
                 if self._listed is not None:
                     stack.enter_context(units.paused(node, self._listed))
-                node.write(ARMED, _TRIAL_SCRIPT, 0o600)
-                node.run(
-                    f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
-                    f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}"
-                )
+                self._start()
             if not wait_until(corosync.STOP_TIMEOUT + fencing.RESTART_TIMEOUT, self._has_ended):
                 raise errors.Failed(
                     f"{node.name} has not come back after the watchdog test",
@@ -329,14 +356,14 @@ class VerifyWatchdog(Step):
                 )
         record = self._read_trial()
         if error := trial_error(record):
-            node.run(f"rm -f {TRIAL} {ARMED}")
+            node.remove(TRIAL, ARMED)
             raise errors.Failed(
                 f"the watchdog of {node.name} {error}, so it cannot be used",
                 remedy=f"see 'journalctl -u {TRIAL_UNIT}' there and the firmware's settings, and "
                 "run this command again; 'watchdog: none' undoes the changes so far",
             )
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
-        node.query("systemctl start --no-block corosync pacemaker")
+        node.attempt(["systemctl", "start", "--no-block", "corosync", "pacemaker"])
         return f"The watchdog reset {node.name} in time."
 
 
@@ -354,14 +381,15 @@ class _RestartPacemaker(Step):
         node = self.node
         wait_until(
             2 * corosync.STOP_TIMEOUT,
-            lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"),
+            lambda: not node.succeeds(["systemctl", "is-active", "--quiet", RESTART_UNIT]),
         )
         if self.done():
             return
         self._require_may_stop(node)
-        node.write(f"/run/{RESTART_UNIT}", f"{self.script}\n", 0o600)
-        node.query(
-            f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh /run/{RESTART_UNIT}",
+        path = f"/run/{RESTART_UNIT}"
+        node.write(path, self.script, 0o600)
+        node.attempt(
+            ["systemd-run", "--quiet", "--collect", "--wait", f"--unit={RESTART_UNIT}", "sh", path],
             timeout=2 * corosync.STOP_TIMEOUT,
         )
         if not self.done():
@@ -380,7 +408,7 @@ class StartSbd(_RestartPacemaker):
     """Start sbd, which feeds the watchdog. Pacemaker does not rely on it yet."""
 
     title = "restart Pacemaker with sbd"
-    script = _START_SBD_SCRIPT
+    script = START_SBD
 
     def done(self) -> bool:
         """Return True if sbd holds the watchdog."""
@@ -391,7 +419,7 @@ class StopSbd(_RestartPacemaker):
     """Stop sbd. Pacemaker must restart, or it would keep no-quorum-policy=suicide."""
 
     title = "restart Pacemaker without sbd"
-    script = _STOP_SBD_SCRIPT
+    script = STOP_SBD
 
     def done(self) -> bool:
         """Return True if sbd is neither running nor enabled."""
@@ -409,7 +437,8 @@ class EnableSbd(Step):
 
     def apply(self) -> None:
         """Enable the unit."""
-        self.node.run(ENABLE)
+        self.node.run([*SYSTEMCTL, "enable", "--quiet", "sbd"])
+        self.node.run(["sync"])
 
 
 class WaitForBoth(Step):
@@ -420,7 +449,9 @@ class WaitForBoth(Step):
 
     def __init__(self, nodes: Sequence[Node], mirror: str = "") -> None:
         super().__init__(nodes[0])
-        self.title = "wait until both nodes are online" + ", and have the same data" * bool(mirror)
+        self.title = "wait until both nodes are online"
+        if mirror:
+            self.title += ", and have the same data"
         self._nodes = nodes
         self._mirror = mirror
 
@@ -429,9 +460,9 @@ class WaitForBoth(Step):
         return False
 
     def _is_mirror_ready(self) -> bool:
-        return not any(map(drbd.why_behind, self._nodes)) and not cluster.has_element(
-            self.node, mirrors.constraint(self._mirror)
-        )
+        if any(map(drbd.why_behind, self._nodes)):
+            return False
+        return not cluster.has_element(self.node, mirrors.constraint(self._mirror))
 
     def apply(self) -> None:
         """Wait. Raises errors.Failed."""
@@ -454,11 +485,10 @@ class WaitForBoth(Step):
 def require_armed(nodes: Sequence[Node], *, with_witness: bool) -> None:
     """Raise errors.Failed unless Pacemaker may rely on the watchdog of each node."""
     for node in nodes:
-        if (
-            not is_armed(node)
-            or with_witness
-            and not wait_until(witness.VOTE_TIMEOUT, lambda: witness.has_vote(node))
-        ):
+        is_ready = is_armed(node)
+        if is_ready and with_witness:
+            is_ready = wait_until(witness.VOTE_TIMEOUT, lambda: witness.has_vote(node))
+        if not is_ready:
             raise errors.Failed(
                 f"{node.name} has lost sbd or the witness's vote, so its watchdog cannot be used",
                 remedy="run 'mailha setup' again",
@@ -492,9 +522,7 @@ class EnableWatchdogFencing(Step):
     def apply(self) -> None:
         """Apply the patch in one transaction."""
         require_armed(self._nodes, with_witness=self._site.watchdog == model.WITNESS)
-        self.node.run(
-            cluster.MODIFY, stdin=str(self.simulate()), timeout=transitions.SIMULATION_TIMEOUT
-        )
+        Cluster(self.node).modify(str(self.simulate()))
         cluster.wait_for_devices(self.node)
 
 
@@ -516,24 +544,19 @@ class DisableWatchdogFencing(Step):
         cluster.wait_for_devices(self.node)
 
 
-def removal_command(running: Cib) -> str:
+def removal_command(running: Cib) -> list[str]:
     """Return the command that deletes all watchdog settings from the CIB."""
-    first_level_devices = [
-        level.get("devices", "")
-        for level in running.section("fencing-topology")
-        if level.get("id", "").startswith(render.FIRST_LEVEL)
-    ]
-    paths = [
-        *(f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES),
+    paths = [f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES]
+    paths += [
         f"//fencing-level[@index='{render.LAST_RESORT}']",
         f"//fencing-level[starts-with(@id, '{render.FIRST_LEVEL}')]",
         f"//configuration//primitive[@type='{model.SBD}']",
-        *(
-            f"//primitive[@id='{name}']//nvpair[@name='{render.RETRIES}']"
-            for name in first_level_devices
-        ),
     ]
-    return f"cibadmin --delete-all --force --xpath {shlex.quote(' | '.join(paths))}"
+    for level in running.section("fencing-topology"):
+        if level.get("id", "").startswith(render.FIRST_LEVEL):
+            device = level.get("devices", "")
+            paths.append(f"//primitive[@id='{device}']//nvpair[@name='{render.RETRIES}']")
+    return ["cibadmin", "--delete-all", "--force", "--xpath", " | ".join(paths)]
 
 
 class RemoveSbdSettings(Step):
@@ -543,27 +566,29 @@ class RemoveSbdSettings(Step):
 
     def done(self) -> bool:
         """Return True if the files are gone."""
-        return settings(self.node) is None and not self.node.test(
-            f"[ -e {MODULES} ] || [ -e {TRIAL} ] || [ -e {witness.SIGNED_BY} ]"
-        )
+        paths = (MODULES, TRIAL, witness.SIGNED_BY)
+        return settings(self.node) is None and not any(map(self.node.exists, paths))
 
     def apply(self) -> None:
         """Remove the files, and restore the original settings."""
-        path = file_of(self.node)
-        self.node.run(f"""[ ! -e {witness.SIGNED_BY} ] || rm -rf {witness.DATABASE}
-rm -f {MODULES} {TRIAL} {ARMED} {witness.SIGNED_BY}
-if grep -qsF "{MARKER}" {path}; then
-    if [ -e {path}{BACKUP_SUFFIX} ]; then mv {path}{BACKUP_SUFFIX} {path}; else rm {path}; fi
-fi; sync""")
+        node, path = self.node, file_of(self.node)
+        if node.exists(witness.SIGNED_BY):
+            node.run(["rm", "-rf", witness.DATABASE])
+        node.remove(MODULES, TRIAL, ARMED, witness.SIGNED_BY)
+        if MARKER in (node.read(path) or ""):
+            if node.exists(path + BACKUP_SUFFIX):
+                node.run(["mv", path + BACKUP_SUFFIX, path])
+            else:
+                node.remove(path)
+        node.run(["sync"])
 
 
 def remove(node: Node) -> None:
     """Stop the cluster and remove sbd, if setup configured it. The node must hold no resources."""
     if settings(node):
-        node.run(
-            f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
-            timeout=corosync.STOP_TIMEOUT,
-        )
+        node.run(["systemctl", "stop", "pacemaker", "corosync"], timeout=corosync.STOP_TIMEOUT)
+        disable(node)
+        witness.disable(node)
         RemoveSbdSettings(node).apply()
 
 
@@ -574,14 +599,11 @@ class StopPacemaker(Step):
 
     def done(self) -> bool:
         """Return True if Pacemaker is stopped and sbd is disabled."""
-        return not self.node.exists(watchdog.LINK) and not self.node.test(
-            "systemctl is-active --quiet pacemaker"
-        )
+        is_active = self.node.succeeds(["systemctl", "is-active", "--quiet", "pacemaker"])
+        return not is_active and not self.node.exists(watchdog.LINK)
 
     def apply(self) -> None:
         """Stop and disable Pacemaker and sbd."""
-        self.node.run(
-            "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
-            f"systemctl stop pacemaker; {DISABLE}",
-            timeout=corosync.STOP_TIMEOUT,
-        )
+        self.node.run([*SYSTEMCTL, "disable", "--quiet", "pacemaker"])
+        self.node.run(["systemctl", "stop", "pacemaker"], timeout=corosync.STOP_TIMEOUT)
+        disable(self.node)

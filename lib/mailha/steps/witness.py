@@ -10,6 +10,7 @@ witness.
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import math
 import re
@@ -25,7 +26,7 @@ from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.copying import rsync
 from mailha.pair.keys import public_key
-from mailha.pair.node import TIMEOUT, Node
+from mailha.pair.node import NO_SUCH_PROGRAM, TIMEOUT, CommandFailed, Node
 from mailha.pair.paths import KEY, KNOWN_HOSTS
 from mailha.pair.waiting import wait_until
 from mailha.steps import corosync
@@ -47,12 +48,27 @@ CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 VOTE_TIMEOUT = 90.0
 """Seconds to wait until the witness votes for both nodes."""
 
-DISABLE = f"""systemctl stop {UNIT} 2>/dev/null || :
-SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet {UNIT} 2>/dev/null || :; sync"""
+SYSTEMCTL = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl")
+"""Enables or disables a unit, and ignores the init script of the same name."""
 
-# Corosync "wants" the unit, so that "systemctl start corosync pacemaker" also brings the vote back.
-ENABLE = f"""SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload {UNIT}
-systemctl add-wants --quiet corosync.service {UNIT}; sync"""
+CERTUTIL = "corosync-qdevice-net-certutil"
+
+RECEIVED = "/run/mailha-witness.crt"
+"""A certificate from the witness, while it is being imported."""
+
+
+def enable(node: Node) -> None:
+    """Start corosync-qdevice at each boot, and with each start of Corosync."""
+    node.run([*SYSTEMCTL, "enable", "--quiet", "--no-reload", UNIT])
+    node.run(["systemctl", "add-wants", "--quiet", "corosync.service", UNIT])
+    node.run(["sync"])
+
+
+def disable(node: Node) -> None:
+    """Stop and disable corosync-qdevice, if it is installed."""
+    node.attempt(["systemctl", "stop", UNIT])
+    node.attempt([*SYSTEMCTL, "disable", "--quiet", UNIT])
+    node.run(["sync"])
 
 
 def address(node: Node) -> str:
@@ -64,28 +80,22 @@ def address(node: Node) -> str:
 
 def has_vote(node: Node) -> bool:
     """Return True if a witness votes for a node."""
-    output = node.query(f"{shlex.join(watchdog.VOTES_COMMAND)} || :")
+    # The exit code is 1 if Corosync is not running, and 2 without a quorum.
+    output = node.run(watchdog.VOTES_COMMAND, accept=(0, 1, 2, NO_SUCH_PROGRAM))
     return quorum.parse_votes(output).has_witness_vote
 
 
 def command(machine: Machine, node: Node) -> str:
     """Return the command that prepares the witness. Raises errors.Failed."""
-    values, entries, _ = quorum.settings(node.run(f"cat {corosync.FILE}"))
-    nodes = sorted(
-        f"{entry.get('name', link)}={node.run(f'getent ahosts {shlex.quote(link)}').split()[0]}"
-        for entry in entries
-        for link in [entry.get("ring0_addr") or entry["name"]]
-    )
-    return shlex.join(
-        [
-            "mailha",
-            "witness",
-            values.get("totem.cluster_name", ""),
-            *nodes,
-            "--key",
-            " ".join(public_key(machine).split()[:2]),
-        ]
-    )
+    values, entries, _ = quorum.settings(node.run(["cat", corosync.FILE]))
+    members = []
+    for entry in entries:
+        link = entry.get("ring0_addr") or entry["name"]
+        ip = node.run(["getent", "ahosts", "--", link]).split()[0]
+        members.append(f"{entry.get('name', link)}={ip}")
+    cluster = values.get("totem.cluster_name", "")
+    key = " ".join(public_key(machine).split()[:2])
+    return shlex.join(["mailha", "witness", cluster, *sorted(members), "--key", key])
 
 
 def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
@@ -94,32 +104,11 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
     Only setup's key is offered, because the witness binds that key to its request handler. With
     any other root key, the verb would run as a shell command.
     """
+    ssh = ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10"]
+    ssh += ["-F", "/dev/null", "-o", "IdentitiesOnly=yes", "-i", KEY]
+    ssh += ["-o", f"UserKnownHostsFile={KNOWN_HOSTS}", "--", host, verb]
     try:
-        output = machine.children.run(
-            [
-                "ssh",
-                "-T",
-                "-l",
-                "root",
-                "-o",
-                "BatchMode=yes",
-                "-o",
-                "ConnectTimeout=10",
-                "-F",
-                "/dev/null",
-                "-o",
-                "IdentitiesOnly=yes",
-                "-i",
-                KEY,
-                "-o",
-                f"UserKnownHostsFile={KNOWN_HOSTS}",
-                "--",
-                host,
-                verb,
-            ],
-            timeout=2 * TIMEOUT,
-            stdin=body.encode(),
-        ).stdout
+        output = machine.children.run(ssh, timeout=2 * TIMEOUT, stdin=body.encode()).stdout
     except ChildFailed as error:
         stderr = login_text.message(error.stderr).decode("utf-8", "replace")
         lines = stderr.strip().splitlines() or [error.reason]
@@ -178,7 +167,7 @@ def _disconnect(nodes: Sequence[Node]) -> None:
     """
     corosync.require_both(nodes)
     for node in nodes:
-        node.run(DISABLE)
+        disable(node)
 
 
 def _reload(nodes: Sequence[Node], section: str) -> None:
@@ -204,33 +193,40 @@ class GetCertificate(Step):
 
     def done(self) -> bool:
         """Return True if both nodes have a certificate from this CA."""
-        return all(node.query(f"cat {SIGNED_BY}") == self._digest for node in self._nodes)
+        return all(signed_by(node) == self._digest for node in self._nodes)
 
     def apply(self) -> None:
         """Create a new database, have its request signed, and copy it to the other node."""
         first, second = self._nodes
         _disconnect(self._nodes)
         for node in self._nodes:
-            _back_up_foreign(node)
-            node.run(f"rm -rf {SIGNED_BY} {DATABASE}")
-        name = shlex.quote(corosync.settings(first).get("totem.cluster_name", ""))
-        mktemp = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
-        signing = first.run(
-            f"""{mktemp}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
-corosync-qdevice-net-certutil -i -c $file >&2; corosync-qdevice-net-certutil -r -n {name} >&2
-base64 {DATABASE}/qdevice-net-node.crq""",
-            stdin=self._authority,
-            timeout=5 * TIMEOUT,
-        )
-        first.run(
-            f"{mktemp}base64 -d >$file; corosync-qdevice-net-certutil -M -c $file >&2; sync",
-            stdin=request(self._machine, self._host, SIGN, signing),
-        )
+            back_up_foreign(node)
+            node.run(["rm", "-rf", SIGNED_BY, DATABASE])
+        first.make_directory(DATABASE, 0o770)
+        _import_certificate(first, "-i", self._authority.encode())
+        cluster = corosync.settings(first).get("totem.cluster_name", "")
+        first.run([CERTUTIL, "-r", "-n", cluster], timeout=5 * TIMEOUT)
+        unsigned = first.run(["base64", f"{DATABASE}/qdevice-net-node.crq"])
+        signed = request(self._machine, self._host, SIGN, unsigned)
+        _import_certificate(first, "-M", base64.b64decode(signed))
+        first.run(["sync"])
         first.write(SIGNED_BY, f"{self._digest}\n")
         copy_certificate(first, second)
 
 
-def _back_up_foreign(node: Node) -> None:
+def _import_certificate(node: Node, option: str, certificate: bytes) -> None:
+    """Add a certificate to the database: with -i that of the CA, with -M that of the pair."""
+    node.write(RECEIVED, certificate.decode("utf-8", "surrogateescape"), 0o600)
+    node.run([CERTUTIL, option, "-c", RECEIVED], timeout=5 * TIMEOUT)
+    node.remove(RECEIVED)
+
+
+def signed_by(node: Node) -> str:
+    """Return the hash of the CA that has signed a node's certificate, "" if it has none."""
+    return (node.read(SIGNED_BY) or "").strip()
+
+
+def back_up_foreign(node: Node) -> None:
     """Keep a copy of a certificate database that setup has not completed."""
     if not node.exists(SIGNED_BY):
         node.back_up(DATABASE)
@@ -238,12 +234,12 @@ def _back_up_foreign(node: Node) -> None:
 
 def copy_certificate(source: Node, target: Node) -> None:
     """Copy the certificate from one node to the other."""
-    _back_up_foreign(target)
-    target.run(f"mkdir -p {DATABASE}")
+    back_up_foreign(target)
+    target.make_directory(DATABASE)
     rsync(
         source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/", f"{DATABASE}/"
     )
-    target.write(SIGNED_BY, source.query(f"cat {SIGNED_BY}") + "\n")
+    target.write(SIGNED_BY, signed_by(source) + "\n")
 
 
 class AddVote(Step):
@@ -274,10 +270,14 @@ class AddVote(Step):
         """
         _reload(self._nodes, self._section)
         for node in self._nodes:
-            node.query(f"{ENABLE}\nsystemctl start {UNIT}")
+            with contextlib.suppress(CommandFailed):  # the missing vote is handled below
+                enable(node)
+                node.run(["systemctl", "start", UNIT])
         if wait_until(VOTE_TIMEOUT, self.done):
             return
-        if not any(node.test("systemctl is-active --quiet sbd") for node in self._nodes):
+        if not any(
+            node.succeeds(["systemctl", "is-active", "--quiet", "sbd"]) for node in self._nodes
+        ):
             _reload(self._nodes, corosync.TWO_NODES)
         raise errors.Failed(
             f"the witness {self._host} did not vote within {VOTE_TIMEOUT:.0f} s",
@@ -301,11 +301,12 @@ class RemoveVote(Step):
 
     def done(self) -> bool:
         """Return True if no node has the witness, either in its file or in the running Corosync."""
-        return not any(
-            address(node)
-            or watchdog.HEURISTIC in node.query("corosync-cmapctl quorum.device.heuristics")
-            for node in self._nodes
-        )
+        for node in self._nodes:
+            # The exit code is 1 if Corosync is not running.
+            loaded = node.run(["corosync-cmapctl", "quorum.device.heuristics"], accept=(0, 1))
+            if address(node) or watchdog.HEURISTIC in loaded:
+                return False
+        return True
 
     def apply(self) -> None:
         """Reload Corosync."""
@@ -328,4 +329,4 @@ class JoinWitness(Step):
     def apply(self) -> None:
         """Copy the certificate, and enable the unit."""
         copy_certificate(self._source, self.node)
-        self.node.run(ENABLE)
+        enable(self.node)

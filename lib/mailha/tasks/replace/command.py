@@ -147,7 +147,7 @@ def _ask_and_start(
     ):
         return
     if not is_off:
-        here.run(f"stonith_admin --confirm {node}")
+        here.run(["stonith_admin", "--confirm", node])
     authorize_peer(here, new)
     documents.write(machine, RECORD, planned)
     task.launch(machine, terminal, ["replace", node])
@@ -193,10 +193,10 @@ def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
         f"{'for each test of its fencing' if new_pair.pair.site.watchdog else 'once'}. "
         f"The mail service keeps running on {new_pair.pair.active.name}."
     )
+    if new_pair.is_whole:
+        return text
     return (
-        text
-        if new_pair.is_whole
-        else f"{text} In this pair only services that have a "
+        f"{text} In this pair only services that have a "
         f"cluster resource move with the mail: {planned.node} gets no cron jobs, and runs the "
         "other services with empty data. 'mailha setup' converts the pair."
     )

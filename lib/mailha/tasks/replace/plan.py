@@ -8,7 +8,6 @@ the plan is saved in the file RECORD, so that a later run can resume it.
 from __future__ import annotations
 
 import os
-import shlex
 from dataclasses import replace
 from typing import Callable, NamedTuple, Sequence
 
@@ -22,6 +21,7 @@ from mailha.pair.cluster import Cluster
 from mailha.pair.keys import remove_keys
 from mailha.pair.node import Node, local
 from mailha.pair.paths import DIRECTORY
+from mailha.pair.resolver import resolve
 from mailha.products import programs
 from mailha.products.catalog import in_cluster
 from mailha.services import guards
@@ -93,46 +93,46 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
             "'mailha status' shows the details",
         )
     site = model.read(local(machine))
-    watchdog_config = watchdog.read_config(local(machine))
-    reason = (
-        "has no config-sync"
-        if not site.sync
-        else "has a watchdog that setup has not configured"
-        if is_on(situation.cib, "have-watchdog") and watchdog_config.kind == watchdog.NONE
-        else "has a quorum device that setup has not configured"
-        if quorum.parse_partial(situation.corosync).device_votes and not watchdog_config.witness
-        else f"has no fencing device that fences only {node}"
-        if node not in site.fencing and (site.fencing or not site.watchdog)
-        else f"has a DRBD resource other than {drbd.FILE}"
-        if site.mirror and (site.mirror != drbd.NAME or node not in site.backing)
-        else ""
-    )
-    if reason:
+    if reason := _why_unsupported(local(machine), view, site, node):
         raise errors.Failed(
             f"nothing was changed, because this cluster {reason}", remedy=MANUAL_REMEDY
         )
     return site
 
 
+def _why_unsupported(here: Node, view: View, site: Site, node: str) -> str:
+    """Return why a node of this cluster must be replaced by hand, or ""."""
+    situation, configured = view.situation, watchdog.read_config(here)
+    if not site.sync:
+        return "has no config-sync"
+    if is_on(situation.cib, "have-watchdog") and configured.kind == watchdog.NONE:
+        return "has a watchdog that setup has not configured"
+    if quorum.parse_partial(situation.corosync).device_votes and not configured.witness:
+        return "has a quorum device that setup has not configured"
+    if node not in site.fencing and (site.fencing or not site.watchdog):
+        return f"has no fencing device that fences only {node}"
+    if site.mirror and (site.mirror != drbd.NAME or node not in site.backing):
+        return f"has a DRBD resource other than {drbd.FILE}"
+    return ""
+
+
 def is_old_machine_off(machine: Machine, view: View, node: str) -> bool:
     """Return True if the old machine was fenced, shut down, or confirmed to be off."""
     # A node that is online is already the new machine, in a resumed replacement.
-    return (
-        node in view.situation.status.online
-        or node not in view.situation.status.lost
-        and pacemaker.node_states(machine, QUERY_TIMEOUT).get(node.lower()) == pacemaker.OFF
-    )
+    if node in view.situation.status.online:
+        return True
+    if node in view.situation.status.lost:
+        return False
+    return pacemaker.node_states(machine, QUERY_TIMEOUT).get(node.lower()) == pacemaker.OFF
 
 
 def corosync_addresses(view: View, node: str) -> list[str]:
     """Return a node's addresses from the Corosync configuration."""
-    return [
-        value
-        for entry in quorum.settings(view.situation.corosync)[1]
-        if node in (entry.get("name"), entry.get("ring0_addr"))
-        for key, value in sorted(entry.items())
-        if key.endswith("_addr")
-    ] or [node]
+    addresses = []
+    for entry in quorum.settings(view.situation.corosync)[1]:
+        if node in (entry.get("name"), entry.get("ring0_addr")):
+            addresses += [entry[key] for key in sorted(entry) if key.endswith("_addr")]
+    return addresses or [node]
 
 
 def pair_with(site: Site, here: Node, new: Node) -> NewPair:
@@ -158,14 +158,12 @@ def pair_with(site: Site, here: Node, new: Node) -> NewPair:
 @remote("replace.guarded_units")
 def _guarded_units(machine: Machine) -> dict[str, str]:
     """Return the owning resource of each guarded unit."""
-    return {
-        unit: owner
-        for name in machine.files.names(guards.DIRECTORY)
-        for unit in [name.removesuffix(".d")]
-        if unit != name
-        for owner in [guards.owner(machine, unit)]
-        if owner
-    }
+    owners = {}
+    for name in machine.files.names(guards.DIRECTORY):
+        unit = name.removesuffix(".d")
+        if unit != name and (owner := guards.owner(machine, unit)):
+            owners[unit] = owner
+    return owners
 
 
 def require_fresh(view: View, site: Site, nodes: Sequence[Node], *, is_resumed: bool) -> None:
@@ -174,20 +172,20 @@ def require_fresh(view: View, site: Site, nodes: Sequence[Node], *, is_resumed: 
     nodes: this node and the new machine, in that order.
     """
     here, new = nodes
-    if (name := new.run("hostname -s")) != new.name:
+    if (name := new.run(["hostname", "-s"])) != new.name:
         raise errors.Failed(
             f"the machine at {new.address} is named {name}, not {new.name}",
             remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}",
         )
     preflight.require_tools(nodes)
-    if not is_resumed and new.test(f"grep -q '<primitive' {corosync.CIB}/cib.xml"):
+    if not is_resumed and "<primitive" in (new.read(f"{corosync.CIB}/cib.xml") or ""):
         raise errors.Failed(
             f"{new.name} has a cluster configuration, so it is not freshly installed",
             remedy="if it is the old machine, run 'systemctl start corosync pacemaker' on it",
         )
     for link in corosync_addresses(view, site.standby):
-        address = here.query(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
-        if not new.query(f"ip -oneline address show to {shlex.quote(address)}"):
+        addresses = resolve(here, link)
+        if not addresses or not new.run(["ip", "-oneline", "address", "show", "to", addresses[0]]):
             raise errors.Failed(
                 f"{new.name} does not have {link}, its address in {corosync.FILE}",
                 remedy="give the new machine all addresses of the old one",
@@ -206,17 +204,21 @@ def require_shared_disks(view: View, pair: Pair) -> None:
     if any("lvm" in resource.type.lower() for resource in all_resources(view.situation.cib)):
         return
     for device in (volume.device for volume in pair.site.volumes):
-        active_uuid, standby_uuid = (
-            node.query(f"blkid -p -s UUID -o value {shlex.quote(device)}") for node in pair.nodes
-        )
-        if active_uuid:
-            disk.require_free([pair.standby], device)
-        if active_uuid and active_uuid != standby_uuid:
+        uuid = _file_system_uuid(pair.active, device)
+        if not uuid:
+            continue
+        disk.require_free([pair.standby], device)
+        if _file_system_uuid(pair.standby, device) != uuid:
             raise errors.Failed(
                 f"{device} on {pair.standby.name} is not the mail disk",
                 remedy="give the mail disk this name on the new machine, as "
                 f"/etc/multipath.conf or iSCSI do on {pair.active.name}",
             )
+
+
+def _file_system_uuid(node: Node, device: str) -> str:
+    # blkid exits with 2 if it finds no signature, and with 8 if it finds several.
+    return node.run(["blkid", "-p", "-s", "UUID", "-o", "value", device], accept=(0, 2, 8))
 
 
 def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -> list[str]:
@@ -278,11 +280,12 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
             )
         return {}
     devices, active_devices = site.fencing[name], site.fencing.get(site.active, [])
-    values = {
-        **({"ip": address} if address else {}),
-        **({"pcmk_host_map": f"{name}:{plug}"} if plug else {}),
-    }
-    if values and len(devices) > 1 or plug and not devices[0].plug:
+    values = {}
+    if address:
+        values["ip"] = address
+    if plug:
+        values["pcmk_host_map"] = f"{name}:{plug}"
+    if (values and len(devices) > 1) or (plug and not devices[0].plug):
         raise errors.Failed(
             f"the fencing of {name} ({fencing.place(devices)}) cannot be changed "
             "with these options",
@@ -421,7 +424,8 @@ class FinishReplacement(Step):
 
     def apply(self) -> None:
         """Remove the record and the key."""
-        self.node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
+        self.node.remove(RECORD)
+        self.node.run(["sync", DIRECTORY])
         remove_keys(self._pair.nodes)
 
 

@@ -3,16 +3,16 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import secrets
-import shlex
 from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.copying import rsync
-from mailha.pair.keys import COMMENT, revocation
+from mailha.pair.keys import COMMENT, revoke
 from mailha.pair.node import TIMEOUT, Node
 from mailha.pair.paths import BACKUP_SUFFIX, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
@@ -23,15 +23,22 @@ from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
 
+_DRBD_SECRET = re.compile(r'shared-secret *"[^"]*"')
+
+_BLOCK_SIZE = 4096
+
 
 def digests(node: Node) -> list[str]:
     """Return the hashes of the Corosync key and the DRBD secret, with "" for a missing one."""
-    return [
-        node.query(f"sha256sum <{corosync.KEY}"),
-        node.query(
-            f"""secret=$(grep -o 'shared-secret *"[^"]*"' {drbd.FILE}); echo "$secret" | sha256sum"""
-        ),
-    ]
+    matches = _DRBD_SECRET.findall(node.read(drbd.FILE) or "")
+    return [_digest(node.read(corosync.KEY)), _digest("".join(f"{match}\n" for match in matches))]
+
+
+def _digest(secret: str | None) -> str:
+    """Return a hash as the record of a replacement stores it, in the format of sha256sum."""
+    if not secret:
+        return ""
+    return hashlib.sha256(secret.encode("utf-8", "surrogateescape")).hexdigest() + "  -"
 
 
 class RevokeSecrets(Step):
@@ -56,36 +63,35 @@ class RevokeSecrets(Step):
         """Write new secrets unless an earlier run did so, and load them without downtime."""
         key, secret = digests(self.node)
         if key == self._old[0]:
-            name = self._pair.site.standby
-            # Remove the old machine's keys. Forget its fencing test, too, which proves nothing
-            # about the new machine.
-            self.node.run_editor(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
-{revocation(COMMENT)}
-{revocation(access.COMMENT)}
-edit {TESTED_DEVICES} replace '{re.escape(name)} .*'""")
+            self._forget_old_machine()
             self.node.write(corosync.KEY, secrets.token_hex(128), 0o400)
-        self.node.run("corosync-cfgtool -R >&2")
+        self.node.run(["corosync-cfgtool", "-R"])
         if secret and secret == self._old[1]:
-            self.node.rewrite(
-                drbd.FILE,
-                re.sub(
-                    r'shared-secret *"[^"]*"',
-                    f'shared-secret "{secrets.token_hex(16)}"',
-                    self.node.run(f"cat {drbd.FILE}"),
-                )
-                + "\n",
-            )
+            resource = self.node.run(["cat", drbd.FILE]) + "\n"
+            setting = f'shared-secret "{secrets.token_hex(16)}"'
+            self.node.rewrite(drbd.FILE, _DRBD_SECRET.sub(setting, resource))
         if self._pair.site.mirror:
-            # "drbdadm adjust" is not used, because it may detach the disk of the running site.
-            self.node.run(
-                f"drbdadm cstate {drbd.NAME} | grep -q StandAlone "
-                f"&& drbdadm connect {drbd.NAME} || drbdadm net-options {drbd.NAME}"
-            )
+            self._load_drbd_secret()
+
+    def _forget_old_machine(self) -> None:
+        """Remove its keys, and its fencing test, which proves nothing about the new machine."""
+        name = self._pair.site.standby
+        self.node.attempt(["mailha", "sync", "pair", name, "--remove"])  # it may be gone already
+        revoke(self.node, COMMENT)
+        revoke(self.node, access.COMMENT)
+        self.node.edit(TESTED_DEVICES, "replace", f"{re.escape(name)} .*")
+
+    def _load_drbd_secret(self) -> None:
+        # "drbdadm adjust" is not used, because it may detach the disk of the running site.
+        state = self.node.attempt(["drbdadm", "cstate", drbd.NAME]).stdout
+        if "StandAlone" in state and self.node.succeeds(["drbdadm", "connect", drbd.NAME]):
+            return
+        self.node.run(["drbdadm", "net-options", drbd.NAME])
 
 
 def has_key(pair: Pair) -> bool:
     """Return True if both machines have the same Corosync key."""
-    return digests(pair.standby)[0] == digests(pair.active)[0]
+    return pair.standby.read(corosync.KEY) == pair.active.read(corosync.KEY)
 
 
 class CopyMailhaFiles(Step):
@@ -105,23 +111,24 @@ class CopyMailhaFiles(Step):
         """Copy the files. Raises errors.Failed if the new machine cannot fence its peer."""
         active, fencing = self._pair.active, self._pair.site.fencing
         rsync(active, self.node, ["--archive", "--exclude=/*/"], "/etc/mailha/", "/etc/mailha/")
-        paths = {
-            value
-            for node_devices in fencing.values()
-            for device in node_devices
-            for value in device.parameters.values()
-            if value.startswith("/") and active.test(f"[ -f {shlex.quote(value)} ]")
-        }
         rsync(
             active,
             self.node,
             ["--archive", "--relative", "--no-implied-dirs", "--from0", "--files-from=-"],
             "/",
             "/",
-            stdin="\0".join(sorted(paths)),
+            stdin="\0".join(self._fencing_files()),
         )
         for device in fencing.get(self._pair.site.active, ()):
             devices.require_on(fencing_changes.nodes_of(self._pair, device)[1], device)
+
+    def _fencing_files(self) -> list[str]:
+        """Return the files that the parameters of the fencing devices name."""
+        paths: set[str] = set()
+        for node_devices in self._pair.site.fencing.values():
+            for device in node_devices:
+                paths.update(value for value in device.parameters.values() if value.startswith("/"))
+        return [path for path in sorted(paths) if self._pair.active.succeeds(["test", "-f", path])]
 
 
 class CopySite(Step):
@@ -148,7 +155,7 @@ class CopySite(Step):
         homes.add_standby_homes(self._pair)
         if self._disabled:
             self.node.run(
-                f"systemctl disable --quiet --now -- {shlex.join(self._disabled)}",
+                ["systemctl", "disable", "--quiet", "--now", "--", *self._disabled],
                 timeout=units.STOP_TIMEOUT,
             )
         if listed.both:
@@ -177,13 +184,13 @@ class CreateEmptyCopy(Step):
         """Create the volumes, and write the resource with these disks on both nodes."""
         active = self._pair.active
         resource = drbd.with_disks(
-            active.run(f"cat {drbd.FILE}") + "\n",
+            active.run(["cat", drbd.FILE]) + "\n",
             self._pair.site.standby,
             self._devices,
             drbd.host_name(self.node),
         )
         drbd.require_disks(self.node, resource, self._devices)
-        self.node.query(f"drbdadm down {drbd.NAME}")
+        self.node.attempt(["drbdadm", "down", drbd.NAME])  # a new machine has no such resource
         for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
             if not answer.startswith("/"):
                 disk.make_volume(self.node, answer, size + (1 << 20) - 1)
@@ -212,20 +219,19 @@ def require_other_disk(pair: Pair, device: str) -> None:
     The check only reads: it compares the last block of the disks. That block is unique, because
     DRBD has written a random number into it.
     """
-
-    def last_block(node: Node, path: str) -> str:
-        return node.run(f"""disk={shlex.quote(path)}
-dd if=$disk bs=4096 count=1 skip=$(($(blockdev --getsize64 $disk) / 4096 - 1)) iflag=direct \
-    status=none | sha256sum""")
-
-    if last_block(pair.standby, device) in [
-        last_block(pair.active, backing) for backing in pair.site.backing[pair.site.active]
-    ]:
+    in_use = [_last_block(pair.active, backing) for backing in pair.site.backing[pair.site.active]]
+    if _last_block(pair.standby, device) in in_use:
         raise errors.Failed(
             f"{device} on {pair.standby.name} is the disk on which "
             f"{pair.active.name} has the only copy of the mail",
             remedy="specify a disk on the new machine with --disk",
         )
+
+
+def _last_block(node: Node, device: str) -> str:
+    blocks = int(node.run(["blockdev", "--getsize64", device])) // _BLOCK_SIZE
+    position = [f"bs={_BLOCK_SIZE}", "count=1", f"skip={blocks - 1}"]
+    return node.run(["dd", f"if={device}", *position, "iflag=direct", "status=none"])
 
 
 class JoinCorosync(Step):
@@ -243,10 +249,9 @@ class JoinCorosync(Step):
 
     def apply(self) -> None:
         """Stop Debian's default one-node cluster, and copy the files, the key last."""
-        self.node.run(
-            f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
-            timeout=corosync.STOP_TIMEOUT,
-        )
+        self.node.run(["systemctl", "stop", "pacemaker", "corosync"], timeout=corosync.STOP_TIMEOUT)
+        names = [name for name in self.node.names(corosync.CIB) if name.startswith("cib")]
+        self.node.remove(*(f"{corosync.CIB}/{name}" for name in names))
         for path in (corosync.FILE, corosync.KEY):
             self.node.back_up(path)
             rsync(self._pair.active, self.node, ["--archive", "--ignore-times"], path, path)
@@ -271,7 +276,8 @@ class WaitForNode(ClusterStep):
                 f"{self._name} has not joined the cluster",
                 remedy=(
                     "see 'journalctl -u corosync -u pacemaker' on both nodes, and check that the "
-                    f"firewall allows UDP 5405 and 5406; then run 'mailha replace {self._name}' again"
+                    "firewall allows UDP 5405 and 5406; "
+                    f"then run 'mailha replace {self._name}' again"
                 ),
             )
 

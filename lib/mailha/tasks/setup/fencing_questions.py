@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import functools
-import shlex
+import itertools
 from typing import Sequence
 
 from mailha.cluster.fence_agents import (
@@ -21,7 +21,8 @@ from mailha.common import errors
 from mailha.console.questions import FatalError, Question, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.pair.node import Node, NodeUnreachable
+from mailha.pair.node import NO_SUCH_PROGRAM, Node, NodeUnreachable
+from mailha.pair.resolver import resolve
 from mailha.site import devices
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, AgentParameters, FencingDevice
 from mailha.steps import bmc, fencing
@@ -115,13 +116,16 @@ class FencingQuestions:
             # Remove the password, so that the next attempt asks for it again.
             for host in self._hosts:
                 devices.back_up_foreign(host, password_script)
-                host.run(f"rm -f {password_script}")
+                host.remove(password_script)
             raise
 
     def _ask_kind(self) -> str:
         """Ask for the kind of device. Raises FatalError if the pair would have no fencing."""
         is_new = not self._questions.is_given("fencing")
-        hypervisor = self._hosts[0].query("systemd-detect-virt --vm")
+        # On a physical machine the program prints "none", and exits with 1.
+        hypervisor = self._hosts[0].run(
+            ["systemd-detect-virt", "--vm"], accept=(0, 1, NO_SUCH_PROGRAM)
+        )
         default = _DEFAULT_KINDS.get(hypervisor, BMC)
         if self._questions.is_given("bmc-user"):
             default = BMC  # answers from a release that supported only BMCs
@@ -153,17 +157,12 @@ class FencingQuestions:
             "fencing",
             f"fencing method for these machines; or '{NONE}'",
             default,
-            lambda text: (
-                ""
-                if _device_in(text) == NONE or setup_offer(_device_in(text))
-                else "that method is unknown, or does not power off a machine"
-            ),
+            _validate_method,
             reuse=True,
         )
         kind = _device_in(answer)
-        self.wants_watchdog = WATCHDOG in answer.split() or self._questions.given("").get(
-            WATCHDOG, ""
-        ) not in ("", NONE)
+        tie_breaker = self._questions.given("").get(WATCHDOG, "")
+        self.wants_watchdog = WATCHDOG in answer.split() or tie_breaker not in ("", NONE)
         if kind == NONE and not self.wants_watchdog:
             self._questions.forget("fencing")
             raise FatalError(NO_FENCING_REASON, remedy=NO_FENCING_REMEDY)
@@ -174,7 +173,7 @@ class FencingQuestions:
 
     def _ask_password(self, name: str, password_script: str) -> None:
         """Ask for a password, unless it is already stored on both machines."""
-        if not all(host.test(f"[ -x {password_script} ]") for host in self._hosts):
+        if not all(host.succeeds(["test", "-x", password_script]) for host in self._hosts):
             password = self._questions.password(name, "password of that user")
             for host in self._hosts:
                 devices.write_password(host, password_script, password)
@@ -238,9 +237,10 @@ class FencingQuestions:
 
     def _guess_bmc_address(self, host: Node) -> str:
         """Return the likely address of a machine's BMC, "" if it is unknown."""
-        return bmc.local_bmc_address(host) or self._hosts[0].query(
-            f"getent hosts {host.name}-bmc | cut -d ' ' -f 1"
-        )
+        if address := bmc.local_bmc_address(host):
+            return address
+        addresses = resolve(self._hosts[0], f"{host.name}-bmc", "hosts")
+        return addresses[0] if addresses else ""
 
     # Other fencing devices
 
@@ -272,52 +272,20 @@ class FencingQuestions:
             self._terminal.line(devices.share_key(self._hosts))
         fences: Fences = {}
         for host, peer in (self._hosts, self._hosts[::-1]):
-            subject = (
-                f"the host on which {host.name} runs"
-                if method.kind == MANAGER
-                else f"the device that powers off {host.name}"
-            )
-            node_address = (
-                self._questions.ask(
-                    f"fence-ip.{host.name}",
-                    f"address of {subject}",
-                    self._questions.proposed("fence-ip"),
-                    reuse=are_tested,
-                    check=lambda text: _validate_addresses(peer, text, 1),
-                )
-                if offer.address_per_node
-                else ""
-            )
+            answer = shared_address
+            if offer.address_per_node:
+                answer = self._ask_node_address(offer, host.name, peer, are_tested)
             # The agent of a cloud provider needs no address.
-            addresses = (node_address or shared_address).split() or [""]
-            plugs = (
-                self._questions.ask(
-                    f"fence-plug.{host.name}",
-                    offer.plug.format(host.name),
-                    reuse=are_tested,
-                    check=lambda text: (
-                        ""
-                        if len(text.split()) in (1, len(addresses))
-                        else "specify one for each address; names must not contain spaces"
-                    ),
-                ).split()
-                if offer.plug
-                else [""]
-            )
-            parameters = {
-                **common_parameters,
-                **agent_parameters.preset,
-                **({"node": host.name} if method.one_node else {}),
-            }
-            fences[host.name] = [
-                FencingDevice(
-                    offer.agent,
-                    host.name,
-                    {**({"ip": address} if address else {}), **parameters},
-                    plug,
-                )
-                for address, plug in zip(addresses, plugs * len(addresses))
-            ]
+            addresses = answer.split() or [""]
+            plugs = self._ask_plugs(offer, host.name, len(addresses), are_tested)
+            fences[host.name] = []
+            for address, plug in zip(addresses, itertools.cycle(plugs)):
+                parameters = {"ip": address} if address else {}
+                parameters.update(common_parameters)
+                parameters.update(agent_parameters.preset)
+                if method.one_node:
+                    parameters["node"] = host.name
+                fences[host.name].append(FencingDevice(offer.agent, host.name, parameters, plug))
             for device in fences[host.name]:
                 devices.require_on(peer, device)
         if len({fencing.place(node_devices) for node_devices in fences.values()}) < len(fences):
@@ -325,6 +293,43 @@ class FencingQuestions:
                 "both machines have the same fencing device, so one would power itself off",
                 remedy="correct the answers",
             )
+        self._warn_of_shared_device(offer, shared_address, fences)
+        return fences
+
+    def _ask_node_address(self, offer: SetupOffer, node: str, peer: Node, are_tested: bool) -> str:
+        """Ask for the address of a node's own device."""
+        if method_of(offer.agent).kind == MANAGER:
+            subject = f"the host on which {node} runs"
+        else:
+            subject = f"the device that powers off {node}"
+        return self._questions.ask(
+            f"fence-ip.{node}",
+            f"address of {subject}",
+            self._questions.proposed("fence-ip"),
+            reuse=are_tested,
+            check=lambda text: _validate_addresses(peer, text, 1),
+        )
+
+    def _ask_plugs(self, offer: SetupOffer, node: str, count: int, are_tested: bool) -> list[str]:
+        """Ask for a node's name in each of `count` devices. One name applies to all of them."""
+        if not offer.plug:
+            return [""]
+
+        def validate(text: str) -> str:
+            if len(text.split()) in (1, count):
+                return ""
+            return "specify one for each address; names must not contain spaces"
+
+        answer = self._questions.ask(
+            f"fence-plug.{node}", offer.plug.format(node), reuse=are_tested, check=validate
+        )
+        return answer.split()
+
+    def _warn_of_shared_device(
+        self, offer: SetupOffer, shared_address: str, fences: Fences
+    ) -> None:
+        """Warn if the failure of one PDU or host affects both machines."""
+        method = method_of(offer.agent)
         if method.kind == POWER and " " not in shared_address:
             self._terminal.warn(
                 "both machines are connected to one PDU: if it fails, both lose power"
@@ -342,7 +347,6 @@ class FencingQuestions:
                 "both machines are fenced through one host, so fencing fails while "
                 "that host is down; set fence-ip.NODE to the host of each machine"
             )
-        return fences
 
     def _ask_parameters(
         self, agent: str, agent_parameters: AgentParameters, are_tested: bool
@@ -369,15 +373,10 @@ class FencingQuestions:
         used = {"ip", "plug", "password", *map(str.lower, agent_parameters.prompted)}
         for name, answer in self._questions.given("fence-").items():
             if name in optional_names:
-                parameters.update({optional_names[name]: answer} if answer else {})
+                if answer:
+                    parameters[optional_names[name]] = answer
             elif name.partition(".")[0] not in used and agent_parameters.preset.get(name) != answer:
-                reason = (
-                    "a secret must not be in the cluster's configuration"
-                    if name in map(str.lower, agent_parameters.secrets)
-                    else "setup sets this parameter"
-                    if name in agent_parameters.preset
-                    else f"{agent} has no such parameter"
-                )
+                reason = _why_ignored(agent, agent_parameters, name)
                 self._terminal.warn(f"the answer fence-{name} is ignored: {reason}")
         return parameters
 
@@ -406,6 +405,23 @@ def _device_in(answer: str) -> str:
     return " ".join(word for word in answer.split() if word != WATCHDOG) or NONE
 
 
+def _validate_method(answer: str) -> str:
+    """Return the problem with the 'fencing' answer, "" if there is none."""
+    kind = _device_in(answer)
+    if kind == NONE or setup_offer(kind):
+        return ""
+    return "that method is unknown, or does not power off a machine"
+
+
+def _why_ignored(agent: str, agent_parameters: AgentParameters, name: str) -> str:
+    """Return why an answers file cannot set a parameter."""
+    if name in map(str.lower, agent_parameters.secrets):
+        return "a secret must not be in the cluster's configuration"
+    if name in agent_parameters.preset:
+        return "setup sets this parameter"
+    return f"{agent} has no such parameter"
+
+
 def _validate_addresses(node: Node, text: str, limit: int) -> str:
     """Return the problem with a list of addresses, "" if there is none.
 
@@ -416,8 +432,6 @@ def _validate_addresses(node: Node, text: str, limit: int) -> str:
         return (
             "that is more than one address" if limit == 1 else f"specify at most {limit} addresses"
         )
-    return (
-        ""
-        if all(node.query(f"getent ahosts {shlex.quote(address)}") for address in text.split())
-        else "that is not a valid address or host name"
-    )
+    if not all(resolve(node, address) for address in text.split()):
+        return "that is not a valid address or host name"
+    return ""

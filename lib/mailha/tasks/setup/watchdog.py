@@ -12,8 +12,8 @@ The order keeps every intermediate state safe:
 
 from __future__ import annotations
 
+import os
 import re
-import shlex
 from dataclasses import dataclass, field, replace
 from typing import Callable, Sequence
 
@@ -67,7 +67,9 @@ def require_not_pausable(site: Site, nodes: Sequence[Node]) -> None:
 
     The watchdog would be their only fencing.
     """
-    for node in nodes if not site.mirror and not site.fencing else ():
+    if site.mirror or site.fencing:
+        return
+    for node in nodes:
         if corosync.is_virtual(node):
             raise errors.Failed(
                 f"{node.name} is a virtual machine on a shared disk. Its watchdog stops while it "
@@ -99,15 +101,13 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
     corosync.require_both(pair.nodes)
     require_compatible_sbd(pair.nodes, kind)
     for node in pair.nodes:
-        votes = quorum.parse_partial(node.run(f"cat {corosync.FILE}"))
+        votes = quorum.parse_partial(node.run(["cat", corosync.FILE]))
         if not witness.address(node) and (votes.device_votes or not votes.two_node):
             raise errors.Failed(
                 f"{node.name} has quorum settings that setup has not configured",
                 remedy=f"setup needs 'two_node: 1' in {corosync.FILE}, and no quorum device",
             )
-    if is_on(running, "maintenance-mode") or 'managed="false"' in pair.active.run(
-        "crm_mon -1r --output-as=xml"
-    ):
+    if is_on(running, "maintenance-mode") or Cluster(pair.active).status().unmanaged:
         raise errors.Failed(
             "some resources are unmanaged, so Pacemaker would not move them",
             remedy="'mailha check' shows how to fix that",
@@ -145,12 +145,11 @@ def validate_disk(site: Site, nodes: Sequence[Node], device: str) -> str:
         return "that is not a device"
     if re.fullmatch(r"/dev/(sd|vd|xvd|nvme|dm-)[a-z0-9]+", device):
         return "that name can change after a reboot; use one in /dev/disk/by-id or /dev/mapper"
+    mail_devices = [volume.device for volume in site.volumes]
     for node in nodes:
-        if _device_numbers(node, [device]) & _device_numbers(
-            node, [volume.device for volume in site.volumes]
-        ):
+        if _device_numbers(node, [device]) & _device_numbers(node, mail_devices):
             return "that is the mail disk, or a part of it; sbd needs a separate disk"
-        if len(node.query(f"lsblk --noheadings --list --output NAME {device}").splitlines()) > 1:
+        if len(_lsblk(node, "--output", "NAME", device)) > 1:
             return f"{node.name} has partitions or volumes on that disk"
     disk.require_free(nodes, device)
     return ""
@@ -158,15 +157,20 @@ def validate_disk(site: Site, nodes: Sequence[Node], device: str) -> str:
 
 def _device_numbers(node: Node, names: Sequence[str]) -> set[str]:
     """Return the major:minor numbers of these devices, and of all devices below them."""
-    return set(
-        node.query(
-            "\n".join(
-                f"printf '%d:%d\\n' $(stat -L -c '0x%t 0x%T' {name}); lsblk --noheadings --list --inverse "
-                f"--output MAJ:MIN {name} || :"
-                for name in map(shlex.quote, names)
-            )
-        ).split()
-    ) - {"0:0"}
+    numbers = set()
+    for name in names:
+        # A logical volume of the mail has no device on the standby.
+        if found := node.run(["stat", "-L", "-c", "%t %T", name], accept=(0, 1)):
+            major, minor = found.split()
+            numbers.add(f"{int(major, 16)}:{int(minor, 16)}")
+        numbers.update(_lsblk(node, "--inverse", "--output", "MAJ:MIN", name))
+    return numbers - {"0:0"}
+
+
+def _lsblk(node: Node, *arguments: str) -> list[str]:
+    """Return the rows that lsblk prints. A device that sysfs does not show has none."""
+    output = node.run(["lsblk", "--noheadings", "--list", *arguments], accept=(0, 1, 32))
+    return [line.strip() for line in output.splitlines()]
 
 
 def with_watchdog(site: Site, planned: WatchdogConfig) -> Site:
@@ -180,11 +184,13 @@ def _cluster_name(site: Site, node: Node) -> str:
     return next(name for name in site.nodes if name.partition(".")[0].lower() == node.name.lower())
 
 
-def _install(node: Node, planned: WatchdogConfig) -> list[Step]:
-    return [
-        watchdog.InstallSbd(node, ["sbd", *[witness.UNIT] * (planned.kind == WITNESS)]),
-        *[watchdog.LoadSoftdog(node)] * (node.name in planned.softdog),
-    ]
+def installation_steps(node: Node, planned: WatchdogConfig) -> list[Step]:
+    """Return the steps that give a node the software for a watchdog."""
+    names = ["sbd", witness.UNIT] if planned.kind == WITNESS else ["sbd"]
+    steps: list[Step] = [watchdog.InstallSbd(node, names)]
+    if node.name in planned.softdog:
+        steps.append(watchdog.LoadSoftdog(node))
+    return steps
 
 
 def _change_steps(
@@ -222,11 +228,12 @@ def _change_steps(
 
     def with_waits(*steps: Step) -> list[Step]:
         """Return the steps, with a wait for the cluster after each one that is not done."""
-        return [
-            part
-            for step in steps
-            for part in [step, *[watchdog.WaitForBoth(nodes)] * (not step.done())]
-        ]
+        result = []
+        for step in steps:
+            result.append(step)
+            if not step.done():
+                result.append(watchdog.WaitForBoth(nodes))
+        return result
 
     def with_switchover(first_node_step: Step, *second_node_steps: Step) -> list[Step]:
         """Return the last step of the first node, a switchover, and the second node's steps."""
@@ -245,26 +252,22 @@ def _change_steps(
             witness.RemoveVote(nodes),
             *map(watchdog.RemoveSbdSettings, nodes),
         ]
-    has_witness = planned.kind == WITNESS
-    return [
-        *_install(first, planned),
-        *_install(second, planned),
-        witness.GetCertificate(machine, nodes, planned.witness, planned.authority)
-        if has_witness
-        else watchdog.CreateSbdDisk(nodes, planned.disk),
-        *(
-            watchdog.WriteSbdSettings(node, _cluster_name(site, node), planned.disk)
-            for node in nodes
-        ),
-        *map(corosync.DelayBoot, nodes),
-        *with_waits(watchdog_test(first)),
-        *[witness.AddVote(nodes, planned.witness, site.volumes[0].place)] * has_witness,
-        *with_switchover(
-            watchdog.StartSbd(first, require_standby),
-            watchdog_test(second),
-            watchdog.StartSbd(second, require_standby),
-        ),
-    ]
+    result = installation_steps(first, planned) + installation_steps(second, planned)
+    if planned.kind == WITNESS:
+        result.append(witness.GetCertificate(machine, nodes, planned.witness, planned.authority))
+    else:
+        result.append(watchdog.CreateSbdDisk(nodes, planned.disk))
+    for node in nodes:
+        result.append(watchdog.WriteSbdSettings(node, _cluster_name(site, node), planned.disk))
+    result += [corosync.DelayBoot(node) for node in nodes]
+    result += with_waits(watchdog_test(first))
+    if planned.kind == WITNESS:
+        result.append(witness.AddVote(nodes, planned.witness, site.volumes[0].place))
+    return result + with_switchover(
+        watchdog.StartSbd(first, require_standby),
+        watchdog_test(second),
+        watchdog.StartSbd(second, require_standby),
+    )
 
 
 def new_pair_steps(
@@ -301,28 +304,26 @@ def replacement_steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]
     planned, new = read_config(pair.active), pair.standby
     if planned.kind == NONE:
         return [], []
-    planned.softdog = [new.name] * softdog
-    return (
-        [
-            *_install(new, planned),
-            watchdog.WriteSbdSettings(new, pair.site.standby, planned.disk),
-            watchdog.VerifyWatchdog(new, lambda node: None),
-        ],
-        [
-            watchdog.EnableSbd(new),
-            *[witness.JoinWitness(new, pair.active)] * (planned.kind == WITNESS),
-        ],
-    )
+    if softdog:
+        planned.softdog = [new.name]
+    before = [
+        *installation_steps(new, planned),
+        watchdog.WriteSbdSettings(new, pair.site.standby, planned.disk),
+        watchdog.VerifyWatchdog(new, lambda node: None),
+    ]
+    after: list[Step] = [watchdog.EnableSbd(new)]
+    if planned.kind == WITNESS:
+        after.append(witness.JoinWitness(new, pair.active))
+    return before, after
 
 
 def require_same_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
-    command = (
-        f"dd if={shlex.quote(device)} bs=4096 count=1 iflag=direct status=none "
-        "| head -c 512 | sha256sum"
-    )
-    active_digest, standby_digest = (node.query(command) for node in pair.nodes)
-    if active_digest != standby_digest:
+    command = ["dd", f"if={device}", "bs=4096", "count=1", "iflag=direct", "status=none"]
+    expected = pair.active.run(command)
+    found = pair.standby.run(command, accept=(0, 1))  # the device may be missing there
+    # Only the first sector is constant: the others hold the messages for the nodes.
+    if os.fsencode(found)[:512] != os.fsencode(expected)[:512]:
         raise errors.Failed(
             f"{device} on {pair.standby.name} is not the sbd disk",
             remedy=f"give that disk the name that it has on {pair.active.name}",

@@ -7,7 +7,6 @@ names that tie-breaker: a witness (a third machine that runs corosync-qnetd), or
 
 from __future__ import annotations
 
-import shlex
 from typing import Sequence
 
 from mailha.common import errors
@@ -17,6 +16,7 @@ from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.keys import public_key
 from mailha.pair.node import Node
+from mailha.pair.resolver import resolve
 from mailha.site.model import DISK, SBD, WITNESS, Site
 from mailha.steps import cluster, corosync, disk, witness
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
@@ -103,40 +103,11 @@ class WatchdogQuestions:
         if unfinished and not ask:
             return unfinished
         previous = unfinished or current
-        usable_disks = (
-            []
-            if self._site.mirror
-            else [
-                name
-                for name in disk.shared_disks(self._nodes)
-                if not watchdog.validate_disk(self._site, self._nodes, name)
-            ]
-        )
-        default = DISK if usable_disks else WITNESS
-        if not self._questions.is_unattended:
-            self._terminal.items(
-                [
-                    *[(f"  {DISK}", "sbd on a second, small shared disk")]
-                    * (not self._site.mirror),
-                    (f"  {WITNESS}", "the vote of a third machine, which may be small"),
-                    (f"  {NONE}", "no watchdog"),
-                ]
-            )
-        kind = self._ask(
-            ANSWER,
-            "tie-breaker that decides which node resets itself",
-            default if self._is_new and previous.kind == NONE else previous.kind,
-            lambda text: (
-                validate_kind(text)
-                or (
-                    "this pair has no shared disk"
-                    if text == DISK and self._site.mirror
-                    else "nothing else fences these machines"
-                    if text == NONE and self._is_new and not self._site.fencing
-                    else ""
-                )
-            ),
-        )
+        usable_disks = self._usable_disks()
+        default = previous.kind
+        if self._is_new and default == NONE:
+            default = DISK if usable_disks else WITNESS
+        kind = self._ask_kind(default)
         watchdog.require_compatible_sbd(self._nodes, kind)
         if kind == NONE:
             return WatchdogConfig()
@@ -150,6 +121,32 @@ class WatchdogQuestions:
             )
             planned.authority = previous.authority if previous.witness == planned.witness else ""
         return planned
+
+    def _usable_disks(self) -> list[str]:
+        """Return the shared disks that sbd could use."""
+        if self._site.mirror:
+            return []
+        names = disk.shared_disks(self._nodes)
+        return [name for name in names if not watchdog.validate_disk(self._site, self._nodes, name)]
+
+    def _ask_kind(self, default: str) -> str:
+        if not self._questions.is_unattended:
+            choices = []
+            if not self._site.mirror:
+                choices.append((f"  {DISK}", "sbd on a second, small shared disk"))
+            choices.append((f"  {WITNESS}", "the vote of a third machine, which may be small"))
+            choices.append((f"  {NONE}", "no watchdog"))
+            self._terminal.items(choices)
+        question = "tie-breaker that decides which node resets itself"
+        return self._ask(ANSWER, question, default, self._validate_kind)
+
+    def _validate_kind(self, text: str) -> str:
+        """Return why this pair cannot have a kind of watchdog, "" if it can."""
+        if text == DISK and self._site.mirror:
+            return "this pair has no shared disk"
+        if text == NONE and self._is_new and not self._site.fencing:
+            return "nothing else fences these machines"
+        return validate_kind(text)
 
     def _explain(self, kind: str) -> None:
         """Explain the drawbacks, and refuse machines that cannot have a watchdog."""
@@ -195,36 +192,30 @@ class WatchdogQuestions:
         cluster.require_agents(self._nodes, [f"stonith:{SBD}"])
         # An unattended run erases only a disk that the answers file names.
         default = previous_choice or ("" if self._questions.is_unattended else next(iter(free), ""))
-        device = self._ask(
-            SBD_DISK,
-            "disk for sbd; it is erased",
-            default,
-            lambda text: (
-                f"sbd already uses {disk_in_use}; turn the watchdog off first"
-                if disk_in_use not in ("", text)
-                else watchdog.validate_disk(self._site, self._nodes, text)
-            ),
-        )
-        for node in self._nodes if device != disk_in_use else ():
+
+        def validate(text: str) -> str:
+            if disk_in_use not in ("", text):
+                return f"sbd already uses {disk_in_use}; turn the watchdog off first"
+            return watchdog.validate_disk(self._site, self._nodes, text)
+
+        device = self._ask(SBD_DISK, "disk for sbd; it is erased", default, validate)
+        if device == disk_in_use:
+            return device
+        for node in self._nodes:
             if content := disk.describe_contents(node, device, "", disk.SCAN_SECONDS):
                 confirm_erasing(self._terminal, self._questions, node, device, content, self._nodes)
         return device
 
     def _validate_witness(self, text: str) -> str:
         """Return the problem with the address of the witness, "" if there is none."""
-        node_addresses = {
-            str(card.interface.ip) for node in self._nodes for card in corosync.cards(node)
-        }
+        own = {self._site.ip, "::1"}
         for node in self._nodes:
-            addresses = node.query(
-                f"getent ahosts -- {shlex.quote(text)} | cut -d ' ' -f 1"
-            ).split()
+            own.update(str(card.interface.ip) for card in corosync.cards(node))
+        for node in self._nodes:
+            addresses = resolve(node, text)
             if not addresses:
                 return f"{node.name} cannot resolve '{text}'"
-            if any(
-                address in (*node_addresses, self._site.ip, "::1") or address.startswith("127.")
-                for address in addresses
-            ):
+            if any(address in own or address.startswith("127.") for address in addresses):
                 return "that address belongs to the pair; the witness must be a third machine"
         return ""
 

@@ -14,7 +14,7 @@ from mailha.node.sockets import canonical
 from mailha.pair.keys import host_fingerprints
 from mailha.steps.witness import PORT
 from mailha.sync import peers
-from mailha.tasks.witness import plan as witness
+from mailha.tasks.witness import plan
 
 DESCRIPTION = f"""\
 Make this machine the witness of a pair with watchdog fencing. 'mailha setup' on the pair prints the
@@ -31,8 +31,9 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("cluster", metavar="CLUSTER", help="the cluster name in corosync.conf")
     parser.add_argument("nodes", metavar="NODE=ADDRESS", nargs="*", help="both nodes of the pair")
     parser.add_argument("--key", default="", help="the public SSH key that 'mailha setup' shows")
-    parser.add_argument("--remove", action="store_true",
-                        help="remove a pair that no longer uses this witness")
+    parser.add_argument(
+        "--remove", action="store_true", help="remove a pair that no longer uses this witness"
+    )
     # Internal: the forced command for the pair's SSH key in root's authorized_keys.
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
 
@@ -45,27 +46,29 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Prepare the witness, remove a pair, or serve a request. Raises errors.Failed."""
     cluster = options.cluster
-    witness.require_name(cluster)
+    plan.require_name(cluster)
     if options.serve:
-        terminal.line(witness.serve(machine, cluster, os.environ.get("SSH_ORIGINAL_COMMAND", ""),
-                                    sys.stdin.read(witness.MAX_REQUEST_SIZE)))
+        request = os.environ.get("SSH_ORIGINAL_COMMAND", "")
+        terminal.line(plan.serve(machine, cluster, request, sys.stdin.read(plan.MAX_REQUEST_SIZE)))
     elif options.remove:
-        witness.remove(machine, cluster)
+        plan.remove(machine, cluster)
         terminal.say(f"The name '{cluster}' is free again.")
     else:
         key = _key(options)
-        witness.require_possible(machine, cluster, options.nodes)
-        witness.start(machine)
-        witness.admit(machine, cluster, options.nodes, key, os.path.realpath(sys.argv[0]))
-        terminal.say(f"This machine is the witness of '{cluster}'. Continue with 'mailha setup' on "
-                     "the pair. Check that the fingerprint it displayed is one of these:")
+        plan.require_possible(machine, cluster, options.nodes)
+        plan.start(machine)
+        plan.admit(machine, cluster, options.nodes, key, os.path.realpath(sys.argv[0]))
+        terminal.say(
+            f"This machine is the witness of '{cluster}'. Continue with 'mailha setup' on "
+            "the pair. Check that the fingerprint it displayed is one of these:"
+        )
         terminal.line(host_fingerprints(machine))
 
 
 def _key(options: argparse.Namespace) -> str:
     """Return the key. Raises errors.Failed unless the command line is complete."""
-    if len(options.nodes) != 2 or not all(canonical(node.partition("=")[2])
-                                          for node in options.nodes):
+    addresses = [node.partition("=")[2] for node in options.nodes]
+    if len(addresses) != 2 or not all(map(canonical, addresses)):
         raise errors.Failed("two nodes are needed, each as NODE=ADDRESS", remedy=COPY_LINE_REMEDY)
     try:
         return peers.checked_key(options.key)

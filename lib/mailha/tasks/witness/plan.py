@@ -11,6 +11,7 @@ from __future__ import annotations
 import base64
 import binascii
 import re
+import secrets
 import shlex
 from typing import Sequence
 
@@ -20,7 +21,7 @@ from mailha.node.sockets import canonical
 from mailha.pair.access import key_expiry
 from mailha.pair.node import local
 from mailha.steps import packages
-from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN
+from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN, SYSTEMCTL
 from mailha.sync import peers
 
 UNIT = "corosync-qnetd"
@@ -31,6 +32,8 @@ CLUSTERS_DIRECTORY = "/var/lib/mailha/witness"
 
 KEY_LIFETIME = 24 * 3600
 """How long the SSH key from setup remains valid, in seconds."""
+
+START_TIMEOUT = 300.0
 
 MAX_REQUEST_SIZE = 1 << 14
 """The maximum size of a certificate request in bytes."""
@@ -59,7 +62,8 @@ def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> No
     nodes: the nodes of the pair, each as NAME=ADDRESS.
     """
     local_addresses = set(map(canonical, machine.sockets.local_addresses()))
-    for name, _, address in (node.partition("=") for node in nodes):
+    for node in nodes:
+        name, _, address = node.partition("=")
         if canonical(address) in local_addresses:
             raise errors.Failed(
                 f"this machine is {name}, a node of the pair, and its vote would "
@@ -69,9 +73,10 @@ def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> No
     record = f"{CLUSTERS_DIRECTORY}/{cluster}"
     recorded = machine.files.read(record).decode().split() if machine.files.exists(record) else []
     if recorded != sorted(nodes) and (recorded or machine.files.exists(_certificate_path(cluster))):
+        members = f" ({' '.join(recorded)})" if recorded else ""
         raise errors.Failed(
             f"this witness serves another cluster with the name '{cluster}'"
-            f"{' (' + ' '.join(recorded) + ')' if recorded else ''}, and would treat both as one",
+            f"{members}, and would treat both as one",
             remedy="use another machine; if that cluster no longer uses this witness, run 'mailha "
             f"witness --remove {cluster}' first",
         )
@@ -83,13 +88,13 @@ def start(machine: Machine) -> None:
     A running daemon is not restarted, because another pair may depend on its vote right now.
     """
     here = local(machine)
-    if not here.test(f"command -v {UNIT}"):
+    if not here.has_program(UNIT):
         packages.install_named(machine, [UNIT])
-    here.run(
-        f"""[ -e {DATABASE}/qnetd-cacert.crt ] || corosync-qnetd-certutil -i >&2
-SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UNIT}""",
-        timeout=300,
-    )
+    if not here.exists(f"{DATABASE}/qnetd-cacert.crt"):
+        here.run(["corosync-qnetd-certutil", "-i"], timeout=START_TIMEOUT)
+    here.run([*SYSTEMCTL, "enable", "--quiet", UNIT])
+    here.run(["sync"], timeout=START_TIMEOUT)
+    here.run(["systemctl", "start", UNIT], timeout=START_TIMEOUT)
 
 
 def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, program: str) -> None:
@@ -125,12 +130,18 @@ def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
         binary = b""
     if requested_common_name(binary) != cluster:
         raise errors.Failed(f"this is not a certificate request for the cluster '{cluster}'")
-    return local(machine).run(
-        f"""request=$(mktemp); trap 'rm -f $request' EXIT
-base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
-base64 {_certificate_path(cluster)}""",
-        stdin=base64.b64encode(binary).decode(),
-    )
+    return base64.encodebytes(_sign(machine, cluster, binary)).decode().strip()
+
+
+def _sign(machine: Machine, cluster: str, request: bytes) -> bytes:
+    """Return the certificate for a request. Both are in DER."""
+    path = f"/run/mailha-witness-{secrets.token_hex(8)}.crq"
+    machine.files.write_atomic(path, request, 0o600)
+    try:
+        local(machine).run(["corosync-qnetd-certutil", "-s", "-c", path, "-n", cluster])
+    finally:
+        machine.files.remove(path)
+    return machine.files.read(_certificate_path(cluster))
 
 
 def requested_common_name(request: bytes) -> str:
@@ -148,11 +159,9 @@ def requested_common_name(request: bytes) -> str:
         return ""
     # The lengths of the three enclosing elements show whether they hold anything besides the name.
     *outer, length = map(ord, match.groups())
-    return (
-        request[match.end() :][:length].decode("ascii", "replace")
-        if outer == [length + 11, length + 9, length + 7]
-        else ""
-    )
+    if outer != [length + 11, length + 9, length + 7]:
+        return ""
+    return request[match.end() :][:length].decode("ascii", "replace")
 
 
 def remove(machine: Machine, cluster: str) -> None:
@@ -163,7 +172,9 @@ def remove(machine: Machine, cluster: str) -> None:
             f"this witness has no cluster '{cluster}'",
             remedy=f"'ls {CLUSTERS_DIRECTORY}' shows the names",
         )
-    if f'Cluster "{cluster}":' in local(machine).query("corosync-qnetd-tool -l"):
+    # The tool fails if the daemon is not running, and then no cluster is connected.
+    connected = local(machine).attempt(["corosync-qnetd-tool", "-l"]).stdout
+    if f'Cluster "{cluster}":' in connected:
         raise errors.Failed(
             f"the cluster '{cluster}' is connected to this witness",
             remedy="turn its watchdog off first: mailha setup --change",

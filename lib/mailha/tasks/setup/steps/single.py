@@ -206,7 +206,7 @@ class LeaveCluster(Step):
                     remedy="unmount it, and run 'mailha setup --undo' again",
                 )
         if self._single.has_watchdog:
-            self.node.run(watchdog.DISABLE)
+            watchdog.disable(self.node)
         watchdog.remove(self.node)
         had_list = self.node.call(ports.remove)
         remove_secrets(self.node)
