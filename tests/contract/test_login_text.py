@@ -28,6 +28,7 @@ from mailha.steps import witness
 from mailha.sync import link, pairing, ssh
 from mailha.sync.peers import Peer
 from mailha.sync.settings import SyncPlaces
+from mailha.tasks.setup.steps import vote
 from mailha.why.record import NodeRecord
 
 pytestmark = pytest.mark.anywhere
@@ -120,10 +121,10 @@ def test_certificates_of_the_witness_are_found(bob, bashrc):
     for length in (680, 681, 682):      # 680 fills the last line, and needs no padding
         der = b"\x30\x82" + length.to_bytes(2, "big") + bytes(length)
         reply_with(bashrc, witness.SIGN, base64.encodebytes(der).decode().strip())
-        assert base64.b64decode(witness.request(Machine(), "bob", witness.SIGN)) == der
+        assert base64.b64decode(vote.request(Machine(), "bob", witness.SIGN)) == der
     pem = "Certificate:\n    Data:\n" + ssl.DER_cert_to_PEM_cert(der)
     reply_with(bashrc, witness.AUTHORITY, pem)
-    assert witness.request(Machine(), "bob", witness.AUTHORITY) == f"{pem}\n"
+    assert vote.request(Machine(), "bob", witness.AUTHORITY) == f"{pem}\n"
 
 
 @pytest.mark.parametrize("code", [0, 1])
@@ -132,4 +133,4 @@ def test_shell_that_exits_is_quoted_and_is_not_an_answer(bashrc, code):
     with pytest.raises(NodeUnreachable, match="printed 'Log in as admin'.*/root/.bashrc"):
         Node(Machine(), "bob", "bob").exists("/")
     with pytest.raises(errors.Failed, match="Log in as admin"):
-        witness.request(Machine(), "bob", witness.SIGN)
+        vote.request(Machine(), "bob", witness.SIGN)

@@ -13,7 +13,7 @@ import clusterplan
 import sample_sites
 from mailha.cluster import cib
 from mailha.site import render
-from mailha.steps import watchdog
+from mailha.tasks.setup.steps import sbd
 from test_examples import OF_OLD
 from test_setup_configuration import loaded, machine, on_file, patched  # noqa: F401 (a fixture)
 
@@ -42,5 +42,5 @@ def test_watchdog_is_added_to_and_removed_from_a_running_pair(machine, mirror, k
     guards = {name: {**element, "timeout": "120s"} for name, element in elements(before).items()
               if name.endswith("guard-start-0s")}
     assert guards and elements(switched) == {**elements(new), **guards}
-    on_file(machine, shlex.join(watchdog.removal_command(configuration(switched))))
+    on_file(machine, shlex.join(sbd.removal_command(configuration(switched))))
     assert elements(machine.path("/new.xml").read_text()) == {**elements(before), **guards}

@@ -8,9 +8,10 @@ import pytest
 from mailha.common import errors
 from mailha.console import terminal
 from mailha.console.questions import Questions
-from mailha.steps import corosync, data, disk, drbd, volumes, watchdog
+from mailha.steps import corosync, data, disk, drbd, volumes
 from mailha.tasks.setup import move
 from mailha.tasks.setup.disk_questions import DiskQuestions
+from mailha.tasks.setup.steps import sbd
 
 pytestmark = pytest.mark.extended
 
@@ -38,7 +39,7 @@ def test_disk_is_erased_only_with_the_contents_that_were_confirmed(machines, mon
 
     put_file(alice, "/dev/san", "lost+found/12")
     assert not step.done(), "a label is no proof"
-    for erasing in (step, watchdog.CreateSbdDisk(machines.nodes, "/dev/san")):
+    for erasing in (step, sbd.CreateSbdDisk(machines.nodes, "/dev/san")):
         with pytest.raises(errors.Failed, match="holds ext4 'mailha' with lost.found, and was not"):
             erasing.apply()
     confirm("/dev/san\n")

@@ -23,17 +23,18 @@ from mailha.console.terminal import Terminal
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Pair
-from mailha.steps import corosync, witness
+from mailha.steps import corosync
 from mailha.steps.step import Step
 from mailha.steps.watchdog import MODULES, TRIAL, trial_error
+from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import roles
 from mailha.tasks.setup import change, watchdog, watchdog_questions
 from mailha.tasks.setup.fencing_questions import FencingQuestions
-from mailha.tasks.setup.watchdog import WatchdogConfig
+from mailha.tasks.setup.steps import vote
 
 NO = errors.Failed("no")
 CONF = f"totem {{\n    cluster_name: mail\n}}\n{corosync.TWO_NODES}logging {{\n}}\n"
-VOTING = witness.with_quorum(CONF, quorum_section("192.0.2.13", "/srv"))
+VOTING = vote.with_quorum(CONF, quorum_section("192.0.2.13", "/srv"))
 WITH_WITNESS = "watchdog: witness\nwitness: 192.0.2.13\n"
 PASSED = "100.00\n109.90\n"
 
@@ -125,14 +126,15 @@ def test_only_a_reset_at_the_right_time_counts(record, error):
 
 def test_only_the_quorum_section_of_corosync_changes():
     assert quorum.parse(VOTING).device_votes and not quorum.parse(VOTING).two_node
-    assert witness.with_quorum(VOTING, corosync.TWO_NODES) == CONF
+    assert vote.with_quorum(VOTING, corosync.TWO_NODES) == CONF
 
 
 class Switchover(Step):
     pass
 
 
-ARMED = {f"cat {TRIAL}": PASSED, LINK: "", "is-active": "", "-lname": "/proc/7/fd/3", "/comm": "sbd",
+ARMED = {f"cat {TRIAL}": PASSED, LINK: "", "is-active": "", "-lname": "/proc/7/fd/3",
+         "/comm": "sbd",
          "/etc/default/sbd": SbdSettings(timeout=10).to_text()}
 
 

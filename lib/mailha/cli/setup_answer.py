@@ -53,7 +53,7 @@ MODULES = {
     "unit_failures": "mailha.site.unit_failures",
     "units": "mailha.steps.units",
     "watch_timer": "mailha.steps.watch_timer",
-    "witness": "mailha.steps.witness",
+    "witness": "mailha.tasks.setup.steps.vote",
 }
 """The module that defines the remote functions of each subject."""
 

@@ -19,8 +19,8 @@ from mailha.status.gather import View
 from mailha.steps.step import Step
 from mailha.sync import peers
 from mailha.tasks import arguments, joining, preflight, roles, task, unit
-from mailha.tasks.replace import plan as replace
-from mailha.tasks.replace import steps as replacement
+from mailha.tasks.replace import plan
+from mailha.tasks.replace.steps import digests
 from mailha.tasks.setup import running_pair
 
 DESCRIPTION = """\
@@ -89,8 +89,8 @@ def _steps(machine: Machine) -> list[Step]:
     planned, here = unfinished_replacement(machine), local(machine)
     if planned is None:
         raise errors.Failed(f"{RECORD} is missing", remedy="run 'mailha replace' again")
-    return replace.steps(
-        machine, replace.pair_with(model.read(here), here, _new_machine(machine, planned)), planned
+    return plan.steps(
+        machine, plan.pair_with(model.read(here), here, _new_machine(machine, planned)), planned
     )
 
 
@@ -112,26 +112,26 @@ def _ask_and_start(
             raise errors.Failed(f"that is not '{word}', so nothing was changed")
 
     node, here = roles.node_named(view, options.node), local(machine)
-    site = replace.require_possible(machine, view, node)
+    site = plan.require_possible(machine, view, node)
     if options.disk and not site.mirror:
         raise errors.Failed("this pair does not use DRBD", remedy="omit --disk")
     planned, is_resumed = _resume_or_begin_replacement(machine, view, node)
     new = _new_machine(machine, planned)
     joining.log_in(machine, terminal, planned.address, may_wait=not options.yes)
-    replace.require_fresh(view, site, [here, new], is_resumed=is_resumed)
-    new_pair = replace.pair_with(site, here, new)
+    plan.require_fresh(view, site, [here, new], is_resumed=is_resumed)
+    new_pair = plan.pair_with(site, here, new)
     pair = new_pair.pair
     preflight.require_network_mounts(pair, new_pair.inventory, pair.site.contents.machine)
-    planned.conflicts = replace.conflicts(new_pair)
+    planned.conflicts = plan.conflicts(new_pair)
     changes = running_pair.standby_changes(pair, new_pair.inventory, planned.conflicts)
     planned.bmc, planned.plug = options.bmc or planned.bmc, options.plug or planned.plug
-    planned.fencing = replace.choose_fencing(pair, planned.bmc, planned.plug, confirm)
-    planned.softdog = replace.choose_softdog(pair, confirm)
+    planned.fencing = plan.choose_fencing(pair, planned.bmc, planned.plug, confirm)
+    planned.softdog = plan.choose_softdog(pair, confirm)
     if site.mirror:
-        planned.disks = replace.choose_disks(pair, options.disk or planned.disks, confirm)
+        planned.disks = plan.choose_disks(pair, options.disk or planned.disks, confirm)
     else:
-        replace.require_shared_disks(view, pair)
-    is_off = replace.is_old_machine_off(machine, view, node)
+        plan.require_shared_disks(view, pair)
+    is_off = plan.is_old_machine_off(machine, view, node)
     if not is_off:
         confirm(
             f"the old {node} was never fenced. If it is still running, both nodes may write to "
@@ -143,7 +143,7 @@ def _ask_and_start(
         terminal,
         options,
         _introduction(new_pair, planned),
-        replace.steps(machine, new_pair, planned),
+        plan.steps(machine, new_pair, planned),
     ):
         return
     if not is_off:
@@ -171,7 +171,7 @@ def _resume_or_begin_replacement(
     An unfinished replacement is resumed only if the machine at the node's address still has the
     same SSH host keys. Otherwise the machine was reinstalled, and the work starts over.
     """
-    address = replace.corosync_addresses(view, node)[0]
+    address = plan.corosync_addresses(view, node)[0]
     keys = access.scan(machine, address)
     if not keys:
         raise errors.Failed(
@@ -183,10 +183,10 @@ def _resume_or_begin_replacement(
     unfinished = unfinished_replacement(machine)
     if unfinished and unfinished.host_keys == keys:
         return unfinished, True
-    return Replacement(node, address, keys, replacement.digests(local(machine))), False
+    return Replacement(node, address, keys, digests(local(machine))), False
 
 
-def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
+def _introduction(new_pair: plan.NewPair, planned: Replacement) -> str:
     text = (
         f"The machine at {planned.address}, with the host key "
         f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted "

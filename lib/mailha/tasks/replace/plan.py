@@ -18,9 +18,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair.calls import remote
 from mailha.pair.cluster import Cluster
-from mailha.pair.keys import remove_keys
 from mailha.pair.node import Node, local
-from mailha.pair.paths import DIRECTORY
 from mailha.pair.resolver import resolve
 from mailha.products import programs
 from mailha.products.catalog import in_cluster
@@ -29,7 +27,7 @@ from mailha.site import model, survey
 from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.site.replacement import RECORD, Replacement, unfinished_replacement
+from mailha.site.replacement import Replacement, unfinished_replacement
 from mailha.status.gather import View
 from mailha.steps import (
     cluster,
@@ -46,9 +44,24 @@ from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.step import Step
 from mailha.steps.switchover import WaitForSync
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
+from mailha.steps.watchdog_config import NONE, read_config, require_not_pausable
 from mailha.tasks import preflight
-from mailha.tasks.replace import steps as replacement
-from mailha.tasks.setup import extend, watchdog
+from mailha.tasks.replace import watchdog
+from mailha.tasks.replace.steps import (
+    CopyMailhaFiles,
+    CopySite,
+    CreateEmptyCopy,
+    FinishReplacement,
+    JoinCorosync,
+    PutInService,
+    RequireConfiguration,
+    RevokeSecrets,
+    WaitForCopy,
+    WaitForNode,
+    backing_sizes,
+    require_other_disk,
+)
+from mailha.tasks.setup import extend
 from mailha.tasks.setup import plan as setup
 
 MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
@@ -102,10 +115,10 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
 
 def _why_unsupported(here: Node, view: View, site: Site, node: str) -> str:
     """Return why a node of this cluster must be replaced by hand, or ""."""
-    situation, configured = view.situation, watchdog.read_config(here)
+    situation, configured = view.situation, read_config(here)
     if not site.sync:
         return "has no config-sync"
-    if is_on(situation.cib, "have-watchdog") and configured.kind == watchdog.NONE:
+    if is_on(situation.cib, "have-watchdog") and configured.kind == NONE:
         return "has a watchdog that setup has not configured"
     if quorum.parse_partial(situation.corosync).device_votes and not configured.witness:
         return "has a quorum device that setup has not configured"
@@ -226,7 +239,7 @@ def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -
 
     Changes nothing. Raises errors.Failed.
     """
-    new, sizes = pair.standby, replacement.backing_sizes(pair)
+    new, sizes = pair.standby, backing_sizes(pair)
     chosen = list(requested_disks) or [
         device.split("/")[2] if os.path.basename(device) == disk.VOLUME else device
         for device in pair.site.backing[pair.site.standby]
@@ -254,7 +267,7 @@ def choose_disks(pair: Pair, requested_disks: Sequence[str], confirm: Confirm) -
                 remedy="specify a larger disk with --disk",
             )
         if disk.exists(new, device):
-            replacement.require_other_disk(pair, device)
+            require_other_disk(pair, device)
             disk.require_free([new], device)
             if content := disk.describe_contents(new, device, "", disk.SCAN_SECONDS):
                 confirm(
@@ -321,13 +334,13 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
 
 def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
     """Return True if the new machine gets softdog. Raises errors.Failed if sbd cannot run there."""
-    watchdog_config, new = watchdog.read_config(pair.active), pair.standby
-    if watchdog_config.kind == watchdog.NONE:
+    configured, new = read_config(pair.active), pair.standby
+    if configured.kind == NONE:
         return False
-    watchdog.require_not_pausable(pair.site, [new])
+    require_not_pausable(pair.site, [new])
     require_usable(new)
-    if watchdog_config.disk:
-        watchdog.require_same_disk(pair, watchdog_config.disk)
+    if configured.disk:
+        watchdog.require_same_disk(pair, configured.disk)
     if needs_softdog(new) and not new.exists(MODULES):
         confirm(
             f"{new.name} has no hardware watchdog. softdog is a kernel timer, and cannot reset "
@@ -359,10 +372,10 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
     ]
     result: list[Step] = [
         SetService(machine, name, in_service=False),
-        replacement.RevokeSecrets(pair, planned.secrets),
+        RevokeSecrets(pair, planned.secrets),
         *setup.standby_steps(pair, new_pair.inventory, planned.conflicts),
-        replacement.CopyMailhaFiles(pair),
-        replacement.CopySite(pair, systemd_units),
+        CopyMailhaFiles(pair),
+        CopySite(pair, systemd_units),
     ]
     if programs.POSTFIX in site_programs:
         result.append(postfix.CopyQueueMounts(pair))
@@ -386,47 +399,27 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
             ),
             fencing_changes.RetryDevices(here),
         ]
-    watchdog_tests, watchdog_activation = watchdog.replacement_steps(pair, planned.softdog)
+    watchdog_tests, watchdog_activation = watchdog.steps(pair, planned.softdog)
     result += watchdog_tests
     if site.mirror:
-        result.append(replacement.CreateEmptyCopy(pair, planned.disks))
+        result.append(CreateEmptyCopy(pair, planned.disks))
     result += [
-        replacement.JoinCorosync(pair),
+        JoinCorosync(pair),
         *watchdog_activation,
         corosync.StartCluster(new),
         corosync.DelayBoot(new),
-        replacement.WaitForNode(machine, name),
+        WaitForNode(machine, name),
         cluster.GuardProducts(new, list(in_cluster(running))),
         configuration.PairNodes(here, new),
-        replacement.RequireConfiguration(pair),
-        replacement.PutInService(machine, name, in_service=True),
+        RequireConfiguration(pair),
+        PutInService(machine, name, in_service=True),
     ]
     if watch_timer.StartTimer(here).done():
         result.append(watch_timer.StartTimer(new))
     result.append(FinishReplacement(pair))
     if site.mirror:
-        result.append(replacement.WaitForCopy(machine, name))
+        result.append(WaitForCopy(machine, name))
     return [*result, WaitForSync(machine, site.sync)]
-
-
-class FinishReplacement(Step):
-    """Remove the record, and the login on the new node."""
-
-    title = "remove the temporary SSH key"
-
-    def __init__(self, pair: Pair) -> None:
-        super().__init__(pair.active)
-        self._pair = pair
-
-    def done(self) -> bool:
-        """Return False: the record exists until this step runs."""
-        return False
-
-    def apply(self) -> None:
-        """Remove the record and the key."""
-        self.node.remove(RECORD)
-        self.node.run(["sync", DIRECTORY])
-        remove_keys(self._pair.nodes)
 
 
 def conflicts(new_pair: NewPair) -> list[str]:

@@ -12,12 +12,13 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.pair import access
 from mailha.pair.copying import rsync
-from mailha.pair.keys import COMMENT, revoke
+from mailha.pair.keys import COMMENT, remove_keys, revoke
 from mailha.pair.node import TIMEOUT, Node
-from mailha.pair.paths import BACKUP_SUFFIX, TESTED_DEVICES
+from mailha.pair.paths import BACKUP_SUFFIX, DIRECTORY, TESTED_DEVICES
 from mailha.pair.waiting import wait_until
 from mailha.site import devices
 from mailha.site.model import Pair
+from mailha.site.replacement import RECORD
 from mailha.steps import configuration, corosync, disk, drbd, fencing_changes, homes, units
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
@@ -297,6 +298,26 @@ class PutInService(SetService):
     def done(self) -> bool:
         """Return False: the node may be in service now, but an earlier step will take it out."""
         return False
+
+
+class FinishReplacement(Step):
+    """Remove the record, and the login on the new node."""
+
+    title = "remove the temporary SSH key"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return False: the record exists until this step runs."""
+        return False
+
+    def apply(self) -> None:
+        """Remove the record and the key."""
+        self.node.remove(RECORD)
+        self.node.run(["sync", DIRECTORY])
+        remove_keys(self._pair.nodes)
 
 
 class WaitForCopy(ClusterStep):

@@ -25,12 +25,13 @@ from mailha.site.model import Pair, Site
 from mailha.steps import cluster, configuration, corosync, fencing_changes
 from mailha.steps.fencing_changes import CERTIFICATE, NEW_PASSWORD_SUFFIX
 from mailha.steps.step import Step
-from mailha.steps.watchdog import EnableWatchdogFencing, VerifyWatchdog
+from mailha.steps.watchdog import VerifyWatchdog
+from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.sync.cluster import addresses as floating_addresses
 from mailha.tasks import unit
 from mailha.tasks.setup import watchdog
 from mailha.tasks.setup.steps import addresses, node_timeout
-from mailha.tasks.setup.watchdog import WatchdogConfig
+from mailha.tasks.setup.steps.sbd import EnableWatchdogFencing
 
 RECORD = f"{DIRECTORY}/change.json"
 

@@ -16,11 +16,11 @@ from mailha.pair.node import Node
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
 from mailha.steps import runner
+from mailha.steps.watchdog_config import WatchdogConfig, read_config
 from mailha.tasks import task, unit
 from mailha.tasks.setup import change, timeout_question, watchdog, watchdog_questions
 from mailha.tasks.setup.change import PairChange
 from mailha.tasks.setup.steps import addresses, node_timeout
-from mailha.tasks.setup.watchdog import WatchdogConfig
 
 NONE = "none"
 BMC_CONFIRM_ANSWER = "bmc-confirm"
@@ -202,7 +202,7 @@ class ChangeQuestions:
             self._machine, self._terminal, self._questions, nodes, pair.site, is_new=False)
         planned = dialog.choose(unfinished, ask=self._asks_watchdog)
         if not unfinished and planned.kind == NONE and not pair.site.watchdog \
-                and all(watchdog.read_config(node).kind == NONE for node in nodes):
+                and all(read_config(node).kind == NONE for node in nodes):
             self._terminal.say("The pair has no watchdog.")
             return None
         watchdog.require_possible(self._machine, pair, planned.kind)

@@ -20,7 +20,8 @@ from mailha.steps import corosync, data, progress, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import VerifyFencing
 from mailha.steps.state import COMMITTED
-from mailha.steps.watchdog import VerifyWatchdog, require_armed
+from mailha.steps.watchdog import VerifyWatchdog
+from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks.setup import (
     address_questions,
     alert_questions,
@@ -38,6 +39,7 @@ from mailha.tasks.setup.consent import Consent
 from mailha.tasks.setup.other_node import read_pair
 from mailha.tasks.setup.site_questions import SiteQuestions
 from mailha.tasks.setup.steps import node_timeout
+from mailha.tasks.setup.steps.sbd import require_armed
 from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 
 SELF_RESTART_NOTE = (
@@ -254,7 +256,7 @@ class NewPairSetup:
         return is_allowed
 
     def _configure_watchdog(
-        self, pair: Pair, nodes: Sequence[Node], planned: watchdog.WatchdogConfig
+        self, pair: Pair, nodes: Sequence[Node], planned: WatchdogConfig
     ) -> None:
         """Test the watchdogs and start sbd, or remove a watchdog that an earlier run has set up."""
         WatchdogQuestions(

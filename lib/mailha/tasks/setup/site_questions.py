@@ -33,6 +33,7 @@ from mailha.steps import (
     units,
 )
 from mailha.steps.corosync import CommonNetwork
+from mailha.steps.watchdog_config import WatchdogConfig
 from mailha.tasks import preflight
 from mailha.tasks.setup import (
     address_questions,
@@ -45,7 +46,7 @@ from mailha.tasks.setup import (
 from mailha.tasks.setup.disk_questions import DiskQuestions
 from mailha.tasks.setup.fencing_questions import FencingQuestions
 from mailha.tasks.setup.steps import node_timeout
-from mailha.tasks.setup.watchdog import WatchdogConfig, with_watchdog
+from mailha.tasks.setup.watchdog import with_watchdog
 from mailha.tasks.setup.watchdog_questions import WatchdogQuestions
 
 DEFAULT_GROUP = "mail"

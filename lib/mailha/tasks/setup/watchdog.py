@@ -12,9 +12,8 @@ The order keeps every intermediate state safe:
 
 from __future__ import annotations
 
-import os
 import re
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Callable, Sequence
 
 from mailha.check.cluster import is_on
@@ -25,58 +24,13 @@ from mailha.node.machine import Machine
 from mailha.pair.cluster import Cluster
 from mailha.pair.node import Node
 from mailha.site import model, render
-from mailha.site.model import DISK, WITNESS, Pair, Site
+from mailha.site.model import WITNESS, Pair, Site
 from mailha.steps import corosync, disk, watchdog, witness
 from mailha.steps.step import Step
 from mailha.steps.switchover import switchover_steps
+from mailha.steps.watchdog_config import NONE, WatchdogConfig, installation_steps, read_config
 from mailha.tasks import roles
-
-NONE = "none"
-
-KINDS = (NONE, WITNESS, DISK)
-
-
-@dataclass
-class WatchdogConfig:
-    """The watchdog settings of a pair.
-
-    kind: the tie-breaker, or NONE for no watchdog.
-    witness: the address of the witness.
-    authority: the witness's CA certificate.
-    disk: the sbd disk.
-    softdog: the nodes for which the administrator has accepted softdog.
-    """
-
-    kind: str = NONE
-    witness: str = ""
-    authority: str = ""
-    disk: str = ""
-    softdog: list[str] = field(default_factory=list)
-
-
-def read_config(node: Node) -> WatchdogConfig:
-    """Return the settings that setup has configured on a node, even if they are incomplete."""
-    settings, host = watchdog.settings(node), witness.address(node)
-    if settings and settings.disks:
-        return WatchdogConfig(DISK, disk=settings.disks[0])
-    return WatchdogConfig(WITNESS, host) if settings or host else WatchdogConfig()
-
-
-def require_not_pausable(site: Site, nodes: Sequence[Node]) -> None:
-    """Raise errors.Failed for virtual machines with a shared disk and no fence device.
-
-    The watchdog would be their only fencing.
-    """
-    if site.mirror or site.fencing:
-        return
-    for node in nodes:
-        if corosync.is_virtual(node):
-            raise errors.Failed(
-                f"{node.name} is a virtual machine on a shared disk. Its watchdog stops while it "
-                "is paused, so it can destroy mail when it resumes",
-                remedy="either fence it through the hypervisor, with the watchdog as the last "
-                "resort, or use DRBD",
-            )
+from mailha.tasks.setup.steps import sbd, vote
 
 
 def require_compatible_sbd(nodes: Sequence[Node], kind: str) -> None:
@@ -184,15 +138,6 @@ def _cluster_name(site: Site, node: Node) -> str:
     return next(name for name in site.nodes if name.partition(".")[0].lower() == node.name.lower())
 
 
-def installation_steps(node: Node, planned: WatchdogConfig) -> list[Step]:
-    """Return the steps that give a node the software for a watchdog."""
-    names = ["sbd", witness.UNIT] if planned.kind == WITNESS else ["sbd"]
-    steps: list[Step] = [watchdog.InstallSbd(node, names)]
-    if node.name in planned.softdog:
-        steps.append(watchdog.LoadSoftdog(node))
-    return steps
-
-
 def _change_steps(
     machine: Machine,
     site: Site,
@@ -232,7 +177,7 @@ def _change_steps(
         for step in steps:
             result.append(step)
             if not step.done():
-                result.append(watchdog.WaitForBoth(nodes))
+                result.append(sbd.WaitForBoth(nodes))
         return result
 
     def with_switchover(first_node_step: Step, *second_node_steps: Step) -> list[Step]:
@@ -241,32 +186,32 @@ def _change_steps(
             return with_waits(first_node_step, *second_node_steps)
         return [
             first_node_step,
-            watchdog.WaitForBoth(nodes, site.mirror),
+            sbd.WaitForBoth(nodes, site.mirror),
             *switchover(),
             *with_waits(*second_node_steps),
         ]
 
     if planned.kind == NONE:
         return [
-            *with_switchover(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
-            witness.RemoveVote(nodes),
+            *with_switchover(*(sbd.StopSbd(node, require_standby) for node in nodes)),
+            vote.RemoveVote(nodes),
             *map(watchdog.RemoveSbdSettings, nodes),
         ]
     result = installation_steps(first, planned) + installation_steps(second, planned)
     if planned.kind == WITNESS:
-        result.append(witness.GetCertificate(machine, nodes, planned.witness, planned.authority))
+        result.append(vote.GetCertificate(machine, nodes, planned.witness, planned.authority))
     else:
-        result.append(watchdog.CreateSbdDisk(nodes, planned.disk))
+        result.append(sbd.CreateSbdDisk(nodes, planned.disk))
     for node in nodes:
         result.append(watchdog.WriteSbdSettings(node, _cluster_name(site, node), planned.disk))
     result += [corosync.DelayBoot(node) for node in nodes]
     result += with_waits(watchdog_test(first))
     if planned.kind == WITNESS:
-        result.append(witness.AddVote(nodes, planned.witness, site.volumes[0].place))
+        result.append(vote.AddVote(nodes, planned.witness, site.volumes[0].place))
     return result + with_switchover(
-        watchdog.StartSbd(first, require_standby),
+        sbd.StartSbd(first, require_standby),
         watchdog_test(second),
-        watchdog.StartSbd(second, require_standby),
+        sbd.StartSbd(second, require_standby),
     )
 
 
@@ -295,36 +240,5 @@ def steps(machine: Machine, pair: Pair, planned: WatchdogConfig) -> list[Step]:
         switchover=lambda: switchover_steps(machine, roles.read_view(machine), site.standby, ()),
     )
     if planned.kind == NONE:
-        return [watchdog.DisableWatchdogFencing(pair.active), *node_steps]
-    return [*node_steps, watchdog.EnableWatchdogFencing(pair.nodes, with_watchdog(site, planned))]
-
-
-def replacement_steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]]:
-    """Return the steps for a new machine: those before it gets corosync.conf, and those after."""
-    planned, new = read_config(pair.active), pair.standby
-    if planned.kind == NONE:
-        return [], []
-    if softdog:
-        planned.softdog = [new.name]
-    before = [
-        *installation_steps(new, planned),
-        watchdog.WriteSbdSettings(new, pair.site.standby, planned.disk),
-        watchdog.VerifyWatchdog(new, lambda node: None),
-    ]
-    after: list[Step] = [watchdog.EnableSbd(new)]
-    if planned.kind == WITNESS:
-        after.append(witness.JoinWitness(new, pair.active))
-    return before, after
-
-
-def require_same_disk(pair: Pair, device: str) -> None:
-    """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
-    command = ["dd", f"if={device}", "bs=4096", "count=1", "iflag=direct", "status=none"]
-    expected = pair.active.run(command)
-    found = pair.standby.run(command, accept=(0, 1))  # the device may be missing there
-    # Only the first sector is constant: the others hold the messages for the nodes.
-    if os.fsencode(found)[:512] != os.fsencode(expected)[:512]:
-        raise errors.Failed(
-            f"{device} on {pair.standby.name} is not the sbd disk",
-            remedy=f"give that disk the name that it has on {pair.active.name}",
-        )
+        return [sbd.DisableWatchdogFencing(pair.active), *node_steps]
+    return [*node_steps, sbd.EnableWatchdogFencing(pair.nodes, with_watchdog(site, planned))]

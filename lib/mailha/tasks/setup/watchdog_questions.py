@@ -20,10 +20,17 @@ from mailha.pair.resolver import resolve
 from mailha.site.model import DISK, SBD, WITNESS, Site
 from mailha.steps import cluster, corosync, disk, witness
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
+from mailha.steps.watchdog_config import (
+    KINDS,
+    NONE,
+    WatchdogConfig,
+    read_config,
+    require_not_pausable,
+)
 from mailha.sync import peers
 from mailha.tasks.setup import watchdog
 from mailha.tasks.setup.disk_questions import confirm_erasing
-from mailha.tasks.setup.watchdog import KINDS, NONE, WatchdogConfig
+from mailha.tasks.setup.steps import vote
 
 ANSWER, SBD_DISK, SOFTDOG = "watchdog", "sbd-disk", "softdog"
 """The names of three answers."""
@@ -51,7 +58,7 @@ def asks_for_change(answers: dict[str, str], site: Site, node: Node) -> bool:
     kind = answers.get(ANSWER, "")
     if not kind and not answers.get(WITNESS) and not answers.get(SBD_DISK):
         return False
-    current = watchdog.read_config(node)
+    current = read_config(node)
     kind = kind or current.kind
     if kind != current.kind or kind != (site.watchdog or NONE):
         return True
@@ -99,7 +106,7 @@ class WatchdogQuestions:
 
         Raises errors.Failed.
         """
-        current = watchdog.read_config(self._nodes[0])
+        current = read_config(self._nodes[0])
         if unfinished and not ask:
             return unfinished
         previous = unfinished or current
@@ -150,7 +157,7 @@ class WatchdogQuestions:
 
     def _explain(self, kind: str) -> None:
         """Explain the drawbacks, and refuse machines that cannot have a watchdog."""
-        watchdog.require_not_pausable(self._site, self._nodes)
+        require_not_pausable(self._site, self._nodes)
         for node in self._nodes:
             require_usable(node)
         self._terminal.say(
@@ -227,7 +234,7 @@ class WatchdogQuestions:
         machine, host = self._machine, planned.witness
         if (
             planned.kind != WITNESS
-            or witness.GetCertificate(machine, self._nodes, host, planned.authority).done()
+            or vote.GetCertificate(machine, self._nodes, host, planned.authority).done()
         ):
             return
         keys = access.scan(machine, host)
@@ -240,7 +247,7 @@ class WatchdogQuestions:
         access.trust(machine, host, keys)
         planned.authority = self._fetch_ca(host, peers.fingerprint(keys[0]))
         for node in self._nodes:
-            if problem := node.call(witness.port_error, host=host):
+            if problem := node.call(vote.port_error, host=host):
                 raise errors.Failed(
                     f"{node.name} cannot connect to the witness {host}: {problem}",
                     remedy=f"start corosync-qnetd on the witness, and open TCP port {witness.PORT}",
@@ -249,7 +256,7 @@ class WatchdogQuestions:
     def _fetch_ca(self, host: str, fingerprint: str) -> str:
         while True:
             try:
-                return witness.request(self._machine, host, witness.AUTHORITY)
+                return vote.request(self._machine, host, witness.AUTHORITY)
             except errors.Failed as error:
                 if access.REFUSED not in error.reason:
                     raise
@@ -257,7 +264,7 @@ class WatchdogQuestions:
                 f"Install mailha on the witness {host}, and run this command there "
                 f"as root. It must print the fingerprint {fingerprint}:"
             )
-            self._terminal.line(f"    {witness.command(self._machine, self._nodes[0])}")
+            self._terminal.line(f"    {vote.command(self._machine, self._nodes[0])}")
             if not self._questions.agree("", "is it done", "no"):
                 raise errors.Failed(
                     f"the witness {host} is not prepared",
