@@ -11,4 +11,6 @@ test_ledger     the last test of the run, which compares them
 
 An entry is one line: "command mailha sync push", "agent dovecot stop", "fence agent fence_ipmi" or
 "step SwitchOverTo". The product contains no code for the ledger.
+
+A step also counts if a unit test applies it on the fake pair. A command or an agent does not.
 """

@@ -71,6 +71,7 @@ def isolated(pair):
         patch.setattr(time, "sleep", pair.clock.sleep)
         patch.setattr(ThreadPoolExecutor, "submit", _run_at_once)
         patch.setattr(sys, "dont_write_bytecode", True)
+        patch.setenv("LANGUAGE", "C")  # otherwise argparse looks for translations
         patch.setattr(os, "uname", fake_uname)
         patch.setattr(os, "geteuid", lambda: 0)
         patch.setattr(os, "open", _open)

@@ -151,8 +151,8 @@ class FakeCluster:
             with machine.process():
                 registry.notify((action, resource.agent), machine, resource)
 
-    def with_status(self):
-        """Return the CIB, with the current state of each node."""
+    def update_status(self):
+        """Write the state of each node to the CIB. Every resource has been probed."""
         status = self.cib.find("status")
         status.clear()
         for node in self.cib.iterfind(".//nodes/node"):
@@ -162,7 +162,10 @@ class FakeCluster:
             state.set("crmd", "online" if is_online else "offline")
             state.set("join", "member" if is_online else "down")
             state.set("expected", "member" if is_online or name in self.lost else "down")
-        return self.cib
+            history = _add(_add(state, "lrm"), "lrm_resources")
+            for resource in self.cib.xpath("//primitive/@id"):
+                probe = {"id": f"{resource}_last_0", "operation": "monitor", "op-status": 0}
+                _add(_add(history, "lrm_resource", id=resource), "lrm_rsc_op", **probe)
 
     def monitor(self):
         """Return the XML of crm_mon."""

@@ -60,7 +60,9 @@ def cibadmin(machine, command):
         return EMPTY
     if not draft and machine.name not in cluster.online:
         return NOT_CONNECTED
-    root = etree.fromstring(machine.read(draft)) if draft else cluster.with_status()
+    if command.value("--scope") != "configuration":
+        cluster.update_status()
+    root = etree.fromstring(machine.read(draft)) if draft else cluster.cib
     selected = root.xpath(command.value("--xpath") or f"//{command.value('--scope') or 'cib'}")
     if command.has("--query"):
         return _query(selected)
