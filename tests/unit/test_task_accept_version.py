@@ -15,6 +15,7 @@ def pair():
     pair = serving_pair("kopano")
     for machine, version in (pair.alice, "8.7.25"), (pair.bob, "11.0.2"):
         machine.children.answer(["dpkg-query"], stdout=f"installed {version}\n".encode())
+        machine.missing_programs.add("dovecot")
         machine.facts["versions"] = {"Kopano": version}
     return pair
 

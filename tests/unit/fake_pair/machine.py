@@ -22,6 +22,7 @@ from fake_pair import isolation, registry
 from mailha.node.commands import ChildMissing, ChildResult
 from mailha.node.files import Files
 from mailha.pair.node import NO_SUCH_PROGRAM, ProgramResult
+from mailha.steps.interruptions import SIGNALS
 
 BOOT_TIME = 40.0
 
@@ -197,6 +198,9 @@ class PairMachine(FakeMachine):
         with contextlib.ExitStack() as stack:
             if not self.pair.processes:
                 stack.enter_context(isolation.isolated(self.pair))
+            for number in SIGNALS:
+                stack.callback(signal.signal, number, signal.getsignal(number))
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
             stack.callback(setattr, sys, "stdin", sys.stdin)
             sys.stdin = io.TextIOWrapper(io.BytesIO(os.fsencode(stdin)), encoding="utf-8")
             self.pair.processes.append(Process(self))

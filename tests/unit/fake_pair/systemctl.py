@@ -126,12 +126,23 @@ def _show(machine, command, names):
 def _start(machine, command, unit):
     if unit.load == "masked":
         return failure(1, f"Unit {unit.name} is masked.")
-    own_command = re.search(r"(?m)^ExecStart=(\S*mailha .*)", _unit_file(machine, unit.name))
-    if own_command and unit.active != "active":
-        argv = shlex.split(own_command[1])
-        machine.pair.in_background(machine, lambda: _run_unit(machine, unit.name, argv))
+    settings = dict(re.findall(r"(?m)^(\w+)=(.*)", _unit_file(machine, unit.name)))
+    if not machine.files.exists(settings.get("ConditionPathExists", "/")):
+        return None
+    if settings.get("ExecStart", "").startswith("/usr/sbin/mailha ") and unit.active != "active":
+        machine.pair.in_background(machine, lambda: _run_service(machine, unit, settings))
     machine.systemd.start(unit.name)
     return failure(1, f"Job for {unit.name} failed.") if unit.active == "failed" else None
+
+
+def _run_service(machine, unit, settings):
+    """Run the commands of a unit file that mailha has written. A restart waits for a `start`."""
+    log = settings.get("StandardOutput", "").partition(":")[2]
+    result = _run_unit(machine, unit.name, shlex.split(settings["ExecStart"]), log)
+    if "ExecStopPost" in settings:
+        _run_logged(machine, shlex.split(settings["ExecStopPost"]), log)
+    if result and result.code and settings.get("Restart") == "on-failure":
+        unit.active, unit.sub = "activating", "auto-restart"
 
 
 def _stop(machine, command, unit):
@@ -228,8 +239,13 @@ def systemd_run(machine, command):
 def _run_unit(machine, name, argv, log=""):
     if not machine.is_active(name):
         return None  # it was stopped before its turn
+    result = _run_logged(machine, argv, log)
+    machine.systemd.stop(name)
+    return result
+
+
+def _run_logged(machine, argv, log):
     result = machine.execute(*argv)
     if log:
         machine.write(log, (machine.read(log) or "") + result.stdout + result.stderr)
-    machine.systemd.stop(name)
     return result
